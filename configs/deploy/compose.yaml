@@ -5,8 +5,6 @@ x-host: &host
   image: zraft:0.7.0
   restart: unless-stopped
   stop_grace_period: 60s
-  ulimits:
-    nofile: 65536
 
 services:
   zraft-0:

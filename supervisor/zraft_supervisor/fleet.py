@@ -21,7 +21,7 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.cluster.health.memory import node_memory, shortage
+from zraft.cluster.health.memory import configured_quota_bytes, node_memory, shortage
 from zraft.cluster.supervisors.ownership import (
     LoadState,
     Owner,
@@ -30,7 +30,6 @@ from zraft.cluster.supervisors.ownership import (
     read_load_state,
 )
 from zraft.cluster.supervisors.record import free_bytes, recorded_config
-from zraft.config import BUILT_IN_MACHINE
 from zraft.config import Supervisor as SupervisorConfig
 from zraft.errors import EXIT_LOCKED, ConfigError, StorageError
 from zraft.events.writer import Telemetry
@@ -139,7 +138,7 @@ class Fleet:
         records, self.rebuilt = self._store.load()
         config = recorded_config(cluster)
         self.restarts = config.supervisor.restart
-        self._quota_bytes = config.store.max_bytes if config.machine.name == BUILT_IN_MACHINE else 0
+        self._quota_bytes = configured_quota_bytes(config)
         owners = self._find_owners([self._directory / name for name in cluster.names])
         for name in cluster.names:
             owner = owners[self._directory / name]

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import re
+import resource
 
 from zraft.protocol.supervisor import LastExit
-from zraft.system.memory import oom_kills
+from zraft.system.memory import memory_limits, oom_kills
 
 # The last words of Python, of a system call, of libzmq and of C++.
-_FAILED_ALLOCATION = re.compile(r"\bMemoryError\b|Cannot allocate memory|OUT OF MEMORY|bad_alloc")
+_FAILED_ALLOCATION = re.compile(
+    r"\bMemoryError\b|[Cc]annot allocate memory|OUT OF MEMORY|bad_alloc"
+)
 _LAST_LINES = 3  # what, why and try
+_NEAR_LIMIT = 0.7  # an rlimit also counts pages that are not resident
 
 
 class OomDetector:
@@ -26,5 +31,14 @@ class OomDetector:
                 return True
             if last.signal:
                 return False
+        if last.signal == "SIGSEGV" and _came_near_rlimit():  # some C code ignores that it failed
+            return True
         words = [last.reason, *last.stderr_tail.splitlines()[-_LAST_LINES:]]
         return last.code != 0 and any(map(_FAILED_ALLOCATION.search, words))
+
+
+def _came_near_rlimit() -> bool:
+    """Return whether a child that has ended nearly used up an rlimit that it had inherited."""
+    peak_bytes = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss << 10
+    rlimits = [limit for limit in memory_limits(os.getpid()) if not limit.is_shared]
+    return any(peak_bytes > _NEAR_LIMIT * (one.limit_bytes - one.mapped_bytes) for one in rlimits)

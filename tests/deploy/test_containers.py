@@ -172,3 +172,13 @@ def test_a_volume_with_short_names_keeps_its_data_after_the_kubelet_opened_it() 
             return [member.host for member in known.members] == [a.name, b.name] or None
 
         wait_until("the log has the new names", moved, timeout_ms=20_000)
+
+
+def test_a_cluster_in_the_foreground_of_a_container_logs_like_a_service() -> None:
+    with hosts(1) as (host,):
+        log = host.directory / "container.log"
+        log.touch()
+        first = f"unshare --pid --mount --fork --mount-proc --kill-child {PROGRAM}"
+        with host.running(f"sh -c 'exec {first} cluster up -n 1 --foreground 2>{log}'"):
+            for event in ('"event":"process.ready"', '"event":"election.won"'):
+                wait_until(event, lambda e=event: e in log.read_text() or None, timeout_ms=20_000)

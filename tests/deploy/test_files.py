@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import subprocess
 import sys
@@ -67,8 +68,8 @@ def test_a_misspelt_key_is_an_error(tmp_path: Path) -> None:
     """Else the test above would test nothing."""
     text = (KUBERNETES / "disruption-budget.yaml").read_text()
     wrong = tmp_path / "wrong.yaml"
-    wrong.write_text(text.replace("maxUnavailable", "maxUnavailible"))
-    with pytest.raises(AssertionError, match="maxUnavailible"):
+    wrong.write_text(text.replace("minAvailable", "minAvailible"))
+    with pytest.raises(AssertionError, match="minAvailible"):
         check("--schemafile", SCHEMA, wrong)
 
 
@@ -108,7 +109,11 @@ def test_probes_ask_what_the_host_answers(pod: Any, tmp_path: Path) -> None:
 def test_pods_have_names_that_resolve_in_every_namespace(pod):
     """The policy admits clients of other namespaces, and they connect to the names in the log."""
     (container,) = pod["containers"]
-    fields = {one["name"]: one["valueFrom"]["fieldRef"]["fieldPath"] for one in container["env"]}
+    fields = {
+        one["name"]: one["valueFrom"]["fieldRef"]["fieldPath"]
+        for one in container["env"]
+        if "valueFrom" in one
+    }
     name = container["args"][container["args"].index("--host") + 1]
     service = read("service.yaml")["metadata"]["name"]
     expanded = re.sub(r"\$\((\w+)\)", lambda found: f"<{fields[found[1]]}>", name)
@@ -121,6 +126,12 @@ def test_probes_wait_as_long_as_an_answer_may_take(pod):
     for kind in ("startup", "liveness", "readiness"):
         timeout_ms = 1000 * container[f"{kind}Probe"].get("timeoutSeconds", 1)
         assert timeout_ms > HELLO_TIMEOUT_MS + TABLE_TIMEOUT_MS
+
+
+def test_evictions_leave_a_majority_of_any_number_of_replicas():
+    percent = int(read("disruption-budget.yaml")["spec"]["minAvailable"].removesuffix("%"))
+    for replicas in range(1, 10):
+        assert math.ceil(replicas * percent / 100) == replicas // 2 + 1
 
 
 def test_one_label_selects_the_pods() -> None:

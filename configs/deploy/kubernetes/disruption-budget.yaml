@@ -1,4 +1,4 @@
-# Never take two of three voters away at once, whatever the number of replicas.
+# Keep a majority, whatever the number of replicas: Kubernetes rounds the percentage up.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -6,7 +6,7 @@ metadata:
   labels:
     app.kubernetes.io/name: zraft
 spec:
-  maxUnavailable: 1
+  minAvailable: 51%
   selector:
     matchLabels:
       app.kubernetes.io/name: zraft

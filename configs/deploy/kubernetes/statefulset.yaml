@@ -53,6 +53,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            - name: ZRAFT_STORE_MAX_BYTES  # `cluster up` records it
+              value: 256MiB
           ports:
             - name: supervisor
               containerPort: 21000
@@ -88,7 +90,7 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 256Mi
+              memory: 1Gi  # for that quota: see max_bytes in configs/default.toml
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -7,6 +7,7 @@ import http.client
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cluster.harness import NAME, LiveCluster, live_cluster, wait_until
+from tests.cluster.machines import machines
 from tests.cluster.supervised import home
 from zraft import Client, clock
 from zraft.inputs.text import install_hint
@@ -332,3 +334,38 @@ def test_wrong_words_are_refused(tmp_path: Path) -> None:
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (3, "")
     assert "does not exist" in done.stderr
+
+
+def test_a_page_acts_on_its_own_cluster_whatever_its_directory_is_called(port):
+    with machines(1, in_process=True) as (host,):
+        host.zraft("cluster", "up", "-n", "1")
+        flags = ("-C", "trial", "--dir", str(host.home.parent / "default"), "--http", str(port))
+        host.environ["ZRAFT_HOME"] = host.home.name  # relative to the commands' directory
+        host.zraft("cluster", "up", "-n", "1", "--dashboard", *flags)
+        link = host.home / "trial"
+        try:
+            page = Page(f"127.0.0.1:{port}")
+            headers = {"X-Zraft-Token": read_tokens(link).act, "Origin": f"http://{page.address}"}
+            write = json.dumps({"verb": "write", "key": "k", "value": "v"})
+            assert page.post("/do", write, **headers)[0] == 200
+            assert host.zraft("kv", "get", "k", "-C", "trial") == "v\n"
+
+            link.rename(host.home / "renamed")
+            link.symlink_to("default")
+            status, _ = page.post("/do", write, **headers)
+            (host.home / "renamed").rename(link)
+            assert status == 403
+            host.zraft("kv", "get", "k", expect=4)
+        finally:
+            host.zraft("cluster", "down", "-C", "trial")
+
+
+def test_a_dashboard_whose_port_is_taken_says_so(port):
+    with machines(1, in_process=True) as (host,), socket.create_server(("127.0.0.1", port)):
+        host.zraft("cluster", "up", "-n", "1", "--http", str(port))
+
+        def names_the_cause():
+            said = host.zraft("dashboard", "--timeout", "500ms", expect=6)
+            return f"why: 127.0.0.1:{port} cannot be bound: Address already in use" in said or None
+
+        wait_until("the web process has failed", names_the_cause, timeout_ms=30_000)

@@ -24,7 +24,13 @@ from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.checks.refusals import check_platform
 from zraft.cluster.doctor.checkup import Check, Verdict, check_progress, refusal_advice
 from zraft.cluster.health.failures import last_copy_text
-from zraft.cluster.health.memory import OUT_OF_MEMORY, more_memory_advice
+from zraft.cluster.health.memory import (
+    OUT_OF_MEMORY,
+    configured_quota_bytes,
+    more_memory_advice,
+    node_memory,
+    shortage,
+)
 from zraft.cluster.supervisors.ownership import find_owner, was_contradicted
 from zraft.cluster.supervisors.record import (
     find_supervisor,
@@ -40,6 +46,7 @@ from zraft.storage.audit import audit_member
 from zraft.storage.directory import open_member
 from zraft.system import IS_LINUX, processes
 from zraft.system.files import fdatasync, fsync
+from zraft.system.memory import memory_limits
 from zraft.system.procfs import volatile_kind
 from zraft.topology.paths import (
     MAX_SOCKET_PATH_BYTES,
@@ -274,7 +281,17 @@ def check_clusters(environ: Mapping[str, str]) -> list[Check]:
             checks.append(msgspec.structs.replace(disk, name=f"cluster {name}"))
         if not cluster.members or _is_alive(directory, cluster):
             checks += check_progress(link, environ)
+        elif says := _memory_shortage(cluster):
+            checks.append(Check(name=f"cluster {name}", verdict="warn", says=says))
     return checks
+
+
+def _memory_shortage(cluster: ClusterFile) -> str:
+    """Return what a stopped cluster would lack under this process's limits, or nothing."""
+    limits = [limit._replace(used_bytes=0) for limit in memory_limits(os.getpid())]
+    memory = node_memory(limits, len(cluster.members), has_gateway=bool(cluster.etcd_listen))
+    quota_bytes = configured_quota_bytes(recorded_config(cluster))
+    return "" if memory is None else shortage(memory, quota_bytes)
 
 
 def _is_alive(directory: Path, cluster: ClusterFile) -> bool:

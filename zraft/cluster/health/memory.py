@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from zraft.cluster.health.quorum import Statuses
+from zraft.config import BUILT_IN_MACHINE, Config
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeMemory, NodeRow
 from zraft.system.memory import MACHINE, MemoryLimit
@@ -43,7 +44,7 @@ def node_memory(
 
 
 def memory_warnings(statuses: Statuses, rows: Mapping[str, NodeRow]) -> list[str]:
-    """Return a warning about the nodes that are short of memory, in the figures of the worst."""
+    """Return warnings about nodes that answer. Those that are short share that of the worst."""
     quota = max(map(_quota_bytes, filter(None, statuses.values())), default=0)  # any may lead
     short = {
         name: (row.memory.room_bytes, text)
@@ -52,7 +53,11 @@ def memory_warnings(statuses: Statuses, rows: Mapping[str, NodeRow]) -> list[str
         and (status := statuses.get(name)) is not None
         and (text := shortage(row.memory, quota, status.store_bytes))
     }
-    return [f"{' '.join(sorted(short))}: {min(short.values())[1]}"] if short else []
+    warnings = [f"{' '.join(sorted(short))}: {min(short.values())[1]}"] if short else []
+    for name, row in rows.items():
+        if statuses.get(name) and row.restarts and row.last_exit and row.last_exit.out_of_memory:
+            warnings.append(f"{name} ran out of memory, and was restarted; add memory")
+    return warnings
 
 
 def shortage(memory: NodeMemory, quota_bytes: int, store_bytes: int = 0) -> str:
@@ -66,7 +71,7 @@ def shortage(memory: NodeMemory, quota_bytes: int, store_bytes: int = 0) -> str:
     if quota_bytes > fitting and store_bytes > NEARLY * fitting:
         return (
             f"the store holds {_mib(store_bytes)}, and {room};"
-            f" add memory, or delete keys now and {lower}"
+            f" add memory, or delete keys now, run zraft kv compact, and {lower}"
         )
     if memory.used_bytes > NEARLY * memory.room_bytes:  # the quota does not count classes
         return (
@@ -85,6 +90,11 @@ def more_memory_advice(cluster: str) -> str:
         "raise the memory limit, and restart the container or service;"
         f" without one: zraft cluster down --here -C {cluster}, then zraft cluster up -C {cluster}"
     )
+
+
+def configured_quota_bytes(config: Config) -> int:
+    """Return the quota of the built-in store; 0 for another state machine."""
+    return config.store.max_bytes if config.machine.name == BUILT_IN_MACHINE else 0
 
 
 def _quota_bytes(status: NodeStatus) -> int:

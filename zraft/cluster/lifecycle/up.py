@@ -24,6 +24,7 @@ from zraft.cluster.checks.gateways import gateway_failure, gateway_warnings
 from zraft.cluster.checks.refusals import check_data_dir, check_nodes, check_platform, check_same
 from zraft.cluster.health.conditions import leader_status, unmet
 from zraft.cluster.health.failures import has_failed, why_not_serving
+from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.lifecycle.aliases import started_as
 from zraft.cluster.lifecycle.listing import list_clusters
 from zraft.cluster.lifecycle.readiness import wait_for_level, wait_for_objects, wait_for_replay
@@ -519,6 +520,8 @@ class UpOperation:
             repair = replace if result.leader else rescue
         elif first.progress:
             repair = "zraft cluster wait"
+        elif first.last_exit is not None and first.last_exit.out_of_memory:
+            repair = more_memory_advice(result.name)
         elif code in {1, EXIT_SOFTWARE} and has_failed(first) and not result.leader:
             repair = f"zraft doctor {quoted(result.directory)} --replay"  # is it an entry?
         return UpFailed(
