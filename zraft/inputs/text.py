@@ -2,28 +2,40 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import shlex
 import sys
 
+_PLAIN_ASCII = bytes(byte for byte in range(128) if byte not in b"?\\")
+_SINGLE_BYTES = codecs.charmap_build(  # U+FFFE leaves a byte out
+    bytes(range(256)).decode("ascii", "surrogateescape").replace("\\", "\ufffe")
+)
+
 
 def printable(text: str) -> str:
     """Return `text` with control characters escaped, so that it cannot control a terminal."""
-    return text if text.isprintable() else _with_escapes(text).replace("\0", "\\")
+    if text.isprintable():
+        return text
+    parts = (part.split("'") for part in text.split("\\"))  # `repr` would escape these two as well
+    return "\\".join(["'".join([repr(one)[1:-1] for one in part]) for part in parts])
 
 
 def printable_bytes(data: bytes) -> str:
-    r"""Do what `printable` does for UTF-8. Other bytes become `\xff`."""
-    text = data.decode(errors="surrogateescape")  # "backslashreplace" makes an exception for each
-    if text.isprintable():
-        return text
-    return _with_escapes(text).replace("\\udc", "\\x").replace("\0", "\\")
+    r"""Do what `printable` does for UTF-8. Other bytes become `\xff`.
 
-
-def _with_escapes(text: str) -> str:
-    """Escape what is not printable. The text's own backslashes become NUL, to tell them apart."""
-    literal = repr('"' + text)[2:-1]  # with that, `repr` always chooses single quotes
-    return literal.replace("\\\\", "\0").replace("\\'", "'")
+    The handler "backslashreplace" makes an exception for each of those, which takes far longer.
+    """
+    try:
+        return printable(data.decode())
+    except UnicodeDecodeError:
+        text = data.decode(errors="surrogateescape")
+    # Single bytes are escaped in one go. Meanwhile a "?" stands for each other character.
+    singles, _ = codecs.charmap_encode(text, "replace", _SINGLE_BYTES)
+    template = singles.decode("latin-1").encode("unicode_escape").decode()
+    others = text.encode(errors="ignore").translate(None, _PLAIN_ASCII).decode()
+    shown = [one if one.isprintable() else repr(one)[1:-1] for one in others]
+    return template.replace("%", "%%").replace("?", "%s") % tuple(shown)
 
 
 def quoted(word: str | bytes | os.PathLike[str]) -> str:

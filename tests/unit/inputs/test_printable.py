@@ -4,7 +4,7 @@ import random
 
 from zraft.inputs.text import printable, printable_bytes
 
-PIECES = [*"\\'\"\0\n\x1b\x85é\u200b中\U000e0001\udc80\ud800 ", "udc80", "x00"]
+PIECES = [*"\\'\"\0\n\x1b\x85é\u200b中\U000e0001\udc80\ud800\ufffe\t\x7f ?%", "%s", "udc80", "x00"]
 
 
 def one_by_one(text):
