@@ -42,6 +42,15 @@ class KeyOrder:
         """Return the smallest key, or None if there is none."""
         return self._runs[0][0] if self._runs else None
 
+    def intern(self, key: bytes) -> bytes:
+        """Return the set's own object for a key, or else the key."""
+        at = bisect_left(self._lasts, key)
+        if at == len(self._runs):
+            return key
+        run = self._runs[at]
+        own = run[bisect_left(run, key)]
+        return own if own == key else key
+
     def pieces(self) -> list[list[bytes]]:
         """Return all runs, so that you can free them one by one after the order is gone."""
         return [*self._runs]

@@ -117,9 +117,10 @@ class Keyspace:
             leases[lease_id].keys.append(key)
             if pace.ends_step():
                 yield
+        parts = self.items.parts
         for block in history.blocks:
             for (key, _), revision in zip(block.changes, block.revisions, strict=True):
-                if key not in self.items:
+                if key not in parts[hash(key) % PARTS]:
                     if key not in self._gone:
                         self._gone_order.add(key)
                     self._gone[key] = _deleted(revision)

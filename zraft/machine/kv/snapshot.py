@@ -32,7 +32,7 @@ import msgspec
 
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Steps
-from zraft.machine.kv.history import MAX_CHANGES, VERSION, Block, Bounds, Change, History
+from zraft.machine.kv.history import MAX_CHANGES, Block, Bounds, Change, History
 from zraft.machine.kv.items import Items, Stored, to_item, to_stored
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LeaseKind, Leases
@@ -264,11 +264,17 @@ class SnapshotDecoder:
             last = row[0]
 
     def history(
-        self, hash_of: Callable[[bytes, bytes, int, int], int], shared: OldState | None
+        self,
+        hash_of: Callable[[bytes, bytes, int, int], int],
+        keys: KeyOrder,
+        shared: OldState | None,
     ) -> Steps[History]:
-        """Return the history, which comes after the items; `hash_of`: see `keyspace.item_hash`."""
+        """Return the history, which comes after the items; `hash_of`: see `keyspace.item_hash`.
+
+        As in the store that was saved, changes share the objects of `keys`, and of their revision.
+        """
         compacted, blocks, *bounds = self._numbers(7 if self.header.format >= FORMAT else 6)
-        history, pace = None, StepCounter()
+        history, pace, revision = None, StepCounter(), 0
         for _ in range(blocks):
             first, began_ms, changes = self._numbers(3)
             if history is None:
@@ -280,16 +286,22 @@ class SnapshotDecoder:
                 fields = next(self._values, None)
                 if type(fields) is not list or len(fields) < 2 or type(fields[1]) is not bytes:
                     raise DecodeError("a change in a snapshot is an array of two or more")
-                _naturals(fields[:1])
-                old = None
+                if type(fields[0]) is not int or fields[0] < 0:
+                    raise DecodeError(_NOT_NATURAL)
+                if fields[0] != revision:
+                    revision = fields[0]
+                key, value = keys.intern(fields[1]), b""
+                stored: Stored | None = None
                 if len(fields) > 2:
-                    key, value, create, mod, version, lease = _row(fields[1:])
+                    _, value, create, mod, version, lease = _row(fields[1:])
                     hashed = hash_of(key, value, mod, lease) if version else 0
                     old = value, create, mod, version, lease, hashed
-                stored = to_stored(old) if old and old[VERSION] else old  # as `Keyspace` has it
-                change = (fields[1], stored), fields[0]
-                history.open.add(*(change if shared is None else shared.change(*change)))
-                if pace.ends_step(0 if old is None else len(old[0])):
+                    stored = to_stored(old) if version else old  # as `Keyspace` has it
+                if shared is None:
+                    history.open.add((key, stored), revision)
+                else:
+                    history.open.add(*shared.change((key, stored), revision))
+                if pace.ends_step(len(value)):
                     yield
         if history is None:
             raise DecodeError("a snapshot's history has no block")

@@ -379,7 +379,7 @@ class KV:
         reader, shared = SnapshotDecoder(chunks), self._keys.to_share()
         keys = yield from Keyspace.restored(reader.items(), shared)
         if reader.header.format > WITHOUT_HISTORY:
-            history = yield from reader.history(item_hash, shared)
+            history = yield from reader.history(item_hash, keys.order, shared)
             leases = yield from reader.leases()
             yield from keys.adopt_history(history, leases)
         reader.end()

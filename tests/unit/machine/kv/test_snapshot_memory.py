@@ -76,6 +76,15 @@ def test_a_restore_adds_little_memory_if_few_keys_changed(value_bytes, share, us
     assert follower.kv._keys is not old
 
 
+def test_a_store_is_no_larger_after_a_restart(used_bytes):
+    store, restarted = Store(), Store()
+    empty_bytes = used_bytes()
+    write(store, range(KEYS), 10)
+    state_bytes = used_bytes() - empty_bytes
+    restarted.kv.restore(store.kv.snapshot())
+    assert used_bytes() - empty_bytes - state_bytes < 1.05 * state_bytes
+
+
 @pytest.mark.parametrize("seed", range(12))
 def test_the_old_state_never_shows_in_the_new_one_and_outlives_a_failed_restore(seed):
     """Even if the two have different values at the same revisions."""
