@@ -31,7 +31,7 @@ from zraft.system.processes import open_pidfd
 
 BLOB_BYTES = 64 << 10  # of one response
 MAX_SNAPSHOTS = 4  # at a time: each has a process and a scratch file
-FIRST_POLL_S, LONGEST_POLL_S = 0.01, 0.2
+FIRST_POLL_S, LONGEST_POLL_S = 0.01, 0.05
 REASON_CHARACTERS = 1_000
 
 

@@ -8,6 +8,7 @@ without a name, which the kernel frees however this process ends.
 from __future__ import annotations
 
 import argparse
+import gc
 import shutil
 import struct
 import sys
@@ -35,6 +36,7 @@ PREAMBLE = struct.Struct(">QQ")
 
 EXIT_MORE_THAN_STORE = 3
 READ_ATTEMPTS = 5  # the node may replace its snapshot while it is read
+BUFFER_BYTES = 256 << 10
 ROOM_FACTOR = 3  # in sizes of the node's snapshot: the scratch file, the node's next one, its log
 
 BOOKKEEPING = frozenset({SESSIONS, ACCESS, MOVED, MOVED_TO})
@@ -65,7 +67,10 @@ def export(snapshots: Path, scratch: Path, out: BinaryIO) -> None:
         found = SnapshotDirectory(snapshots, OS_FILES).snapshots()
         if not found:
             raise StorageError(f"{snapshots} holds no snapshot", try_="the same call again")
-        with DiskStep("write", scratch), tempfile.TemporaryFile(dir=scratch) as file:
+        with (
+            DiskStep("write", scratch),
+            tempfile.TemporaryFile(buffering=BUFFER_BYTES, dir=scratch) as file,
+        ):
             try:
                 meta = read_snapshot_meta(found[-1])
                 _require_room(scratch, ROOM_FACTOR * meta.size_bytes)
@@ -147,6 +152,7 @@ def main() -> int:
     arguments = parser.parse_args()
     if not end_with_parent(arguments.parent):
         return 1
+    gc.disable()  # the rows have no cycles, and would be visited again and again
     try:
         export(arguments.snapshots, arguments.scratch, sys.stdout.buffer)
     except ZraftError as error:

@@ -10,6 +10,7 @@ sizes of its values alone, and again while it is written.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from operator import itemgetter
 from typing import NamedTuple
 
 from zraft.storage.etcd_snapshots import layout
@@ -24,6 +25,7 @@ MIN_CHILDREN = 2  # bbolt panics when it rebalances a branch with fewer
 FREELIST = layout.FIRST_DATA_PAGE
 
 _ELEMENT_BYTES = layout.LEAF_ELEMENT.size  # that of a branch has the same size
+_KEY, _SIZE = itemgetter(0), itemgetter(2)  # of a row
 
 
 class _Node(NamedTuple):
@@ -52,7 +54,8 @@ class _Tree:
 
     def _add(self, rows: list[Row], height: int) -> Iterator[_Node]:
         """Yield a node, and the ancestors that it fills."""
-        size_bytes = PAGE_HEADER.size + sum(_ELEMENT_BYTES + len(k) + size for k, _, size in rows)
+        data_bytes = sum(map(len, map(_KEY, rows))) + sum(map(_SIZE, rows))
+        size_bytes = PAGE_HEADER.size + len(rows) * _ELEMENT_BYTES + data_bytes
         node = _Node(self._next_page, -(-size_bytes // PAGE_BYTES), height == 0, rows)
         self._next_page += node.pages
         yield node

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 from zraft.errors import DecodeError
+from zraft.storage.etcd_snapshots import layout
 
 _NUMBER, _BYTES = 0, 2  # wire types
 _FIXED_BYTES = {1: 8, 5: 4}  # by wire type
+_CREATED, _MODIFIED = bytes([layout.CREATE_REVISION << 3]), bytes([layout.MOD_REVISION << 3])
 _MASK = (1 << 64) - 1
 
 
@@ -71,9 +75,34 @@ def number_field(field: int, number: int) -> bytes:
     return _tagged(field << 3, number) if number else b""
 
 
+def encode_key_value(
+    key: bytes, value: bytes, created: int, modified: int, version: int, lease: int
+) -> bytes:
+    """Encode an mvccpb.KeyValue. An export does this for every key."""
+    head, middle, tail = _framing(len(key), version, len(value), lease)
+    first = _to_varint(created)
+    last = first if modified == created else _to_varint(modified)
+    return b"".join((head, key, _CREATED, first, _MODIFIED, last, middle, value, tail))
+
+
+@lru_cache(maxsize=4_096)  # most keys differ only in their revisions
+def _framing(key_bytes: int, version: int, value_bytes: int, lease: int) -> tuple[bytes, ...]:
+    """Return what precedes the key, what precedes the value, and what follows it."""
+    length = _tagged(layout.VALUE << 3 | _BYTES, value_bytes) if value_bytes else b""
+    return (
+        _tagged(layout.KEY << 3 | _BYTES, key_bytes),
+        number_field(layout.KEY_VERSION, version) + length,
+        number_field(layout.LEASE, lease),
+    )
+
+
 def _tagged(tag: int, number: int) -> bytes:
-    """Return a tag of one byte, and a number as a varint."""
-    encoded = [tag]
+    """Return a tag of one byte, and a number."""
+    return b"%c%b" % (tag, _to_varint(number))
+
+
+def _to_varint(number: int) -> bytes:
+    encoded = []
     while number > 0x7F:
         encoded.append(number & 0x7F | 0x80)
         number >>= 7

@@ -13,7 +13,7 @@ from typing import BinaryIO
 from zraft.storage.etcd_snapshots import layout
 from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, encode_role, encode_user
 from zraft.storage.etcd_snapshots.bolt_writer import BoltWriter
-from zraft.storage.etcd_snapshots.records import bytes_field, number_field
+from zraft.storage.etcd_snapshots.records import bytes_field, encode_key_value, number_field
 from zraft.storage.etcd_snapshots.spool import SortedTable, Spool
 
 BUCKETS = (
@@ -50,16 +50,9 @@ class EtcdSnapshotWriter:
         self, key: bytes, value: bytes, created: int, modified: int, version: int, lease: int
     ) -> None:
         """Add a key, with its create and mod revision."""
-        fields = (
-            bytes_field(layout.KEY, key),
-            number_field(layout.CREATE_REVISION, created),
-            number_field(layout.MOD_REVISION, modified),
-            number_field(layout.KEY_VERSION, version),
-            bytes_field(layout.VALUE, value),
-            number_field(layout.LEASE, lease),
-        )
+        record = encode_key_value(key, value, created, modified, version, lease)
         # The changes of one revision need distinct numbers, but not consecutive ones.
-        self._keys.put(_revision(modified, self._count), b"".join(fields))
+        self._keys.put(_revision(modified, self._count), record)
         self._count += 1
         if modified == self.revision:
             self._last_puts.add(key)
