@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
@@ -67,8 +66,8 @@ def test_a_cluster_is_restored_and_another_is_made_of_one_survivor(tmp_path: Pat
 
 @pytest.mark.local_paths
 def test_the_state_is_loaded_only_if_the_node_cannot_take_a_snapshot(tmp_path, monkeypatch) -> None:
-    loads = Mock(wraps=backups.replay)
-    monkeypatch.setattr(backups, "replay", loads)
+    loads, load = [], backups.save_backup
+    monkeypatch.setattr(backups, "save_backup", lambda *a, **k: loads.append(a) or load(*a, **k))
     with live_cluster(1, settings=STEADY) as live:
         zraft = InProcessShell(live)
         for failures in range(2):
@@ -76,5 +75,5 @@ def test_the_state_is_loaded_only_if_the_node_cannot_take_a_snapshot(tmp_path, m
             path = tmp_path / f"{failures}.zbak"
             zraft.run("backup", "save", str(path))
             assert backups.verify_backup(path).meta.index > written["index"]
-            assert loads.call_count == failures
+            assert len(loads) == failures
             (live.directory / "n1" / "snap" / WRITING_NAME).mkdir(exist_ok=True)

@@ -3,12 +3,18 @@
 import os
 import subprocess
 from contextlib import ExitStack
-from unittest.mock import Mock
 
 import psutil
 import pytest
 
 from zraft.system import portable, reaper
+
+
+def raising(error):
+    def method(_process):
+        raise error
+
+    return method
 
 
 def test_the_start_of_a_process_does_not_depend_on_its_hash(monkeypatch):
@@ -22,11 +28,11 @@ def test_the_start_of_a_process_does_not_depend_on_its_hash(monkeypatch):
 @pytest.mark.parametrize("error", [SystemError(), OSError(0, ""), psutil.AccessDenied()])
 def test_a_hidden_command_line_is_no_error(monkeypatch, error):
     for method in ("cmdline", "name"):
-        monkeypatch.setattr(psutil.Process, method, Mock(side_effect=error))
+        monkeypatch.setattr(psutil.Process, method, raising(error))
     assert (portable.read_command(os.getpid()), portable.read_name(os.getpid())) == ([], "?")
 
 
-@pytest.mark.parametrize("environ", [Mock(return_value={}), Mock(side_effect=SystemError)])
+@pytest.mark.parametrize("environ", [lambda _: {}, raising(SystemError())])
 @pytest.mark.parametrize("group", [0, None], ids=["its own group", "at a terminal"])
 def test_the_reaper_finds_an_orphan_with_a_hidden_environment(monkeypatch, environ, group):
     """And no other, such as this process, or its other child."""
