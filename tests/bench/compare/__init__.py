@@ -9,6 +9,7 @@ rates        zraft's own client against peers and other commits, and how it scal
 gateway      the etcd gateway against etcd: rates and memory
 kubernetes   kube-apiserver on both
 restore      a snapshot of etcd, restored by both
+large        a large store in both: snapshots, scans, backups, restarts
 threads      threads that share a client
 startup      the start of a command, a node and a cluster, against a release
 outages      restarts, failovers, handovers and snapshots
@@ -19,7 +20,8 @@ contenders   the interface of a system under test; zraft at any commit, and the 
 holder       a process that runs the cluster of a given commit
 syncobj      PySyncObj
 servers      etcd, or zraft with its gateways
-h2load       puts and gets for those
+pairs        a leader and a learner of either, for a large store
+h2load       puts and gets for servers
 objects      guarded puts, watches and paged lists for those
 channel      their gRPC client
 shell        zraft's command line

@@ -18,6 +18,7 @@ from tests.bench.command import EXIT_CHECK_FAILED, natural, positive, write
 from tests.bench.compare import (
     gateway,
     kubernetes,
+    large,
     outages,
     page,
     rates,
@@ -64,6 +65,8 @@ PARTS = {
     "logs": Part(tools.logs, rounds=1),
     "checker": Part(tools.checker, rounds=1),
     "restore": Part(restore.restore, rounds=1),
+    "large": Part(large.large, rounds=3),
+    "tenfold": Part(large.tenfold, rounds=1),
     "memory": Part(gateway.memory, rounds=1),
     "kubernetes": Part(kubernetes.kubernetes, rounds=2),
     "before": Part(rates.before, is_on_page=False),

@@ -144,13 +144,13 @@ def _event_delays(samples: Samples) -> dict[str, dict[str, list[float]]]:
 def _figures(figures: Mapping[str, Mapping[str, Sequence[float]]]) -> str:
     columns = [*next(iter(figures.values()))]
     rows = [
-        [name, *(figure(median(cells[column])) for column in columns)]
+        [name, *(figure(median(cells[column])) if column in cells else "" for column in columns)]
         for name, cells in figures.items()
     ]
     for other in {"etcd", "release"} & {*columns}:
         columns.append(f"zraft ÷ {other}")
         for row, cells in zip(rows, figures.values(), strict=True):
-            row.append(_ratio(cells["zraft"], cells[other]))
+            row.append(_ratio(cells["zraft"], cells[other]) if other in cells else "")
     return _table(["", *columns], rows)
 
 

@@ -24,9 +24,9 @@ sys.exit(code)
 """A child's peak memory starts at that of its parent, so the parent has to be a small process."""
 
 
-def command_line(words: Sequence[str]) -> list[str]:
+def command_line(words: Sequence[str], cluster: str = NAME) -> list[str]:
     """Return a command for the benchmark's cluster."""
-    return [str(Path(sys.executable).with_name("zraft")), "-C", NAME, *words]
+    return [str(Path(sys.executable).with_name("zraft")), "-C", cluster, *words]
 
 
 def type_command(

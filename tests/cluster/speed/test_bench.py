@@ -80,6 +80,21 @@ def test_compare_prints_a_document_and_leaves_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.needs("etcd")
+@pytest.mark.needs("etcdctl")
+def test_the_rows_of_a_large_store_are_measured_for_both(tmp_path: Path) -> None:
+    """The part itself checks that each follower got a snapshot."""
+    words = ["compare", "large", "--scale=0.005", "--rounds=1", "--json", "--print-only"]
+    with bench(words, tmp_path) as process:
+        out, err = process.communicate(timeout=RUN_S)
+    assert process.returncode == 0, err.decode()
+    *rows, step = msgspec.json.decode(out, type=dict[str, Result])["large"].figures.values()
+    assert all(min(row["zraft"] + row["etcd"]) > 0 for row in rows)
+    assert step["zraft"][0] > 0
+    assert running_in(tmp_path) == list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.thorough
 def test_the_loads_of_kubernetes_write_as_often_as_they_report(tmp_path: Path) -> None:
     """They check guards, events and pages themselves. With no time, each makes one request."""
     count = PAGE_KEYS + 1
