@@ -15,7 +15,7 @@ import sys
 import tempfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import BinaryIO
+from typing import IO
 
 from zraft.errors import DecodeError, StorageError, ZraftError, say_last_words
 from zraft.machine.kv.snapshot import WITHOUT_HISTORY, SnapshotDecoder
@@ -56,7 +56,7 @@ class MoreThanStoreError(ZraftError):
         )
 
 
-def export(snapshots: Path, scratch: Path, out: BinaryIO) -> None:
+def export(snapshots: Path, scratch: Path, out: IO[bytes]) -> None:
     """Write the preamble and the file, from the newest snapshot in the directory `snapshots`.
 
     Raises:
@@ -90,7 +90,7 @@ def export(snapshots: Path, scratch: Path, out: BinaryIO) -> None:
     )
 
 
-def collect(sections: Iterable[Chunk], scratch: BinaryIO) -> EtcdSnapshotWriter:
+def collect(sections: Iterable[Chunk], scratch: IO[bytes]) -> EtcdSnapshotWriter:
     """Read a replica's state to its end, and return a writer with its keys, leases and users."""
     user_chunks: list[bytes] = []
     decoder = SnapshotDecoder(_store_chunks(sections, user_chunks))

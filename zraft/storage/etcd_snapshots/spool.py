@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 import os
 from collections.abc import Iterator
-from typing import BinaryIO
+from typing import IO
 
 import msgspec
 
@@ -25,7 +25,7 @@ _decode_block = msgspec.msgpack.Decoder(list[Row]).decode
 class Spool:
     """An append-only scratch file. Its methods raise OSError."""
 
-    def __init__(self, file: BinaryIO) -> None:
+    def __init__(self, file: IO[bytes]) -> None:
         """`file` must be empty and buffered."""
         self._file = file
         self._size_bytes = self._flushed_bytes = 0

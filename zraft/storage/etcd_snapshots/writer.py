@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from typing import BinaryIO
+from typing import IO
 
 from zraft.storage.etcd_snapshots import layout
 from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, encode_role, encode_user
@@ -36,7 +36,7 @@ class EtcdSnapshotWriter:
     Lease ids have no sign here: those from 2**63 on are etcd's negative ones.
     """
 
-    def __init__(self, scratch: BinaryIO, revision: int) -> None:
+    def __init__(self, scratch: IO[bytes], revision: int) -> None:
         """`scratch` is an empty, buffered file. It grows to about the size of the snapshot."""
         self.revision = revision
         self._spool = Spool(scratch)
