@@ -163,7 +163,8 @@ def test_a_union_covers_exactly_the_keys_of_its_ranges():
 
     for _ in range(500):
         ranges = [one for _ in range(5) if members(one := draw_range(rng))]
-        union, inside, keys = KeySet(ranges), members(*ranges), sorted(rng.sample(probes, 3))
+        union = KeySet(ranges[:2], [KeySet([one]) for one in ranges[2:]])
+        inside, keys = members(*ranges), sorted(rng.sample(probes, 3))
         if wanted := members(asked := draw_range(rng)):
             assert union.covers(*asked) == (wanted <= inside), (ranges, asked)
         assert union.covers_each(keys) == union.covers_sorted(KeyOrder(keys)) == ({*keys} <= inside)

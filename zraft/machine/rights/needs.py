@@ -7,7 +7,6 @@ about the keys. Whatever `needs_of` does not list is for admins.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import starmap
 from typing import NamedTuple
 
 import msgspec
@@ -96,14 +95,18 @@ def _needs_of_txn(txn: kv.Txn) -> Needs:
 
 def permits(rights: Rights, needs: Needs, keys_of: KeysOfLease | None = None) -> bool:
     """Return whether rights suffice. Without `keys_of`, a lease may have any key."""
-    readable, writable = rights.readable, rights.writable
-    return rights.is_admin or (
-        not needs.is_admin
-        and all(starmap(readable.covers, needs.reads))
-        and all(starmap(writable.covers, needs.writes))
-        and (not needs.read_leases or _covers_leases(readable, needs.read_leases, keys_of))
-        and (not needs.written_leases or _covers_leases(writable, needs.written_leases, keys_of))
-    )
+    if rights.is_admin or needs.is_admin:
+        return rights.is_admin
+    for start, end in needs.reads:
+        if not rights.readable.covers(start, end):
+            return False
+    for start, end in needs.writes:
+        if not rights.writable.covers(start, end):
+            return False
+    read, written = needs.read_leases, needs.written_leases
+    if read and not _covers_leases(rights.readable, read, keys_of):
+        return False
+    return not written or _covers_leases(rights.writable, written, keys_of)
 
 
 def _covers_leases(keys: KeySet, leases: Sequence[int], keys_of: KeysOfLease | None) -> bool:

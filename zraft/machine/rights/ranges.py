@@ -42,20 +42,31 @@ def interval(start: bytes, end: bytes | None) -> tuple[bytes, bytes]:
 
 
 class KeySet:
-    """A union of ranges. Those that overlap or adjoin are merged."""
+    """A union of ranges and of other sets. It shares those: thousands of users may have a role."""
 
-    def __init__(self, ranges: Iterable[KeyRange]) -> None:
-        self._edges: list[bytes] = []  # starts and ends in turn, ascending
+    def __init__(self, ranges: Iterable[KeyRange], others: Iterable["KeySet"] = ()) -> None:
+        edges: list[bytes] = []  # starts and ends in turn, ascending
         for start, end in sorted(interval(*one) for one in ranges):
-            if self._edges and start <= self._edges[-1]:
-                self._edges[-1] = max(end, self._edges[-1])
+            if edges and start <= edges[-1]:
+                edges[-1] = max(end, edges[-1])
             else:
-                self._edges += start, end
+                edges += start, end
+        self._parts: list[list[bytes]] = [edges] if edges else []
+        self._parts += [part for other in others for part in other._parts]
+
+    def _end_of(self, key: bytes) -> bytes:
+        """Return the end of a range that holds a key; empty if none does."""
+        for edges in self._parts:
+            if (at := bisect_right(edges, key)) % 2:
+                return edges[at]
+        return b""
 
     def covers(self, start: bytes, end: bytes | None) -> bool:
         """Return whether a whole range is in the set. An empty one counts as its start."""
-        at = bisect_right(self._edges, start or _FIRST_KEY)
-        return at % 2 == 1 and (end is None or (end or _PAST_ALL_KEYS) <= self._edges[at])
+        reached = self._end_of(start or _FIRST_KEY)
+        while end is not None and reached and reached < (end or _PAST_ALL_KEYS):
+            reached = self._end_of(reached)
+        return reached != b""
 
     def covers_each(self, keys: Sequence[bytes]) -> bool:
         """Return whether one or more keys are all in the set. Usually one range has them all."""
@@ -65,22 +76,25 @@ class KeySet:
         """Do the same with one step for each range that has any of the keys."""
         key = keys.first()
         while key is not None:
-            at = bisect_right(self._edges, key)
-            if at % 2 == 0:
+            if not (end := self._end_of(key)):
                 return False
-            key = next(keys.range(self._edges[at], b""), None)
+            key = next(keys.range(end, b""), None)
         return True
 
 
 class Rights:
-    """All that a user may do."""
+    """All that some rights and roles permit."""
 
-    def __init__(self, rights: Sequence[Right], *, is_admin: bool = False) -> None:
+    def __init__(
+        self, rights: Sequence[Right], roles: Sequence["Rights"] = (), *, is_admin: bool = False
+    ) -> None:
         if is_admin:
             rights = [Right(*ALL_KEYS, Mode.READWRITE)]
         self.is_admin = is_admin
-        self.readable = KeySet(one[:2] for one in rights if one.mode & Mode.READ)
-        self.writable = KeySet(one[:2] for one in rights if one.mode & Mode.WRITE)
+        reads = [one[:2] for one in rights if one.mode & Mode.READ]
+        writes = [one[:2] for one in rights if one.mode & Mode.WRITE]
+        self.readable: KeySet = KeySet(reads, (role.readable for role in roles))
+        self.writable: KeySet = KeySet(writes, (role.writable for role in roles))
 
 
 ADMIN = Rights((), is_admin=True)

@@ -22,5 +22,6 @@ LOCKS_OUT = "invalid auth management"
 
 EMPTY_RANGE = "the range of a right holds no key"
 LONG_NAME = "the name of a user or role has at most 256 bytes"
+MANY_ROLES = "a user has at most 128 roles"
 FULL = "a cluster has at most 10000 users, 10000 roles and 20000 rights, of 3 MiB together"
 MALFORMED = "not a request about users, or one with an oversized field"

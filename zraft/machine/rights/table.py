@@ -24,8 +24,9 @@ from zraft.protocol.entries import pack
 
 FORMAT = 1
 MAX_USERS = MAX_ROLES = 10_000
-MAX_RIGHTS = 20_000  # of all roles; merging those of one user must not cost a heartbeat
+MAX_RIGHTS = 20_000  # of all roles; merging those of one must not cost a heartbeat
 MAX_BYTES = 3 << 20  # of all records, so that each answer fits into a frame
+MAX_ROLES_OF_USER = 128  # a check may look at each
 MAX_NAME_BYTES = 256
 CHUNK_RECORDS = 500
 
@@ -43,7 +44,7 @@ class UserTable:
         self._last_id = ANONYMOUS
         self._secret = b""
         self._sum = self._size_bytes = self._right_count = 0
-        self._merged: dict[tuple[str, ...], Rights] = {}  # by roles; only `rights_of` fills it
+        self._merged: dict[tuple[str, ...], Rights] = {}  # by roles; only `_merge` fills it
 
     @property
     def is_enabled(self) -> bool:
@@ -61,10 +62,16 @@ class UserTable:
         if user is None:
             is_unchecked = not user_id or (user_id == ANONYMOUS and not self._secret)
             return ADMIN if is_unchecked else None
-        rights = self._merged.get(user.roles)
-        if rights is None:
-            rights = ADMIN if ROOT in user.roles else Rights(self._granted(user))
-            self._merged[user.roles] = rights
+        return self._merged.get(user.roles) or self._merge(user.roles)
+
+    def _merge(self, roles: tuple[str, ...]) -> Rights:
+        if ROOT in roles:
+            rights = ADMIN
+        elif len(roles) == 1:
+            rights = Rights(self.roles[roles[0]].rights)
+        else:
+            rights = Rights((), [self._merged.get((one,)) or self._merge((one,)) for one in roles])
+        self._merged[roles] = rights
         return rights
 
     def _granted(self, user: User) -> list[Right]:
@@ -114,7 +121,9 @@ class UserTable:
                 self._swap_user(user, replace(user, password_id=password_id, password_hash=hashed))
             case messages.GrantRole(_, role):
                 _require(role == ROOT or role in self.roles, refusals.ROLE_NOT_FOUND)
-                self._swap_user(user, replace(user, roles=tuple(sorted({*user.roles, role}))))
+                roles = tuple(sorted({*user.roles, role}))
+                _require(len(roles) <= MAX_ROLES_OF_USER, refusals.MANY_ROLES)
+                self._swap_user(user, replace(user, roles=roles))
             case messages.RevokeRole(_, role):
                 _require(role in user.roles, refusals.ROLE_NOT_GRANTED)
                 self._swap_user(user, _without(user, role))
@@ -138,6 +147,7 @@ class UserTable:
                 _require(all(start < end for start, end in rights), refusals.EMPTY_RANGE)
                 self._swap_role(role, Role(role.name, tuple(rights[at] for at in sorted(rights))))
             case messages.RevokeRights(_, ranges):
+                _require(len(ranges) <= MAX_RIGHTS, refusals.FULL)
                 revoked = {interval(*one) for one in ranges}
                 left = [one for one in role.rights if interval(one.start, one.end) not in revoked]
                 _require(len(left) + len(revoked) == len(role.rights), refusals.RIGHT_NOT_GRANTED)
@@ -148,7 +158,8 @@ class UserTable:
         if old is not None:
             del self.users[old.name], self.by_id[old.id]
             self.by_id.pop(old.password_id, None)
-            self._merged.pop(old.roles, None)  # it may have been the last with these
+            if len(old.roles) > 1:
+                self._merged.pop(old.roles, None)  # it may have been the last with these
         if new is not None:
             self.users[new.name] = self.by_id[new.id] = self.by_id[new.password_id or new.id] = new
             self._last_id = max(self._last_id, new.id, new.password_id)

@@ -155,6 +155,10 @@ def test_the_table_has_limits_and_its_answers_fit_into_a_frame():
     for change in m.AddUser("x"), m.AddRole("x"), m.GrantRights("role-1", rights[:1]):
         with pytest.raises(CommandError, match=refusals.FULL):
             users.change(change)
+    for number in range(table.MAX_ROLES_OF_USER):
+        users.change(m.GrantRole("user-0", f"role-{number}"))
+    with pytest.raises(CommandError, match=refusals.MANY_ROLES):
+        users.change(m.GrantRole("user-0", "root"))
     assert table.UserTable.thaw(users.freeze()).digest == users.digest
     assert table.MAX_BYTES < MAX_RESULT_BYTES
 
@@ -165,4 +169,4 @@ def test_the_replicated_bytes_of_level_7_stay():
     log.change(*ENABLE)
     texts = sorted(text for name, text in vars(refusals).items() if name.isupper())
     users = log.replica.users
-    assert crc32(pack([texts, users.digest, *users.freeze(), *log.payloads[1:]])) == 403334927
+    assert crc32(pack([texts, users.digest, *users.freeze(), *log.payloads[1:]])) == 4026368681
