@@ -6,7 +6,9 @@ from collections.abc import Sequence
 
 _EQUIVALENTS = {
     "alarm": "cluster status",
-    "auth": "key",
+    "auth disable": "user disable-auth",
+    "auth enable": "user enable-auth",
+    "auth": "user list",
     "check perf": "bench run",
     "compaction": "kv compact",
     "defrag": "snapshot take all",
@@ -18,11 +20,15 @@ _EQUIVALENTS = {
     "member remove": "node remove",
     "member": "node",
     "move-leader": "node transfer-leadership",
-    "role": "key",
+    "role get": "role show",
+    "role grant-permission": "role grant",
+    "role revoke-permission": "role revoke",
     "snapshot restore": "backup restore",
     "snapshot save": "backup save",
     "snapshot status": "backup verify",
-    "user": "key",
+    "user get": "user show",
+    "user grant-role": "user grant",
+    "user revoke-role": "user revoke",
 }
 
 

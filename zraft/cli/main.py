@@ -30,7 +30,7 @@ zraft {__version__}: Raft with real processes. Start a cluster, then kill its le
   node      list kill stop start pause resume    lease   grant renew revoke show list
             restart add remove replace inspect   logs    tail wait   config  init validate show
   fault     partition drop disk-slow clock heal  check   run file    bench   run failover
-  snapshot  take list show   sim  run replay explore play   backup  save verify restore
+  snapshot  take list show   sim  run replay explore play   backup  save verify restore   user  role
 Help: zraft help cluster  Learn: zraft lab next  More: run lock elect trace explain key host doctor
 """
 
@@ -49,6 +49,8 @@ NOUNS = (
     "snapshot",
     "backup",
     "key",
+    "user",
+    "role",
     "host",
     "config",
     "completion",

@@ -40,6 +40,7 @@ from zraft.machine.kv.commands import (
 )
 from zraft.machine.levels import decode_class_version, decode_level
 from zraft.machine.objects.calls import describe_call
+from zraft.machine.rights.messages import decode_change
 from zraft.machine.session_ops import SessionOp, decode_op
 from zraft.protocol.entries import Entry, decode_configuration, decode_entry
 
@@ -80,6 +81,10 @@ def describe_entry(payload: bytes, names: Names) -> EntryDescription:
         text = _describe_level(entry.body)
     elif entry.type == EntryType.ACCESS:
         text = _describe_access(entry.body)
+    elif entry.type == EntryType.USERS:
+        text = _describe_users(entry.body)
+    if entry.user:
+        text = f"{text} (user {entry.user})"
     if entry.session:
         text = f"{text} (session {entry.session:x} seq {entry.sequence})".strip()
     return EntryDescription(kind, text, entry)
@@ -112,6 +117,16 @@ def _describe_access(body: bytes) -> str:
             return f"revoke key {key}…"
         case UseInvitation(_, host_key):
             return f"key {host_key.hex()[:KEY_DIGITS]}… joins with the invitation {key}…"
+
+
+def _describe_users(body: bytes) -> str:
+    """Describe a change of the users by its names alone: it may hold a hash or a secret."""
+    try:
+        change = decode_change(body)
+    except CommandError as error:
+        return str(error)
+    names = filter(None, (getattr(change, field, "") for field in ("name", "role")))
+    return " ".join([type(change).__name__, *(show(name.encode()) for name in names)])
 
 
 def _describe_session(entry: Entry) -> str:

@@ -18,6 +18,19 @@ from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.machine.kv.results import KeyValue
 
+KINDS = (
+    "barrier",
+    "counter",
+    "double_barrier",
+    "election",
+    "lock",
+    "party",
+    "queue",
+    "rwlock",
+    "semaphore",
+)
+"""Of all recipes, as their keys name them."""
+
 
 class Participant(NamedTuple):
     """A client in a wait queue. `token` is larger than that of every earlier client."""

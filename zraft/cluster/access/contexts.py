@@ -23,7 +23,7 @@ from zraft.protocol.node import KnownReply
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
 from zraft.storage.private import sync_names
 from zraft.topology.addresses import KNOWN_FILE, Known, KnownKey, read_known
-from zraft.topology.keys import Role, write_key_pair
+from zraft.topology.keys import Role, user_in, write_key_pair
 from zraft.topology.paths import (
     FORMAT,
     ClusterFile,
@@ -43,13 +43,13 @@ def is_context(cluster: ClusterFile) -> bool:
 
 
 def may_ask_supervisors(directory: Path, cluster: ClusterFile) -> bool:
-    """Return False for a context whose key is known to be a client's or a reader's.
+    """Return False for a context whose key is known to be a client's, reader's or user's.
 
     Supervisors refuse such a key, and the firewall rules for clients do not let it reach them.
     """
     known = read_known(directory) if is_context(cluster) else None
     roles = [key.role for key in known.keys if key.key == cluster.key] if known else []
-    return not any(role in {Role.CLIENT, Role.READER} for role in roles)
+    return not any(role in {Role.CLIENT, Role.READER} or user_in(role) for role in roles)
 
 
 def use_access(

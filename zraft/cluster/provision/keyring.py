@@ -26,7 +26,7 @@ from zraft.protocol.node import (
     NodeRequest,
 )
 from zraft.topology.addresses import Known, KnownKey
-from zraft.topology.keys import KeyPair, Role, new_key_pair
+from zraft.topology.keys import KeyPair, Role, new_key_pair, user_role
 from zraft.topology.paths import ClusterFile
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline
@@ -45,8 +45,13 @@ def known_keys(cluster: ClusterView, timeout_ms: int) -> Known:
     return change_keys(cluster, None, lambda _known: True, timeout_ms)
 
 
-def add_key(cluster: ClusterView, label: str, role: Role, timeout_ms: int) -> AccessFile:
+def add_key(
+    cluster: ClusterView, label: str, role: Role, timeout_ms: int, *, user: int = 0
+) -> AccessFile:
     """Authorize a new key, and return its access file.
+
+    With the id of a `user`, the key has that user's rights. The file still names `role`, so that
+    older clients can read it.
 
     Raises:
         ControlError: the label is taken, or the cluster has no keys: it runs over ipc (exit 2).
@@ -55,7 +60,8 @@ def add_key(cluster: ClusterView, label: str, role: Role, timeout_ms: int) -> Ac
     if cluster.file.transport == "ipc":
         raise _no_keys(cluster)
     keys = new_key_pair()
-    known = add_row(cluster, NewKey(key=keys.public.hex(), role=role, label=label), timeout_ms)
+    new = NewKey(key=keys.public.hex(), role=user_role(user) if user else role, label=label)
+    known = add_row(cluster, new, timeout_ms)
     return AccessFile(
         cluster=cluster.name,
         cluster_id=known.cluster_id,

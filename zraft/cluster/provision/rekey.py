@@ -130,8 +130,7 @@ def _announce(
 
 def _about_access_files(cluster: Cluster) -> str:
     known = read_known(cluster.directory)
-    roles = {Role.ADMIN, Role.CLIENT, Role.READER}
-    labels = sorted(key.label for key in known.keys if key.role in roles) if known else []
+    labels = sorted(key.label for key in known.keys if key.role != Role.JOIN) if known else []
     which = f" ({', '.join(labels)})" if labels else ""
     return (
         f"access files{which} name this host's old key, and need renewing once all their hosts"

@@ -14,7 +14,7 @@ from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Cell
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
-from zraft.topology.keys import Role
+from zraft.topology.keys import Role, user_role
 
 if TYPE_CHECKING:
     from zraft.cli.commands.key.etcd import EtcdCredential
@@ -41,6 +41,7 @@ MAY = {Role.CLIENT: "read and write", Role.READER: "read", Role.ADMIN: "do every
     examples=[
         "zraft key add laptop --role client > prod.zraft",
         "zraft key add ops --role admin > prod.zraft",
+        "zraft key add web --user app > web.zraft",
         "zraft key add patroni --etcd-password",
         "zraft key add kube --etcd-certificate kube.pem",
         "zraft key add kube --etcd-common-name kube-apiserver-etcd-client",
@@ -73,6 +74,9 @@ def add(
             help="Accept every certificate of --etcd-ca with this common name instead.",
         ),
     ] = None,
+    user: Annotated[
+        str | None, typer.Option("--user", metavar="USER", help="Limit it to this user's rights.")
+    ] = None,
 ) -> int:
     """Create a key and print the file that gives access with it.
 
@@ -95,26 +99,41 @@ def add(
             "--etcd-password, --etcd-certificate and --etcd-common-name exclude each other",
             try_="add two keys, each with its own label",
         )
+    if user is not None and (credentials or role != Role.CLIENT):
+        raise ControlError(
+            "--user excludes --role and the flags for etcd",
+            why="a user has its own roles and password, and a certificate with its name proves it",
+            try_="zraft user --help",
+        )
     if credentials:
         credential = etcd_credential(run, label, etcd_certificate, etcd_common_name)
         return add_etcd_credential(run, label, Role(role), credential)
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working("adding a key"):
-        access = add_key(cluster, label, Role(role), run.timeout_ms(TIMEOUT_MS))
+        user_id = 0 if user is None else _id_of(run, user)
+        access = add_key(cluster, label, Role(role), run.timeout_ms(TIMEOUT_MS), user=user_id)
     text = render_access_file(access)
     document = {
         "schema": "zraft.key.add/1",
         "ok": True,
         "label": label,
-        "role": role,
+        "role": user_role(user_id) if user_id else role,
         "key": access.key_pair.public.hex(),
         "file": text,
     }
     make_stdout_private(run)
     run.out.result(document, lambda: run.out.line(text.rstrip("\n")))
     revoke_it = revoke_command(label, run.suffix)
-    run.out.message(f"The holder of this file can {MAY[Role(role)]}. To revoke: {revoke_it}")
+    may = f"act as the user {printable(user)}" if user else MAY[Role(role)]
+    run.out.message(f"The holder of this file can {may}. To revoke: {revoke_it}")
     return EXIT_OK
+
+
+def _id_of(run: Run, user: str) -> int:
+    from zraft.cli.shared.users import ask
+    from zraft.machine.rights.messages import GetUser, UserInfo
+
+    return ask(run, GetUser(user), UserInfo).user.id
 
 
 def etcd_credential(

@@ -1,0 +1,149 @@
+"""`zraft role`: manage roles, and their rights on keys. Exit 4: no such role or right."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import typer
+
+from zraft.cli.errors import EXIT_OK, usage_error
+from zraft.cli.options import Run, command, noun
+from zraft.cli.output import plural
+from zraft.cli.shared.users import RoleName, ask, change, print_rights, right_fields
+from zraft.cli.shared.values import to_bytes
+from zraft.errors import ControlError
+from zraft.inputs.text import printable
+from zraft.machine.kv.commands import prefix_end
+from zraft.machine.rights import messages
+from zraft.machine.rights.needs import OBJECT_PREFIX
+from zraft.machine.rights.ranges import KeyRange, Mode, Right
+
+MODES = {mode.name.lower(): mode for mode in Mode}
+
+app = noun(
+    "role",
+    "Manage roles: named sets of rights on keys, which you give to users.",
+    ["zraft role add shop", "zraft role grant shop readwrite --prefix shop/", "zraft role list"],
+)
+
+Keys = Annotated[list[str] | None, typer.Option("--key", metavar="KEY", help="One key.")]
+Prefixes = Annotated[
+    list[str] | None,
+    typer.Option("--prefix", metavar="PREFIX", help="The keys that begin so; '' for all."),
+]
+Between = Annotated[
+    tuple[str, str] | None,
+    typer.Option("--range", metavar="START END", help="The keys before END; '' for no end."),
+]
+Names = Annotated[
+    list[str] | None,
+    typer.Option("--names", metavar="PREFIX", help="Locks and other recipes whose names begin so."),
+]
+Classes = Annotated[
+    list[str] | None, typer.Option("--object", metavar="CLASS", help="A class beside the store.")
+]
+
+
+@command(app, "role add", examples=["zraft role add shop"])
+def add(run: Run, role: RoleName) -> int:
+    """Add a role without rights."""
+    return change(run, "role.add", messages.AddRole(role), f"added the role {role}")
+
+
+@command(app, "role delete", examples=["zraft role delete shop"])
+def delete(run: Run, role: RoleName) -> int:
+    """Delete a role, and take it from its users."""
+    return change(run, "role.delete", messages.DeleteRole(role), f"deleted the role {role}")
+
+
+@command(
+    app,
+    "role grant",
+    examples=[
+        "zraft role grant shop readwrite --prefix shop/ --names shop-",
+        "zraft role grant shop read --key motd --object Stock",
+    ],
+)
+def grant(
+    run: Run,
+    role: RoleName,
+    mode: Annotated[str, typer.Argument(metavar="MODE", help="read, write or readwrite.")],
+    key: Keys = None,
+    prefix: Prefixes = None,
+    between: Between = None,
+    names: Names = None,
+    classes: Classes = None,
+) -> int:
+    """Give a role rights. Each replaces the one that it had on the very same keys."""
+    if mode not in MODES:
+        raise usage_error(f'no mode "{printable(mode)}"', [*MODES], mode)
+    rights = [Right(*one, MODES[mode]) for one in _ranges(key, prefix, between, names, classes)]
+    if any(one.endswith("*") for one in (*(key or ()), *(prefix or ()), *(names or ()))):
+        run.out.warning("* is no wildcard here: it stands for itself")
+    done = f"granted {plural(len(rights), 'right')} to {role}"
+    return change(run, "role.grant", messages.GrantRights(role, tuple(rights)), done)
+
+
+@command(app, "role revoke", examples=["zraft role revoke shop --prefix shop/"])
+def revoke(
+    run: Run,
+    role: RoleName,
+    key: Keys = None,
+    prefix: Prefixes = None,
+    between: Between = None,
+    names: Names = None,
+    classes: Classes = None,
+) -> int:
+    """Take rights from a role. Name the keys as they were granted."""
+    ranges = _ranges(key, prefix, between, names, classes)
+    done = f"revoked {plural(len(ranges), 'right')} from {role}"
+    return change(run, "role.revoke", messages.RevokeRights(role, tuple(ranges)), done)
+
+
+def _ranges(
+    keys: Keys, prefixes: Prefixes, between: Between, names: Names, classes: Classes
+) -> list[KeyRange]:
+    """Return the ranges that the flags name."""
+    from zraft.client.holding.wait_queue import KINDS, recipe_prefix
+
+    starts = [*map(to_bytes, prefixes or ())]
+    starts += [recipe_prefix(kind, one).removesuffix(b"/") for one in names or () for kind in KINDS]
+    ranges: list[KeyRange] = [(start, prefix_end(start)) for start in starts]
+    ranges += [(to_bytes(key), None) for key in keys or ()]
+    # A class is known without its module, which `cluster up --object` needs.
+    ranges += [(OBJECT_PREFIX + to_bytes(one.rpartition(":")[2]), None) for one in classes or ()]
+    if between:
+        ranges.append((to_bytes(between[0]), to_bytes(between[1])))
+    if not ranges:
+        raise ControlError(
+            "no keys are named", try_="add --prefix, --key, --range, --names or --object"
+        )
+    return ranges
+
+
+@command(app, "role show", examples=["zraft role show shop"])
+def show(run: Run, role: RoleName) -> int:
+    """Show the rights of a role."""
+    found = ask(run, messages.GetRole(role), messages.Role)
+    document = {"schema": "zraft.role.show/1", "ok": True, **_fields(found)}
+    run.out.result(document, lambda: _print(run, [found]))
+    return EXIT_OK
+
+
+@command(app, "role list", examples=["zraft role list"])
+def list_(run: Run) -> int:
+    """List the roles with their rights."""
+    roles = ask(run, messages.ListRoles(), list[messages.Role])
+    document = {"schema": "zraft.role.list/1", "ok": True, "roles": [*map(_fields, roles)]}
+    run.out.result(document, lambda: _print(run, roles) if roles else run.out.message("no roles"))
+    return EXIT_OK
+
+
+def _fields(role: messages.Role) -> dict[str, Any]:
+    return {"name": role.name, "rights": [*map(right_fields, role.rights)]}
+
+
+def _print(run: Run, roles: list[messages.Role]) -> None:
+    for role in roles:
+        run.out.line(f"role {printable(role.name)}, {plural(len(role.rights), 'right')}")
+        print_rights(run, role.rights)

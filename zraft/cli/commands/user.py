@@ -1,0 +1,154 @@
+"""`zraft user`: manage users, their passwords and their roles. Exit 4: no such user or role."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Annotated, Any
+
+import typer
+
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command, noun
+from zraft.cli.shared.users import RoleName, UserName, ask, change, print_rights, right_fields
+from zraft.errors import ControlError
+from zraft.inputs.text import printable
+from zraft.machine.rights import messages
+
+MAX_INPUT_BYTES = 4096
+
+app = noun(
+    "user",
+    "Manage users, whose roles limit them to some keys.",
+    ["zraft user add app", "zraft user grant app shop", "zraft key add web --user app > web.zraft"],
+)
+
+
+@command(app, "user add", examples=["zraft user add app", "zraft user add app --password < file"])
+def add(
+    run: Run,
+    user: UserName,
+    password: Annotated[
+        bool, typer.Option("--password", help="Ask for a password, or read it from the input.")
+    ] = False,
+) -> int:
+    """Add a user without roles. Only etcd's clients use a password."""
+    if ":" in user:  # etcdctl's way to give a password, which must not become a public name
+        raise ControlError("a user's name has no colon", try_="zraft user add USER --password")
+    request = messages.AddUser(user, _new_hash(run) if password else b"")
+    return change(run, "user.add", request, f"added the user {user}")
+
+
+@command(app, "user passwd", examples=["zraft user passwd app", "zraft user passwd app < file"])
+def passwd(run: Run, user: UserName) -> int:
+    """Ask for a new password, or read it from the input. The user's tokens stop working."""
+    request = messages.SetPassword(user, _new_hash(run))
+    return change(run, "user.passwd", request, f"{user} has a new password")
+
+
+def _new_hash(run: Run) -> bytes:
+    from zraft.topology.passwords import COUNTED_BYTES, hash_password
+
+    password = _read_password(run).encode(errors="surrogateescape")
+    if not password or b"\n" in password:
+        raise ControlError("a password is one line that is not empty; nothing changed")
+    if len(password) > COUNTED_BYTES:
+        run.out.warning(f"only the first {COUNTED_BYTES} bytes of a password count")
+    return hash_password(password)
+
+
+def _read_password(run: Run) -> str:
+    from getpass import getpass
+
+    from zraft.inputs.files import STDIN, read_text
+
+    if sys.stdin is None or not sys.stdin.isatty():
+        text = read_text(STDIN, what="the password", limit_bytes=MAX_INPUT_BYTES, keep_bytes=True)
+        return text.rstrip("\n")
+    if run.no_input:
+        raise ControlError("--no-input forbids asking for the password", try_="add: < FILE")
+    try:
+        password = getpass()
+        if getpass("Again: ") != password:
+            raise ControlError("the two passwords differ; nothing changed")
+    except EOFError:
+        return ""
+    return password
+
+
+@command(app, "user delete", examples=["zraft user delete app"])
+def delete(run: Run, user: UserName) -> int:
+    """Delete a user. Its tokens and access files never work again; its data stays."""
+    return change(run, "user.delete", messages.DeleteUser(user), f"deleted the user {user}")
+
+
+@command(app, "user grant", examples=["zraft user grant app shop", "zraft user grant ops root"])
+def grant(run: Run, user: UserName, role: RoleName) -> int:
+    """Give a user a role. The role root covers all keys, and the management of users."""
+    return change(run, "user.grant", messages.GrantRole(user, role), f"{user} has the role {role}")
+
+
+@command(app, "user revoke", examples=["zraft user revoke app shop"])
+def revoke(run: Run, user: UserName, role: RoleName) -> int:
+    """Take a role from a user."""
+    done = f"{user} no longer has the role {role}"
+    return change(run, "user.revoke", messages.RevokeRole(user, role), done)
+
+
+@command(app, "user show", examples=["zraft user show app", "zraft user show"])
+def show(
+    run: Run,
+    user: Annotated[str, typer.Argument(metavar="USER", help="Default: that of your key.")] = "",
+) -> int:
+    """Show a user's roles, and the rights that they give."""
+    info = ask(run, messages.GetUser(user), messages.UserInfo)
+    rights = [*map(right_fields, info.rights)]
+    document = {"schema": "zraft.user.show/1", "ok": True, **_fields(info.user), "rights": rights}
+
+    def human() -> None:
+        run.out.line(f"user {printable(info.user.name)}, roles: {_roles(info.user)}")
+        print_rights(run, info.rights)
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+@command(app, "user list", examples=["zraft user list"])
+def list_(run: Run) -> int:
+    """List the users, and say whether etcd's authentication is enabled."""
+    users = ask(run, messages.ListUsers(), list[messages.User])
+    is_enabled = ask(run, messages.GetAuth(), messages.AuthState).is_enabled
+    fields = {"auth_enabled": is_enabled, "users": [*map(_fields, users)]}
+
+    def human() -> None:
+        rows = [
+            (printable(one.name), str(one.id), "yes" if one.password_id else "no", _roles(one))
+            for one in users
+        ]
+        run.out.table(("USER", "ID", "PASSWORD", "ROLES"), rows)
+        run.out.message(f"etcd's authentication is {'enabled' if is_enabled else 'not enabled'}")
+
+    run.out.result({"schema": "zraft.user.list/1", "ok": True, **fields}, human)
+    return EXIT_OK
+
+
+def _fields(user: messages.User) -> dict[str, Any]:
+    has_password = user.password_id > 0
+    return {"name": user.name, "id": user.id, "has_password": has_password, "roles": [*user.roles]}
+
+
+def _roles(user: messages.User) -> str:
+    return printable(", ".join(user.roles)) or "none"
+
+
+@command(app, "user enable-auth", examples=["zraft user enable-auth"])
+def enable_auth(run: Run) -> int:
+    """Make every etcd port ask for credentials. It needs a user root with the role root."""
+    request = messages.EnableAuth(os.urandom(messages.SECRET_BYTES))
+    return change(run, "user.enable-auth", request, "authentication is enabled")
+
+
+@command(app, "user disable-auth", examples=["zraft user disable-auth"])
+def disable_auth(run: Run) -> int:
+    """Open the etcd ports again that only enable-auth protects. Users' keys stay limited."""
+    return change(run, "user.disable-auth", messages.DisableAuth(), "authentication is disabled")

@@ -1,0 +1,118 @@
+"""How `zraft user`, `zraft role` and `zraft key` reach the table of users, and show its rights."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+
+import typer
+
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run
+from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, connected
+from zraft.cli.shared.values import command_line, encode_text, excerpt, key_fields, shown
+from zraft.errors import Conflict, ControlError, InvalidCommand, NotFound, ZraftError
+from zraft.inputs.text import printable
+from zraft.machine.kv.commands import prefix_end
+from zraft.machine.levels import WITH_USERS
+from zraft.machine.rights import messages, refusals
+from zraft.machine.rights.ranges import Right
+from zraft.protocol.client import Consistency, Flag
+from zraft.protocol.entries import pack
+
+if TYPE_CHECKING:
+    from zraft.cluster.health.conditions import Statuses
+
+T = TypeVar("T")
+
+UserName = Annotated[str, typer.Argument(metavar="USER", help="The name of the user.")]
+RoleName = Annotated[str, typer.Argument(metavar="ROLE", help="The name of the role.")]
+
+
+def change(run: Run, verb: str, request: messages.Change, done: str) -> int:
+    """Make a change once, and report it as the result of a command such as `user.add`."""
+    _call(run, request, Consistency.WRITE)
+    document = {"schema": f"zraft.{verb}/1", "ok": True}
+    run.out.result(document, lambda: run.out.line(printable(done)))
+    return EXIT_OK
+
+
+def ask(run: Run, query: messages.Query, kind: type[T]) -> T:
+    """Return the answer to a query."""
+    return messages.decode_answer(_call(run, query, Consistency.LINEARIZABLE), kind)
+
+
+def _call(run: Run, request: messages.Change | messages.Query, consistency: Consistency) -> bytes:
+    try:
+        body = pack(request)
+    except UnicodeEncodeError:
+        raise ControlError("the name of a user or role has to be UTF-8") from None
+    with connected(run, None) as (client, _), client.session() as session:
+        _await_level(run)
+        try:
+            return session.call(body, consistency, flags=Flag.USERS).body
+        except InvalidCommand as refusal:
+            user, role = getattr(request, "name", ""), getattr(request, "role", "")
+            raise _explained(refusal, user, role) from None
+
+
+def _await_level(run: Run) -> None:
+    """Wait until the cluster can have users. An older node would pass them to its state machine."""
+    from zraft.cluster.access.view import NotYet
+    from zraft.cluster.control import Cluster
+    from zraft.transport.deadlines import Deadline
+
+    def reached(statuses: Statuses) -> bool | NotYet:
+        levels = [status.level for status in statuses.values() if status is not None]
+        why = f"they need level {WITH_USERS}, for which all members must run zraft 0.7.0 or newer"
+        return max(levels, default=0) >= WITH_USERS or NotYet(why if levels else "no node answers")
+
+    deadline = Deadline(run.timeout_ms(DEFAULT_TIMEOUT_MS))
+    Cluster.open(run.cluster, run.environ).watch(reached, deadline, "users are not available")
+
+
+def _explained(refusal: InvalidCommand, user: str, role: str) -> ZraftError:
+    """Return a refusal in etcd's words as an error with advice."""
+    show_user, show_role = command_line("user show", user), command_line("role show", role)
+    user, role = excerpt(user), excerpt(role)
+    match refusal.why.partition(" says: ")[2]:
+        case refusals.USER_NOT_FOUND:
+            what = f'no user "{user}"' if user else "you are an admin, so name a user"
+            return NotFound(what, try_="zraft user list")
+        case refusals.ROLE_NOT_FOUND:
+            return NotFound(f'no role "{role}"', try_="zraft role list")
+        case refusals.USER_EXISTS:
+            return Conflict(f'there is a user "{user}" already', try_=show_user)
+        case refusals.ROLE_EXISTS:
+            return Conflict(f'there is a role "{role}" already', try_=show_role)
+        case refusals.ROLE_NOT_GRANTED:
+            return NotFound(f'"{user}" does not have the role "{role}"', try_=show_user)
+        case refusals.RIGHT_NOT_GRANTED:
+            why = "only the very range that was granted can be revoked"
+            return NotFound(f'"{role}" has no such right', why=why, try_=show_role)
+        case refusals.NO_ROOT_USER | refusals.NO_ROOT_ROLE:
+            refusal.try_ = "zraft user add root --password", "zraft user grant root root"
+        case refusals.LOCKS_OUT:
+            refusal.why = "while authentication is enabled, the user root keeps the role root"
+            refusal.try_ = ("zraft user disable-auth",)
+        case _:
+            pass
+    return refusal
+
+
+def right_fields(right: Right) -> dict[str, Any]:
+    """Return a right for JSON. Its end is null for one key, and empty for all that follow."""
+    end, encoding = (None, "utf-8") if right.end is None else encode_text(right.end, None)
+    mode = right.mode.name.lower()
+    return {"mode": mode, **key_fields(right.start), "end": end, "end_encoding": encoding}
+
+
+def print_rights(run: Run, rights: Sequence[Right]) -> None:
+    """Print rights with the names of the flags that grant them."""
+    for start, end, mode in rights:
+        keys = f"key {shown(start)}"
+        if end == prefix_end(start):
+            keys = f"prefix {shown(start) or repr('')}"
+        elif end is not None:
+            keys = f"range {shown(start) or repr('')} {shown(end) or repr('')}"
+        run.out.line(f"  {mode.name.lower():9}  {keys}")
