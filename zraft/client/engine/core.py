@@ -183,7 +183,8 @@ class ClientCore:
             pending.idle_ms = timeout_ms
         try:
             self._table[request_id] = pending
-            self._timers.add_deadline(pending.deadline_ms)
+            if pending.deadline_ms < self._timers.expiry_ms:  # seldom, so spare the call
+                self._timers.add_deadline(pending.deadline_ms)
             if session is None:  # the most common case, without a call
                 self._queue.append(pending)
             else:

@@ -141,6 +141,7 @@ class Pending(msgspec.Struct, eq=False):
     wait_ms: int = 0  # of a watch request: how long a healthy node may take to reply
     wait_ends_ms: int = 0  # a later attempt waits only for the rest
     idle_ms: int = 0  # a default timeout, which restarts while a transfer makes progress
+    was_renewed: bool = False  # a keep-alive has postponed `wait_ends_ms`
     stalls: int = 0  # how often a pause of this process postponed the deadline
     opens: ClientSession | None = None
     subscription: Subscription | None = None
@@ -148,15 +149,15 @@ class Pending(msgspec.Struct, eq=False):
     node: Node | None = None
     sent_ms: int = 0
     attempts: int = 0
-    earlier: tuple[tuple[Node, int], ...] = ()  # its other live attempts: node and wire id
-    overdue: int = 0  # how many attempts were
-    overdue_ms: int = 0  # when the last of them was
-    overdue_at: tuple[Node, ...] = ()  # their nodes, each once, the latest last
     hints: int = 0  # followed in a row
     refusals: int = 0
     refusal: tuple[str, Reply] | None = None  # the last one, and the node that sent it
     unsure: bool = False  # an attempt of this write has ended, but may have been applied
     done: bool = False
+    earlier: tuple[tuple[Node, int], ...] = ()  # its other live attempts: node and wire id
+    overdue: int = 0  # how many attempts were
+    overdue_ms: int = 0  # when the last of them was
+    overdue_at: tuple[Node, ...] = ()  # their nodes, each once, the latest last
 
     @property
     def repeatable(self) -> bool:

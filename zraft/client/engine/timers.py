@@ -36,7 +36,8 @@ class Timers:
     def __init__(self) -> None:
         self.due_ms = NEVER_MS
         """No timer is due before this."""
-        self._expiry_ms = NEVER_MS  # no deadline is before this
+        self.expiry_ms = NEVER_MS
+        """No deadline is before this."""
         self._retries: list[tuple[int, int, Pending]] = []  # (when, request id, …)
         self._search_ms = NEVER_MS  # when `overdue` looks at the attempts in flight
 
@@ -47,8 +48,8 @@ class Timers:
 
     def add_deadline(self, deadline_ms: int) -> None:
         """Note the deadline of a new request."""
-        if deadline_ms < self._expiry_ms:
-            self._expiry_ms = deadline_ms
+        if deadline_ms < self.expiry_ms:
+            self.expiry_ms = deadline_ms
             self.wake_at(deadline_ms)
 
     def add_retry(self, pending: Pending, when_ms: int) -> None:
@@ -64,10 +65,10 @@ class Timers:
 
     def expired(self, requests: Collection[Pending], now_ms: int) -> list[Pending]:
         """Return the requests whose deadline has passed, the earliest first."""
-        if now_ms < self._expiry_ms:
+        if now_ms < self.expiry_ms:
             return []
         later = (one.deadline_ms for one in requests if one.deadline_ms > now_ms)
-        self._expiry_ms = min(later, default=NEVER_MS)
+        self.expiry_ms = min(later, default=NEVER_MS)
         return sorted((one for one in requests if one.deadline_ms <= now_ms), key=_deadline_of)
 
     def retries(self, now_ms: int) -> Iterator[Pending]:
@@ -96,7 +97,7 @@ class Timers:
 
     def recompute(self, *others_ms: int) -> None:
         """Set `due_ms` to the earliest of these timers and some others."""
-        self.due_ms = min(self._expiry_ms, self._search_ms, *others_ms)
+        self.due_ms = min(self.expiry_ms, self._search_ms, *others_ms)
         while self._retries and self._retries[0][2].done:
             heappop(self._retries)
         if self._retries:
