@@ -246,7 +246,7 @@ class AsyncClient(AsyncFactories):
         waiting = self._waiting  # a redirection replaces it
         waiting[request_id] = future
         if self._next_pump is None:
-            self._pump_soon()
+            self._next_pump = loop.call_soon(self._pump)
         try:
             finished = await future
         except BaseException:  # the caller was cancelled
@@ -334,8 +334,9 @@ class AsyncClient(AsyncFactories):
         if not self._loop_process.is_current[0]:
             self._leave_parent()
         loop, thread = self._loop, get_ident()
-        if loop is None or thread != self._thread or not loop.is_running():
-            loop = asyncio.get_running_loop()  # a system call, before Python 3.12
+        if loop is not None and thread == self._thread and loop.is_running():
+            return loop
+        loop = asyncio.get_running_loop()  # a system call, before Python 3.12
         if self._loop is None:
             self._loop = loop
             self._jobs -= {job for job in self._jobs if job.get_loop() is not loop}

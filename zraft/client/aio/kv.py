@@ -32,7 +32,7 @@ from zraft.client.values.arguments import (
     to_timeout_ms,
     to_ttl_ms,
 )
-from zraft.client.values.results import CallResult, no_key, store_result
+from zraft.client.values.results import no_key, store_result
 from zraft.client.values.transactions import Conditions
 from zraft.client.values.watches import WatchPosition
 from zraft.errors import Compacted, ControlError, InvalidCommand, TooLargeError, Unsupported
@@ -601,7 +601,9 @@ class AsyncKvClient:
         if len(body) > MAX_REQUEST_BYTES:
             timeout = await self._check_large(len(body), timeout, at)
         answer = await self._caller.call(body, _WRITE, timeout=timeout, at=at)
-        return self._result(decode, answer)
+        result = store_result(decode, answer)
+        self._caller.note_revision(result.revision)  # type: ignore[attr-defined]  # all have it
+        return result
 
     async def _check_large(self, size_bytes: int, timeout: float | None, at: str | None) -> float:
         """Refuse a large request below level 5; return what is left of the timeout.
@@ -644,9 +646,6 @@ class AsyncKvClient:
             at=at,
             max_staleness_ms=level.max_staleness_ms,
         )
-        return self._result(decode, answer)
-
-    def _result(self, decode: Callable[[bytes], Result], answer: CallResult) -> Result:
         result = store_result(decode, answer)
         self._caller.note_revision(result.revision)  # type: ignore[attr-defined]  # all have it
         return result

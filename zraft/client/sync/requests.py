@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 CLOSE_TIMEOUT_S = 1.0
 JOB_NAME = "zraft-job"  # of the task or thread of `election.in_background`
-_NO_COMMAND = Flag.BARRIER | Flag.SESSION
+_NO_COMMAND = int(Flag.BARRIER | Flag.SESSION)  # operations on flags are slow
 _INSTEAD_OF_INFO = "the attributes of a result, such as kv.entry(key).node"
 Result = TypeVar("Result")
 
@@ -87,7 +87,7 @@ class BaseClient(ABC):
         self, consistency: Consistency, flags: Flag, idempotent: bool, name: WriteId
     ) -> ClientSession | None:
         """With `once=True`: return the own session for a write that is not repeatable anyway."""
-        is_plain = not (flags & _NO_COMMAND or idempotent or name != NO_WRITE_ID)
+        is_plain = not (int(flags) & _NO_COMMAND or idempotent or name != NO_WRITE_ID)
         return self._own_session._state if is_plain and consistency == Consistency.WRITE else None
 
     def _can_deepcopy(self) -> bool:
