@@ -36,7 +36,14 @@ from zraft.client.values.arguments import (
 from zraft.client.values.results import no_key, store_result
 from zraft.client.values.transactions import Conditions
 from zraft.client.values.watches import WatchPosition
-from zraft.errors import Compacted, ControlError, InvalidCommand, TooLargeError, Unsupported
+from zraft.errors import (
+    Compacted,
+    ControlError,
+    InvalidCommand,
+    PermissionDenied,
+    TooLargeError,
+    Unsupported,
+)
 from zraft.machine.kv.commands import (
     Range,
     RangeFlag,
@@ -242,6 +249,8 @@ class KvClient:
             body = encode_list_leases(found[-1].lease if found else 0)
             try:
                 page = self._read(body, decode_leases_result, level, timeout, at)
+            except PermissionDenied:
+                raise
             except InvalidCommand as error:
                 raise Unsupported(
                     "this node cannot list leases",
