@@ -86,6 +86,8 @@ if TYPE_CHECKING:
     from zraft.cluster.lifecycle.up import UpFailed
     from zraft.local import LocalCluster, start
     from zraft.machine.base import CommandError, Ctx, StateMachine
+    from zraft.machine.database.base import Database
+    from zraft.machine.durable.contract import DurableMachine
     from zraft.machine.kv.results import (
         CasResult,
         ChangesResult,
@@ -155,11 +157,13 @@ __all__ = [
     "CorruptLogError",
     "Counter",
     "Ctx",
+    "Database",
     "DecodeError",
     "DeleteResult",
     "Delivery",
     "DivergedError",
     "DoubleBarrier",
+    "DurableMachine",
     "Election",
     "Event",
     "Fate",
@@ -281,6 +285,8 @@ _NAMES = {
     "zraft.protocol.node": "CallSelector PowerLoss",
     "zraft.protocol.supervisor": "FlippedBit RotReply ShortenedLog",
     "zraft.machine.base": "CommandError Ctx StateMachine",
+    "zraft.machine.database.base": "Database",
+    "zraft.machine.durable.contract": "DurableMachine",
     "zraft.machine.kv.results": (
         "CasResult ChangesResult CompactResult DeleteResult Event GetResult IncrResult KeyValue"
         " LeaseFacts LeaseFactsResult LeaseResult LeaseSummary PutResult RangeResult RenewResult"

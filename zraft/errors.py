@@ -201,6 +201,26 @@ class CopiedDataError(OutdatedDataError):
     exit_code = EXIT_LOCKED
 
 
+class StateFilesError(StorageError):
+    """The files of a durable machine failed. This stops the node, and is never a result."""
+
+    code = "storage.state"
+    advice: ClassVar[str] = "check the disk and its free space; the log has all writes"
+
+    @classmethod
+    def of(cls, directory: object, why: str) -> StateFilesError:
+        """Return the error for a machine's directory."""
+        return cls(f"the state's files in {directory} cannot be used", why=why, try_=cls.advice)
+
+
+class UnusableStateError(StateFilesError):
+    """The files of a durable machine are damaged, stale, another node's, or ahead of the log."""
+
+    code = "storage.state_unusable"
+    exit_code = EXIT_DATA
+    advice = "zraft node replace NODE    takes the state from the other nodes"
+
+
 class LockedError(StorageError):
     """Another process holds the lock of the data directory."""
 

@@ -48,7 +48,7 @@ TOPICS = {
         "Replicate [a class](../guide/objects.md), or "
         "[a state machine](../guide/state-machines.md) of your own.",
         "machine",
-        "Replicated command query StateMachine",
+        "Replicated Database command query StateMachine DurableMachine",
     ),
     "clusters": Topic(
         "Clusters",

@@ -10,7 +10,7 @@ from typing import Generic, cast
 
 from zraft.core.model import Command, EntryType
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.levels import NEWEST, encode_class_version, encode_level
+from zraft.machine.levels import NEWEST, Versioned, encode_class_version, encode_level
 from zraft.machine.load import make_machine
 from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.classes import AnyMethod, Object, newest_methods
@@ -62,7 +62,7 @@ class Logged:
     def raise_to(self, level):
         """Append what a leader would: the level, and the newest version of the class."""
         machine, body = self.replica.machine, encode_level(level)
-        if isinstance(machine, ObjectMachine):
+        if isinstance(machine, Versioned):
             version = machine.describe(machine.newest_version, with_schema=level >= 5, level=level)
             body = encode_class_version(level, version)
         self.append(Command(body, EntryType.LEVEL))

@@ -19,4 +19,6 @@ tuples        base classes for results that were tuples in 0.1.0
 kv/           the key-value store
 rights/       users, roles, and their rights on key ranges
 objects/      replicated Python classes
+durable/      machines whose state stays on disk
+database/     replicated classes whose state is SQLite
 """

@@ -8,7 +8,7 @@ exception may contain an address or a file name, so it goes to this node's own d
 MemoryError in a command is not a result: it depends on this process, and another node would have
 answered differently. So it stops the node. Below level 5, so do RecursionError, SystemExit and any
 other exception that is not an `Exception`. A query's answer is not replicated, so a query never
-stops a node.
+stops a node. Only a failure of a durable machine's files does, in a command or a query.
 
 An exception while a snapshot is taken ends only that snapshot; the whole log is still there. If a
 state cannot be restored, there is no state, so the node stops. Both are a MachineError.
@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from types import FrameType
 
-from zraft.errors import MachineError, ZraftError
+from zraft.errors import MachineError, StateFilesError, ZraftError
 from zraft.machine.base import CommandError, Ctx, RestoresInSteps, StateMachine, Steps
 from zraft.machine.limits import QueryTimeout, query_timer, with_full_stack
 from zraft.protocol.wire import MAX_RESULT_BYTES
@@ -61,7 +61,7 @@ def apply_safely(
         if guarded:
             return _truncated(with_full_stack(_run, machine.apply, ctx, command))
         return _run(machine.apply, ctx, command)
-    except MemoryError:
+    except (MemoryError, StateFilesError):
         raise
     except BaseException as error:  # a machine's defect is a replicated result
         if not guarded and (isinstance(error, RecursionError) or not isinstance(error, Exception)):
@@ -100,6 +100,8 @@ def query_safely(
         if guarded:
             return _truncated(query_timer.run(with_full_stack, _run, machine.query, ctx, request))
         return _run(machine.query, ctx, request)
+    except StateFilesError:
+        raise
     except BaseException as error:  # no query stops a node
         if not guarded and not isinstance(error, Exception):
             raise

@@ -159,7 +159,8 @@ def make_machine(found: type, name: str) -> StateMachine:
             try_="see zraft.StateMachine for the contract, and examples/bank.py for an example",
         )
     try:
-        machine = ObjectMachine(found) if is_object else cast(StateMachine, found())
+        run = getattr(found, "_zraft_durable", ObjectMachine)
+        machine: StateMachine = run(found) if is_object else cast(StateMachine, found())
     except ConfigError:
         raise
     except Exception as error:

@@ -12,6 +12,7 @@ with a request id (session, sequence) runs once; a retry gets the first outcome 
                ever were any, "objects" if classes live beside the store, then "machine" (the
                machine's own chunks). "moved" follows if the state comes from another cluster and no
                entry has been applied since
+    checkpoint a snapshot without the files of durable machines; its first section says so
     digest     a running hash over (index, code, result, the hashes of the tables and of the
                machine's state) after every entry. It is equal on all nodes at one index, and is
                restored from a snapshot, so two nodes that ever had a different result or state
@@ -33,7 +34,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, count, groupby, repeat
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
 from zraft.core.model import Entries, EntryType, SnapshotMeta
@@ -78,6 +79,10 @@ from zraft.machine.sessions import SWEEP_MS, SessionGate, SessionTable, StoredRe
 from zraft.protocol.client import Code
 from zraft.protocol.entries import Entry, decode_entry, naturals, pack, unpack
 
+if TYPE_CHECKING:
+    from zraft.machine.durable.directories import Directories
+    from zraft.machine.durable.runners import DurableRunners
+
 FORMAT = 2  # of the section "sessions"; 1, without a level, is what level 1 has
 SESSIONS = "sessions"
 ACCESS = "access"
@@ -85,6 +90,7 @@ USERS = "users"
 OBJECTS = "objects"
 MACHINE = "machine"
 MOVED = "moved"
+CHECKPOINT = "checkpoint"
 MOVED_TO = "moved-to"
 INTERRUPTED_MS = 60_000  # of log time, for which an interrupted query is not run again
 FIRST_LOOKAHEAD = 256  # entries that a plan of long commands may cover, until one ends early
@@ -160,18 +166,45 @@ def _runs_of(machine: StateMachine) -> AppliesRuns[Any] | None:
     return machine if type(machine) is KV else None
 
 
+def _open_durables(
+    machine: StateMachine,
+    objects: Sequence[Any],
+    directories: Directories | None,
+    on_error: OnError | None,
+) -> DurableRunners | None:
+    """Open the machines whose state is on disk. Without one, none of their code is imported."""
+    kinds = [kind for kind in objects if hasattr(kind, "_zraft_durable")]
+    machines = {kind.__name__: kind._zraft_durable(kind) for kind in kinds}
+    if hasattr(type(machine), "_zraft_durable"):
+        machines[MACHINE] = machine
+    if not machines:
+        return None
+    from zraft.machine.durable.runners import DurableRunners
+
+    return DurableRunners(machines, directories, on_error)
+
+
 class Replica:
     """Applies entries to a machine. It is never reset: a node that lost its state makes another."""
 
     def __init__(
-        self, machine: StateMachine, on_error: OnError | None = None, objects: Sequence[type] = ()
+        self,
+        machine: StateMachine,
+        on_error: OnError | None = None,
+        objects: Sequence[type] = (),
+        directories: Directories | None = None,
     ) -> None:
         """Start before the first entry.
 
         Args:
             on_error: called with each exception that is a bug in the machine.
             objects: the classes that the log may put beside the built-in store.
+            directories: for the files of durable machines; temporary ones by default.
         """
+        self.durables = _open_durables(machine, objects, directories, on_error)
+        runners = {} if self.durables is None else self.durables.by_name
+        machine = machine if objects else runners.get(MACHINE, machine)
+        self.is_from_checkpoint = False
         self._machine, self._runs = machine, _runs_of(machine)
         self.applied = Ctx(0, 0, 0)
         """Index, term and log time of the last applied entry."""
@@ -182,7 +215,7 @@ class Replica:
         self.sessions = SessionTable()
         self.keys = KeyTable()
         self.guard = Guard(machine.keys_of if type(machine) is KV else None)
-        self.objects = ObjectTable(objects, on_error)
+        self.objects = ObjectTable(objects, on_error, runners)
         self._tables = (
             0  # the digests of `keys`, `users` and `objects`, added once for many entries
         )
@@ -224,7 +257,25 @@ class Replica:
         outcome = self.start(index, [decode_entry(payload)], lambda: 0, 0)
         while outcome is None:
             outcome = self.resume()
+        if self.durables is not None:
+            self.durables.commit_full_groups()
         return outcome.last
+
+    def close(self) -> None:
+        """Close the files of durable machines, if there are any."""
+        if self.durables is not None:
+            self.durables.close()
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether all of the state is at `applied`. Durable machines' files may be elsewhere."""
+        return self._unfinished is None and (self.durables is None or self.durables.are_current)
+
+    def awaits_files(self, query: bytes) -> bool:
+        """Return whether a query may read files that are not at `applied`."""
+        if self.durables is None or self.durables.are_current:
+            return False
+        return self.runs_users_code or is_addressed(query)
 
     @property
     def is_mid_entry(self) -> bool:
@@ -543,6 +594,12 @@ class Replica:
             [self._mark] if self._mark else [],
         )
 
+    def checkpoint(self) -> Iterator[Section]:
+        """Return a snapshot that only this replica's durable machines can complete."""
+        assert self.durables is not None, "there are files to leave out"
+        with self.durables.without_files():
+            return chain([(CHECKPOINT, b"1")], self.snapshot())
+
     def frozen_pieces(self) -> list[object]:
         """Before you drop an unfinished snapshot, take these containers, and free them in steps."""
         return self._machine.frozen_pieces() if isinstance(self._machine, KV) else []
@@ -566,7 +623,10 @@ class Replica:
         while self._unfinished is not None:  # the old state answers queries until the last step
             self.resume()
             yield
+        if self.durables is not None:
+            self.durables.is_restoring = True
         parts = _Parts(sections)
+        self.is_from_checkpoint = bool([*parts.of(CHECKPOINT)])
         running, level = _decode_head(next(parts.of(SESSIONS), b""))
         check_level(level, f"the log before the entry {applied.index}")
         sessions = SessionTable.thaw(parts.of(SESSIONS))
@@ -587,6 +647,8 @@ class Replica:
         self._set_level(level)
         self.applied = applied
         self.history.restart(applied.index + 1)
+        if self.durables is not None:
+            self.durables.is_restoring = False
         self._next_sweep_ms = (applied.log_time_ms // SWEEP_MS + 1) * SWEEP_MS
         if self._mark is not None:
             self._next_sweep_ms = 0  # with the next entry, whichever it is
@@ -604,7 +666,7 @@ class _Parts:
         """Yield the chunks of a section until another begins; DecodeError for an unknown one."""
         while self._next is not None:
             name, chunk = self._next
-            if name not in {SESSIONS, ACCESS, USERS, OBJECTS, MACHINE, MOVED, MOVED_TO}:
+            if name not in {CHECKPOINT, SESSIONS, ACCESS, USERS, OBJECTS, MACHINE, MOVED, MOVED_TO}:
                 raise DecodeError(f'a snapshot has a section "{name}", which is not known here')
             if name != section:
                 return

@@ -111,6 +111,7 @@ from zraft.transport.reports import InvalidFrameCounter
 
 if TYPE_CHECKING:
     from zraft.node.intercepting import InterceptedClients
+    from zraft.storage.state_directories import StateDirectories
 
 LINGER_MS = 100  # how long the last replies may take to leave
 
@@ -486,6 +487,7 @@ class NodeProcess:
             gate=gate,
             listeners=listeners,
         )
+        runners = server.replica.durables
         sources = StatusSources(
             whoami=self._whoami(),
             server=server,
@@ -498,7 +500,11 @@ class NodeProcess:
             node_faults=self._node_faults.statuses,
             call_faults=self._intercept(clients, loop, control),
             storage_stats=durable.storage.stats,
-            deleted_file=lambda: durable.storage.lost_segment() or durable.store.lost_snapshot(),
+            deleted_file=lambda: (
+                durable.storage.lost_segment()
+                or durable.store.lost_snapshot()
+                or (None if runners is None else runners.lost_directory())
+            ),
             damaged_file=lambda: (
                 durable.storage.damaged_segment() or durable.store.damaged_snapshot()
             ),
@@ -609,12 +615,21 @@ class NodeProcess:
             guard=guard,
             usage=clock.thread_usage,
             reader=durable.storage,
+            directories=self._state_directories(),
         )
+        self._stack.callback(server.replica.close)
         server.routing.trace = RequestTrace(telemetry, self.plan.name_of, clock.now_ms)
         server.routing.witnessed.process_id = this_process
         self._stack.callback(server.snapshots.sending.close)
         telemetry.context = lambda: self._event_context(server)
         return server
+
+    def _state_directories(self) -> StateDirectories | None:
+        if type(self.plan.machine) is KV and not self.plan.objects:
+            return None
+        from zraft.storage.state_directories import StateDirectories
+
+        return StateDirectories(self.directory, self._member.identity, self._files)
 
     def _make_clients(
         self,

@@ -493,6 +493,8 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     loaded_objects: dict[str, int] = {}  # the newest version of each class that this node has
     objects_fingerprint: str = ""  # of their names, versions and types
     call_faults: list[FaultStatus] | None = None  # with the host's hits; None before 0.6.0
+    sqlite_version: str = ""  # if it has loaded a `Database`
+    failed_migrations: list[str] = []  # as sentences, if this process has run them
     lost_file_is_damaged: bool = False
     strangers: list[str] = []  # IP addresses from which an unknown key keeps trying to connect
     auth_version: int = 0  # how often users or roles have changed

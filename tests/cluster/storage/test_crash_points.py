@@ -30,8 +30,8 @@ patience. Points of a snapshot that is received are test_snapshots.py's."""
 
 LEADER_ONLY = frozenset({"flush.sent", "send.one"})
 FOLLOWER_ONLY = frozenset({"forward.before-send", "forward.sent", "flush.before-answers"})
-EVERYBODYS = [point for point in POINTS if not point.startswith("install.")]
-"""The points that any node comes to; the others need a leader's snapshot."""
+EVERYBODYS = [point for point in POINTS if not point.startswith(("install.", "state."))]
+"""The points that any node comes to; the others need a snapshot or a durable machine."""
 
 REACHED_MS = 10_000
 SEED = 20

@@ -132,11 +132,13 @@ def _wait(cluster: ClusterView, name: str, index: int, deadline: Deadline) -> Sn
         nonlocal slices
         status = statuses.get(name)
         # `watch` counts only the first snapshot that it sees, and ours may follow an older one.
-        if status is not None and status.snapshot_index < index:
+        is_checkpoint = status is not None and status.counters.get("snapshot.lacks_files")
+        if status is not None and (status.snapshot_index < index or is_checkpoint):
             before, slices = slices, status.counters.get("snapshot.slices", 0)
             if slices > before:
                 deadline.on_progress()
-        if cluster.file.member(name) or (status is not None and status.snapshot_index >= index):
+        is_reported = status is not None and status.snapshot_index >= index
+        if not is_checkpoint and (cluster.file.member(name) or is_reported):
             for one in snapshots_of(cluster, name):
                 if one.meta is not None and one.meta.index >= index:
                     return one

@@ -26,7 +26,7 @@ from zraft.cluster.health.addresses import duplicate_warnings
 from zraft.cluster.health.conditions import backlog
 from zraft.cluster.health.failures import COMPARE_LOGS, lost_file_text, strangers_text
 from zraft.cluster.health.memory import memory_warnings, more_memory_advice
-from zraft.cluster.health.objects import ObjectState, object_states
+from zraft.cluster.health.objects import ObjectState, database_warnings, object_states
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.cluster.injection.faults import faults_of
@@ -164,6 +164,7 @@ def status_document(
         "level": _level(answers),
         "class": _class(answers),
         "objects": [state._asdict() for state in object_states(statuses)],
+        "database_warnings": database_warnings(answers),
         "store": _store(answers),
         "settings": settings_document(answers),
         "configuration": _configuration(newest),
@@ -571,7 +572,7 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(out.paint(text, "yellow"))
     if (text := store_text(document["store"], document["level"]["in_force"])) is not None:
         out.line(out.paint(text, "yellow"))
-    for text in settings_lines(document):
+    for text in [*settings_lines(document), *map(printable, document.get("database_warnings", ()))]:
         out.line(out.paint(text, "yellow"))
     if document.get("class") is not None:
         out.line(class_text(document["class"]))

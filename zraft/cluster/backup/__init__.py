@@ -1,6 +1,7 @@
 """Saving, verifying and restoring backups.
 
 backups       saving and verifying backups
+state_copies  copies of the files of durable machines, for tools
 etcd_backups  a snapshot of etcd as a backup
 restoring     the checks before a restore, and the settings that it takes from a backup
 revisions     the revision at which a restored store begins

@@ -14,19 +14,28 @@ again.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
+from contextlib import closing
 from itertools import chain
 from pathlib import Path
 from typing import Any, cast
 
+from zraft.cluster.backup.state_copies import copy_state
 from zraft.config import Machine
 from zraft.core.model import Configuration, SnapshotMeta
-from zraft.errors import CorruptLogError, DecodeError, StorageError
+from zraft.errors import (
+    ControlError,
+    CorruptLogError,
+    DecodeError,
+    StorageError,
+    UnusableStateError,
+)
 from zraft.machine.access import KeyTable
 from zraft.machine.base import CommandError, Ctx, StateMachine
+from zraft.machine.durable.directories import Directories, TemporaryDirectories
 from zraft.machine.levels import WITH_BACKUP_SETTINGS, Level
 from zraft.machine.load import load_machine
 from zraft.machine.object_settings import load_objects
-from zraft.machine.replica import ACCESS, MACHINE, Replica, Section, level_in
+from zraft.machine.replica import ACCESS, CHECKPOINT, MACHINE, Replica, Section, level_in
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.audit import newest_whole_snapshot
 from zraft.storage.backups import (
@@ -37,11 +46,14 @@ from zraft.storage.backups import (
     read_sections,
     write_backup,
 )
+from zraft.storage.backups import damaged as damaged_backup
 from zraft.storage.directory import Member, open_member
+from zraft.storage.files import DiskStep
 from zraft.storage.inspection import LogSummary, inspect_log
 from zraft.storage.segment import corrupt
 from zraft.storage.snapshots.format import parse_snapshot_name, snapshot_name
 from zraft.storage.snapshots.reader import read_chunks, read_snapshot_meta
+from zraft.storage.state_directories import STATE_DIRECTORY
 from zraft.topology.addresses import KnownKey
 
 READ_ATTEMPTS = 5  # snapshots may be replaced while they are read
@@ -73,6 +85,8 @@ def copy_snapshot(
             meta = read_snapshot_meta(source, member.identity)
             sections = _counted(read_chunks(source, meta), "copied", progress)
             head = next(sections, ("", b""))
+            if head[0] == CHECKPOINT:
+                return None
             noted = _for_level(note, level_in(head[1]))
             return write_backup(path, member.cluster_id, meta, noted, chain([head], sections))
         except StorageError:
@@ -116,9 +130,9 @@ def save_backup(
     meta = SnapshotMeta(
         applied.index, applied.term, configuration, applied.log_time_ms, replica.digest()
     )
-    return write_backup(
-        path, member.cluster_id, meta, note, _counted(replica.snapshot(), "written", progress)
-    )
+    with closing(replica):
+        sections = _counted(replica.snapshot(), "written", progress)
+        return write_backup(path, member.cluster_id, meta, note, sections)
 
 
 def _for_level(note: BackupOrigin, level: Level) -> BackupOrigin:
@@ -126,8 +140,10 @@ def _for_level(note: BackupOrigin, level: Level) -> BackupOrigin:
     return note._replace(settings=None) if level.number < WITH_BACKUP_SETTINGS else note
 
 
-def verify_backup(path: Path, progress: Progress = _silent) -> Backup:
+def verify_backup(path: Path, progress: Progress = _silent, extract: Path | None = None) -> Backup:
     """Read and load a whole backup; return its metadata.
+
+    The files of durable machines go to the new directory `extract`, or else to a temporary one.
 
     Raises:
         CorruptLogError: it is damaged, or its content does not match its digest (exit 65).
@@ -136,15 +152,60 @@ def verify_backup(path: Path, progress: Progress = _silent) -> Backup:
     """
     backup = open_backup(path)
     meta = backup.meta
-    replica = _new_replica(backup.note)
-    with as_backup_error(path):
-        _restore(replica, meta, _counted(read_sections(backup), "read", progress), path)
+    directories = None if extract is None else TemporaryDirectories(parent=extract.parent)
+    replica = _new_replica(backup.note, directories)
+    if extract is not None and replica.durables is None:
+        raise ControlError(f"{path} has no files to extract", why="it holds no zraft.Database")
+    try:
+        with as_backup_error(path):
+            _restore(replica, meta, _counted(read_sections(backup), "read", progress), path)
+        _verify_files(replica, progress)
+    except UnusableStateError as error:
+        raise damaged_backup("the state's files are damaged", path, error.why) from error
+    finally:
+        replica.close()
+    if directories is not None and extract is not None:
+        with DiskStep("create", extract):
+            directories.root.rename(extract)
     return backup
+
+
+def _verify_files(replica: Replica, progress: Progress = _silent) -> None:
+    for runner in replica.durables or ():
+        progress(f"checking the files of {runner.name}")
+        runner.verify()
+
+
+def has_state_files(member: Member) -> bool:
+    """Return whether a member has the files of a durable machine, or a checkpoint of some."""
+    if (member.directory / STATE_DIRECTORY).exists():
+        return True
+    return any(map(_is_checkpoint, member.snapshot_directory.glob("*.snap")))
+
+
+def _is_checkpoint(path: Path) -> bool:
+    return next(read_chunks(path, read_snapshot_meta(path)), ("", b""))[0] == CHECKPOINT
+
+
+def verify_state_files(member: Member, note: BackupOrigin) -> None:
+    """Check a copy of a member's files against its checkpoint, and read all of them.
+
+    Raises:
+        UnusableStateError: they are damaged, or a start would refuse them.
+        ZraftError: they cannot be checked.
+    """
+    path = max(member.snapshot_directory.glob("*.snap"), default=None)
+    with closing(_new_replica(note, copy_state(member))) as replica:
+        if path is not None and _is_checkpoint(path):  # this fails if the node has replaced it
+            meta = read_snapshot_meta(path)
+            _restore(replica, meta, read_chunks(path, meta), path)
+        _verify_files(replica)
 
 
 def has_digest(backup: Backup) -> bool:
     """Return whether a backup's digest covers its machine's state. Raises as `load_machine`."""
-    return _new_replica(backup.note).has_digest
+    with closing(_new_replica(backup.note)) as replica:
+        return replica.has_digest
 
 
 def machine_of(note: BackupOrigin) -> Machine:
@@ -153,10 +214,12 @@ def machine_of(note: BackupOrigin) -> Machine:
     return Machine(note.machine, note.directory, str(objects))
 
 
-def _new_replica(note: BackupOrigin) -> Replica:
+def _new_replica(note: BackupOrigin, directories: Directories | None = None) -> Replica:
     machine = machine_of(note)
     objects = load_objects(machine, Path.cwd()) if machine.objects else []
-    return Replica(load_machine(note.machine, note.directory), objects=objects)
+    return Replica(
+        load_machine(note.machine, note.directory), objects=objects, directories=directories
+    )
 
 
 def keys_in(backup: Backup) -> list[KnownKey]:
@@ -197,7 +260,8 @@ def replay(
         meta, damaged = newest_whole_snapshot(member, up_to=index)
         path = None if meta is None else member.snapshot_directory / snapshot_name(*meta.last_id)
         try:
-            replica = _new_replica(note)
+            needs_files = path is not None and _is_checkpoint(path)
+            replica = _new_replica(note, copy_state(member) if needs_files else None)
             configuration = member.configuration
             if meta is not None and path is not None:
                 _restore(replica, meta, _counted(read_chunks(path, meta), "read", progress), path)
@@ -207,6 +271,8 @@ def replay(
             if path is None or path.exists():
                 raise
             continue  # a newer snapshot replaced it
+        if replica.durables is not None:  # their files have only entries that are committed
+            index = max(index, *(runner.stored_index for runner in replica.durables))
         if replica.applied.index >= min(index, log.entries.first_index - 1):
             return replica, _apply(replica, log, member, configuration, index, skip, before)
         if damaged:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from zraft.protocol.node import NodeStatus
@@ -32,6 +32,16 @@ class ObjectState(NamedTuple):
         goal = f", not {self.newest}" if self.in_force else ""
         nodes = ", ".join(self.waits_for)
         return f"{self.name} {state}{goal}: {nodes} must run and load the same classes"
+
+
+def database_warnings(answers: Sequence[NodeStatus]) -> list[str]:
+    """Return a sentence for each migration that has failed, and for mixed versions of SQLite."""
+    warnings = sorted({text for status in answers for text in status.failed_migrations})
+    versions = {status.name: status.sqlite_version for status in answers if status.sqlite_version}
+    if len({*versions.values()}) > 1:
+        listed = ", ".join(f"{name} has {version}" for name, version in versions.items())
+        warnings.append(f"the versions of SQLite differ, and so may results: {listed}")
+    return warnings
 
 
 def object_states(statuses: Mapping[str, NodeStatus | None]) -> list[ObjectState]:

@@ -349,9 +349,11 @@ def in_force_before_level_5(kind: type, version: int) -> dict[str, AnyMethod]:
 
 
 def newest_version(kind: type) -> int:
-    """Return the highest version that a method of the class has."""
+    """Return the highest version that a method of the class has, or the schema of a `Database`."""
     methods = methods_of(kind)
-    return methods[-1].version if methods else 1
+    newest = methods[-1].version if methods else 1
+    is_database = hasattr(kind, "_zraft_durable") and issubclass(kind, Replicated)
+    return max([newest, *cast(Any, kind).schema]) if is_database else newest
 
 
 def newest_methods(kind: type) -> dict[str, AnyMethod]:

@@ -35,7 +35,8 @@ SUBCLASSES = {
     "RequestError": "Busy Compacted Conflict Full InvalidCommand MembershipRefused NotFound"
     " OutcomeUnknown SessionExpired Unavailable Unsupported Withdrawn",
     "RpcError": "CompactedError NoMemoryError",
-    "StorageError": "CorruptLogError ForeignDataError LockedError _ReadError",
+    "StateFilesError": "UnusableStateError",
+    "StorageError": "CorruptLogError ForeignDataError LockedError StateFilesError _ReadError",
     "StreamError": "FieldsTooLargeError",
     "SupervisorError": "NotRunning SupervisorGone UpFailed",
     "TypeError": "ModelError NotCopyableError",

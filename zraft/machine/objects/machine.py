@@ -121,6 +121,9 @@ class ObjectMachine:
 
     @level.setter
     def level(self, number: int) -> None:
+        self._set_level(number)
+
+    def _set_level(self, number: int) -> None:
         self._level = number
         self._is_exact = number >= WITH_STRICT_OBJECTS
         self._takes_equal = number >= WITH_EQUAL_VALUES

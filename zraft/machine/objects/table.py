@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import blake2b
 from itertools import groupby
 from operator import attrgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
 import msgspec
@@ -51,9 +51,20 @@ _decode_chunk = msgspec.msgpack.Decoder(_Chunk).decode
 class ObjectTable:
     """The classes that a node has loaded, and the state of those that are in force."""
 
-    def __init__(self, kinds: Iterable[type], on_error: OnError | None = None) -> None:
-        """Start with no class in force. The classes must have different names."""
-        self.loaded = {kind.__name__: _machine_of(kind) for kind in kinds}
+    def __init__(
+        self,
+        kinds: Iterable[type],
+        on_error: OnError | None = None,
+        durable: Mapping[str, Any] | None = None,
+    ) -> None:
+        """Start with no class in force. The classes must have different names.
+
+        `durable` has the runners of those whose state is on disk, which outlive this table.
+        """
+        self._durable = durable or {}
+        self.loaded: dict[str, ObjectMachine] = {
+            kind.__name__: self._durable.get(kind.__name__) or _machine_of(kind) for kind in kinds
+        }
         self.digest = 0
         """The hash of the classes in force; 0 if there are none."""
         self._on_error = on_error
@@ -155,13 +166,14 @@ class ObjectTable:
         return (pack((FORMAT, name, data)) for name, chunks in frozen for data in chunks)
 
     def thawed(self, chunks: Iterable[bytes], index: int) -> Steps[ObjectTable]:
-        """Return a new table with the state of a snapshot at `index`. This one stays as it is.
+        """Return a new table with the state of a snapshot at `index`. Only files change in place.
 
         Raises:
             DecodeError, VersionError: the chunks cannot be read.
             LevelError: this node lacks one of the classes, or cannot run its version.
         """
-        table = ObjectTable([machine.kind for machine in self.loaded.values()], self._on_error)
+        kinds = [machine.kind for machine in self.loaded.values()]
+        table = ObjectTable(kinds, self._on_error, self._durable)
         for name, group in groupby(map(_decoded, chunks), attrgetter("name")):
             if name in table._digests:
                 raise DecodeError(f"a snapshot has the class {name} twice")

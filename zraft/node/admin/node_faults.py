@@ -43,6 +43,7 @@ from zraft.system.signals import POWER_SIGNAL
 
 if TYPE_CHECKING:
     from zraft.faults.power import TrackedFiles
+    from zraft.faults.sqlite_files import TrackedDatabases
 
 
 class _Record(msgspec.Struct, frozen=True):
@@ -66,6 +67,7 @@ class NodeFaults:
         self._emit: Callable[..., None] | None = None
         self._held: dict[str, NodeFault] = {}
         self._tracked: TrackedFiles | None = None
+        self._databases: TrackedDatabases  # while writes are tracked
         self._record = ""
 
     def inherit(self, environ: Mapping[str, str]) -> None:
@@ -142,7 +144,9 @@ class NodeFaults:
         is_tracked = bool(self._of_kind("track-writes"))
         if is_tracked and self._tracked is None:
             from zraft.faults.power import TrackedFiles  # few nodes need it, and it slows a start
+            from zraft.faults.sqlite_files import TrackedDatabases
 
+            self._databases = TrackedDatabases(self._directory)
             tracked = self._tracked = TrackedFiles(self._real)
             signal.signal(POWER_SIGNAL, lambda *_: tracked.between_changes(self._cut_power))
             crashpoints.instead_of_kill = self._cut_power
@@ -171,6 +175,7 @@ class NodeFaults:
             faults = self._of_kind("track-writes")
             if faults:  # else the last one is just ending
                 loss = self._tracked.cut_power(faults[-1].random)
+                loss = self._databases.cut_power(faults[-1].random, loss)
                 for name in (NODE_FILE, PROGRESS_FILE):
                     lose_content(self._directory / name, faults[-1].random)
                 code = 128 + signal.SIGKILL

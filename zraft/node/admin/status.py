@@ -72,7 +72,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         return began_ns + sources.host_ms(loop_ms) * 1_000_000
 
     damaged = sources.damaged_file()
-    loaded = server.replica.objects.loaded
+    loaded, durables = server.replica.objects.loaded, server.replica.durables
+    databases = [] if durables is None else durables.databases
     return NodeStatus(
         name=whoami.name,
         member_id=whoami.member_id,
@@ -130,6 +131,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         objects={**server.replica.objects.versions},
         loaded_objects={name: machine.newest_version for name, machine in loaded.items()},
         objects_fingerprint=f"{state.settings.class_version:x}" if loaded else "",
+        sqlite_version=databases[0].sqlite_version if databases else "",
+        failed_migrations=[one.failed_migration for one in databases if one.failed_migration],
         election_max_ms=state.settings.election_max_ms,
         mono_ns=clock.monotonic_ns(),
         now_ms=clock.host_now_ms(),

@@ -29,6 +29,7 @@ The real event loop and the simulator both run this package, and inject all I/O.
     watermarks           how far each other member is known to have got
     anchor               the newest committed entry of the own log, which no leader may contradict
     snapshots            takes and restores snapshots, and compacts the log
+    checkpoints          the same with durable machines, whose files stay out of most
     snapshot_transfers   sends and receives snapshots
     tracing              trace hooks for peer messages and client requests
 """

@@ -261,6 +261,8 @@ class RequestRouter:
         if request.consistency == _STALE and self.reading.is_recent(request, now_ms):
             if not self._levels.settled and self._levels.is_early_query(request):
                 return False
+            if self._replica.durables is not None and self._replica.awaits_files(request.body):
+                return False  # a read index is past all that the files have
             self._raft.on_client(now_ms)
             if self._replica.is_mid_entry:
                 self._admission.enter(ticket)

@@ -10,6 +10,7 @@ replies, and `send_commits` follows it; everything else only records what to do.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from zraft.core.messages import (
     AppendEntriesResponse,
@@ -46,8 +47,19 @@ from zraft.storage.base import EntryReader, Storage
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.transport.base import Bulk, PeerDown, Peers
 
+if TYPE_CHECKING:
+    from zraft.machine.durable.directories import Directories
+
 ELECTION_SLICES = 10
 """How much shorter time slices are during an election: each of its messages may wait for one."""
+
+
+def _snapshotter_for(replica: Replica) -> type[Snapshotter]:
+    if replica.durables is None:
+        return Snapshotter
+    from zraft.node.server.checkpoints import Checkpointer  # other nodes start faster without it
+
+    return Checkpointer
 
 
 class Server:
@@ -76,6 +88,7 @@ class Server:
         usage: Usage | None = None,
         objects: Sequence[type] = (),
         reader: EntryReader | None = None,
+        directories: Directories | None = None,
     ) -> None:
         """Connect the parts.
 
@@ -83,13 +96,13 @@ class Server:
         chooses the store's first revision after a restore from a backup. Without a `guard`, this
         node trusts every disk, as releases before 0.6.0 do. Without `usage`, all time on `clock_ns`
         counts as processor time. `objects` live beside the store. A core with a window needs a
-        `reader`.
+        `reader`, and durable machines need `directories`.
         """
         self.raft = raft
         self.storage = storage
         self.peers = peers
         self.guard = guard
-        self.replica = Replica(machine, self._report_apply_error, objects)
+        self.replica = Replica(machine, self._report_apply_error, objects, directories)
         self._report = report
         self._on_notice = on_notice
         self._clock_ns = clock_ns
@@ -104,7 +117,7 @@ class Server:
         self.levels = LevelUpgrader(raft, self.replica, report)
         self.lessor = Lessor(raft, self.replica, limits.store_bounds, wall_time_ns)
         self._renewals = RenewalBatcher(self.replica)
-        self.snapshots = Snapshotter(
+        self.snapshots = _snapshotter_for(self.replica)(
             raft=raft,
             replica=self.replica,
             storage=storage,
@@ -299,7 +312,7 @@ class Server:
         self._process(now_ms, slice_ends_ns, applies=True)
         self.raft.release_applied()
         is_fetching = bool(self._fetcher.waiting) and self._fetch(now_ms, slice_ns)
-        is_readable = not self.replica.is_mid_entry
+        is_readable = self.replica.is_readable
         if is_readable:
             self.routing.answer_reads(now_ms)
         compare_states(

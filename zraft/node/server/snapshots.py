@@ -180,8 +180,24 @@ class Snapshotter:
     def _next_limit(self) -> int:
         newest = self._store.newest
         size_bytes = 0 if newest is None else newest.size_bytes
-        limits = self._limits
-        return max(limits.min_log_bytes, size_bytes * limits.size_percent // 100)
+        return max(self._min_log_bytes(), size_bytes * self._limits.size_percent // 100)
+
+    # What a `Checkpointer` decides differently
+
+    def _min_log_bytes(self) -> int:
+        return self._limits.min_log_bytes
+
+    def _lacks(self, index: int) -> bool:
+        return self._store.lacks(index)
+
+    def _can_send(self, newest: SnapshotMeta) -> bool:
+        return not self._store.lacks(newest.index)
+
+    def _retake(self) -> None:
+        self.begin()
+
+    def _freeze(self) -> Iterator[Section]:
+        return self._replica.snapshot()
 
     # Input
 
@@ -238,14 +254,14 @@ class Snapshotter:
         """
         peers, self._to_send = [*filter(self._raft.wants_snapshot, self._to_send)], []
         newest = self._store.newest
-        if newest is None or not self._store.lacks(newest.index):
+        if newest is None or self._can_send(newest):
             for peer in peers:
                 self.sending.begin(peer, now_ms)
         elif peers:
             self._to_send = [*dict.fromkeys(peers)]
             if now_ms >= self._retake_ms:
                 self._retake_ms = now_ms + RETAKE_MS
-                self.begin()
+                self._retake()
 
     # Taking
 
@@ -275,7 +291,7 @@ class Snapshotter:
         if ctx.index == 0:
             return 0  # the format has no snapshot of nothing
         saved = raft.snapshot
-        if saved is not None and saved.index >= ctx.index and not self._store.lacks(ctx.index):
+        if saved is not None and saved.index >= ctx.index and not self._lacks(ctx.index):
             self._log_bytes = 0  # or one that was requested during a restore would stay due
             return saved.index
         configuration = raft.state.configurations.at(ctx.index)
@@ -283,7 +299,7 @@ class Snapshotter:
         meta = SnapshotMeta(ctx.index, ctx.term, configuration, ctx.log_time_ms, digest)
         started_ns = self._clock_ns()
         try:
-            sections = self._replica.snapshot()
+            sections = self._freeze()
             writer = self._store.begin(meta)
         except (StorageError, MachineError) as error:
             self._fail(meta.index, error)

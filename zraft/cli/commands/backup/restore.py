@@ -77,7 +77,12 @@ class RestoreFlags(NamedTuple):
 
 
 def read_backup(
-    run: Run, path: Path, *, skip_hash_check: bool, with_users: bool = False
+    run: Run,
+    path: Path,
+    *,
+    skip_hash_check: bool,
+    with_users: bool = False,
+    extract: Path | None = None,
 ) -> tuple[Backup, EtcdBackup | None]:
     """Check a whole backup, and return it; for a snapshot of etcd, also that snapshot."""
     from zraft.cluster.backup.backups import verify_backup
@@ -89,7 +94,9 @@ def read_backup(
     check_kind(path)
     with run.out.working("reading"):
         if not is_database(path):
-            return verify_backup(path, run.out.progress), None
+            return verify_backup(path, run.out.progress, extract), None
+        if extract is not None:
+            raise ControlError(f"{path} has no files to extract", why="it is a snapshot of etcd")
         # This state is only checked. The supervisor draws the secret of the real one.
         etcd = EtcdBackup(path, run.out.progress, secret=bytes(SECRET_BYTES if with_users else 0))
     if not skip_hash_check:

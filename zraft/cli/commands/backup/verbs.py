@@ -17,7 +17,7 @@ from zraft.cli.output import join_and
 from zraft.cli.render.backups import backup_document, key_documents, print_backup, print_rows
 from zraft.cli.render.etcd_snapshots import etcd_document, etcd_rows, etcd_warnings
 from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdInsecure, EtcdKey
-from zraft.errors import ZraftError
+from zraft.errors import ControlError, ZraftError
 from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
@@ -131,14 +131,30 @@ def note_of(cluster: ClusterFile) -> BackupOrigin:
 
 
 @command(app, "backup verify", examples=["zraft backup verify monday.zbak"])
-def verify(run: Run, path: File, skip_hash_check: SkipHashCheck = False) -> int:
+def verify(
+    run: Run,
+    path: File,
+    skip_hash_check: SkipHashCheck = False,
+    extract: Annotated[
+        Path | None,
+        typer.Option(
+            "--extract",
+            metavar="DIR",
+            help="Put the files of each zraft.Database into this new directory.",
+        ),
+    ] = None,
+) -> int:
     """Check every byte of a backup, load it, and compare its digest. Exit 65 if it is damaged.
 
     For a snapshot of etcd, it checks the hash, and says what a restore takes and leaves out.
     """
     from zraft.cluster.backup.backups import has_digest, keys_in
 
-    backup, etcd = read_backup(run, path.absolute(), skip_hash_check=skip_hash_check)
+    if extract is not None and extract.exists():
+        raise ControlError(f"{extract} exists", try_="--extract with the name of a new directory")
+    backup, etcd = read_backup(
+        run, path.absolute(), skip_hash_check=skip_hash_check, extract=extract
+    )
     document = {
         "schema": "zraft.backup.verify/1",
         "ok": True,

@@ -114,21 +114,25 @@ def doctor(
 
 def _check_installation(run: Run) -> int:
     """Check this machine and every cluster of this user."""
+    from zraft.cli.commands.doctor.state_files import check_state_files, local_members
     from zraft.cluster.doctor.environment import check_clusters, check_environment
 
     with run.out.working("measuring the disk"):
         checks = [*check_environment(run.environ), *check_clusters(run.environ)]
+    with run.out.working("reading the state's files"):
+        checks += check_state_files(local_members(run.environ))
     wrong = any(check.verdict == "error" for check in checks)
     document = {
         "schema": "zraft.doctor/1",
         "ok": not wrong,
-        "checks": [
-            {"name": one.name, "verdict": one.verdict, "says": one.says, "try": one.try_ or None}
-            for one in checks
-        ],
+        "checks": [*map(_check_document, checks)],
     }
     run.out.result(document, lambda: _print_checks(checks, run.out))
     return EXIT_CHECK_FAILED if wrong else EXIT_OK
+
+
+def _check_document(one: Check) -> dict[str, Any]:
+    return {"name": one.name, "verdict": one.verdict, "says": one.says, "try": one.try_ or None}
 
 
 def _print_checks(checks: Sequence[Check], out: Output) -> None:
@@ -143,11 +147,20 @@ def _print_checks(checks: Sequence[Check], out: Output) -> None:
 
 
 def _examine(run: Run, given: Sequence[str]) -> int:
+    from zraft.cli.commands.doctor.state_files import check_state_files
     from zraft.storage.survivors import compare
 
     finding = compare(_read_given(run, given))
     document = finding_document(finding)
-    run.out.result(document, lambda: _print_finding(finding, run.out))
+    checks = [*check_state_files(one.member.directory for one in finding.survivors)]
+    document["state_files"] = [*map(_check_document, checks)]
+    document["ok"] &= all(check.verdict != "error" for check in checks)
+
+    def human() -> None:
+        _print_finding(finding, run.out)
+        _print_checks(checks, run.out)
+
+    run.out.result(document, human)
     return EXIT_OK if document["ok"] else EXIT_CHECK_FAILED
 
 

@@ -126,10 +126,20 @@ def _try_replay(
         "zraft.cli.commands.doctor.replay",
         msgspec.json.encode(job).decode(),
     ]
-    with open(reader, "rb", buffering=0) as pipe, tempfile.TemporaryFile() as output:
+    with (
+        open(reader, "rb", buffering=0) as pipe,
+        tempfile.TemporaryFile() as output,
+        tempfile.TemporaryDirectory(prefix="zraft-") as scratch,
+    ):
+        environ = os.environ | {"TMPDIR": scratch}  # a killed child leaves its copies of files
         with open(writer, "wb"):  # only the child keeps it, so that its end closes the pipe
             child = subprocess.Popen(
-                words, stdin=subprocess.DEVNULL, stdout=output, stderr=output, pass_fds=[writer]
+                words,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                pass_fds=[writer],
+                env=environ,
             )
         try:
             index = 0

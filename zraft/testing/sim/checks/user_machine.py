@@ -82,6 +82,7 @@ class UserMachineChecks(HistoryChecks):
 
     def _restore(self, frozen: Iterator[Section], applied: Ctx, digest: int) -> None:
         if applied.index % 2:  # a restart; otherwise the snapshot replaces a state
+            self._restored.close()
             self._restored = _new_replica(*self._names)
         try:
             self._restored.restore(applied, (section for section in frozen if section[1]))
@@ -122,6 +123,11 @@ class UserMachineChecks(HistoryChecks):
                         f"nondeterminism: {self._entry(index)} did something else in another"
                         " process. Does it iterate over a set, or use hash(), a clock or a pid?"
                     )
+
+    def close(self) -> None:
+        """Close the files of durable machines."""
+        for replica in (self._first, self._twin, self._restored):
+            replica.close()
 
     def _digests_elsewhere(self, hash_seed: str) -> list[int]:
         done = subprocess.run(

@@ -3,6 +3,7 @@
 scheduler      the event queue and simulated time
 clock          a node's drifting clock
 disk           an in-memory file system that loses unsynced data
+state_files    the real files of a user's durable machine, beside that disk
 storage        the production WAL on that disk, with a shadow copy of the durable state
 boots          the production boot counter and mark, in worlds with restored disks
 crash_trigger  crashes a process or fails its disk in the middle of a turn

@@ -18,10 +18,13 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from zraft.core.model import Random
 from zraft.faults.power import SECTOR_BYTES, surviving_changes, surviving_share
+
+if TYPE_CHECKING:
+    from zraft.testing.sim.env.state_files import RealFiles
 
 _FIRST_FD = 1 << 20  # far from real descriptors, so that mistakes show
 
@@ -116,9 +119,10 @@ class SimulatedDisk:
         self.on_step: Callable[[str, Path], None] = _nothing
         self.short_write_bytes: int | None = None  # how much a write takes at most
         self.short_read_bytes: int | None = None  # how much a read returns at most
+        self.real: RealFiles | None = None  # those of a user's durable machine
         self._root = _Directory()
         self._fds: dict[int, tuple[Path, _Node]] = {}
-        self._next_fd = _FIRST_FD
+        self._next_fd = self._last_dead_fd = _FIRST_FD
 
     # --------------------------------------------------------------------------------------- calls
 
@@ -140,7 +144,8 @@ class SimulatedDisk:
 
     def close(self, fd: int) -> None:
         """Close a descriptor."""
-        del self._fds[fd]
+        if fd > self._last_dead_fd:  # a killed process's generators close theirs late
+            del self._fds[fd]
 
     def read(self, path: Path) -> bytes:
         """Return the content of a file, as the process sees it."""
@@ -254,16 +259,21 @@ class SimulatedDisk:
         """Return another disk with the same files, synced and unsynced."""
         other = SimulatedDisk()
         other._root = copy.deepcopy(self._root)
+        other.real = None if self.real is None else self.real.copy()
         return other
 
     def kill(self) -> None:
         """End the process: its descriptors are closed; what it wrote stays in the page cache."""
         self._fds.clear()
+        self._last_dead_fd = self._next_fd
+        self.real = None if self.real is None else self.real.killed()
 
     def cut_power(self, random: Random) -> None:
         """Lose what was not synced, except for what `random` keeps."""
         self.kill()
         self._root.lose(random)
+        if self.real is not None:
+            self.real.lose(random)
 
     # -------------------------------------------------------------------------------------- inside
 

@@ -36,6 +36,7 @@ from zraft.errors import (
     ForeignDataError,
     OutdatedDataError,
     StorageError,
+    UnusableStateError,
 )
 from zraft.faults.links import LinkFaultSet
 from zraft.machine.levels import NEWEST, WITH_ESCAPED_BATCHES
@@ -220,6 +221,11 @@ class SimNode:
             storage, store = open_disk(self, self.report, mark)
             recovered = recover(storage, store, mark)
             self._marker = None if mark is None else make_marker(self, mark, storage.wal, store)
+            if storage.survived is not None:
+                self._reach("batch_survived" if storage.survived else "batch_lost")
+            self.storage, storage.before_read = storage, self._before_read
+            self.raft = make_core(self, recovered)
+            self.server = make_server(self, self.raft, storage, store)  # a durable machine writes
         except Stopped:
             self._reach("crash_in_start")
             self._die(power=self.crash_trigger.power, how="in start")
@@ -227,11 +233,6 @@ class SimNode:
         except StorageError as error:
             self._on_storage_error(error)
             return
-        if storage.survived is not None:
-            self._reach("batch_survived" if storage.survived else "batch_lost")
-        self.storage, storage.before_read = storage, self._before_read
-        self.raft = make_core(self, recovered)
-        self.server = make_server(self, self.raft, storage, store)
         self._turn = make_turn(self, self.server)
         self._deadline_ms = self._turn.next_deadline_ms()
         if self.discovery is not None:
@@ -289,13 +290,14 @@ class SimNode:
         if isinstance(error, _ReadError):
             self._die(power=False, how="read error")
             return
-        if isinstance(error, CorruptLogError) and self._outside.rollbacks.on_refused(self):
+        is_damage = isinstance(error, CorruptLogError | UnusableStateError)
+        if is_damage and self._outside.rollbacks.on_refused(self):
             self._die(power=False, how="refused")
             return
         if isinstance(error, ForeignDataError) and self.is_wiped:
             self._note(f"refused {self.member_id}  # its disk is empty")
             return  # it is never started again
-        if not self.crash_trigger.error or isinstance(error, CorruptLogError | ForeignDataError):
+        if not self.crash_trigger.error or is_damage or isinstance(error, ForeignDataError):
             raise error
         self.crash_trigger.error = False
         self._die(power=False, how="disk error")

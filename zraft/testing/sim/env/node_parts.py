@@ -18,8 +18,10 @@ from zraft.protocol.voters import process_id
 from zraft.storage.base import Identity, LoadWindow
 from zraft.storage.mark import MarkFile
 from zraft.storage.snapshots.store import SnapshotStore
+from zraft.storage.state_directories import StateDirectories
 from zraft.storage.watermarks import WatermarkFile
 from zraft.testing.sim.env.core import ObservedRaft
+from zraft.testing.sim.env.state_files import RealFiles
 from zraft.testing.sim.env.storage import (
     CLUSTER_ID,
     SimStorage,
@@ -70,14 +72,16 @@ def make_server(
 ) -> Server:
     """Return the node's `Server`, which reports its events to the simulated node."""
     this_process = process_id(node.boot, node.process_draws.getrandbits(32))
+    machine = load_machine(node.plan.machine) if node.plan.machine else KV()
+    objects = load_objects(Machine(objects=node.plan.objects))
     server = Server(
         raft=raft,
         storage=storage,
         store=store,
         peers=node.peers,
         bulk=node.bulk,
-        machine=load_machine(node.plan.machine) if node.plan.machine else KV(),
-        objects=load_objects(Machine(objects=node.plan.objects)),
+        machine=machine,
+        objects=objects,
         replies=node.clients,
         forwards=node.clients,
         report=node.report,
@@ -87,11 +91,22 @@ def make_server(
         limits=node.plan.limits,
         guard=_make_guard(node, raft, this_process),
         reader=storage,
+        directories=state_directories(node, [machine, *objects]),
     )
+    if node.disk.real is not None:
+        node.disk.real.runners = server.replica.durables
     if node.level >= WITH_NAMED_PROCESS or not node.plan.gateways:
         server.routing.witnessed.process_id = this_process
         server.routing.witnessed.links = node.link_faults
     return server
+
+
+def state_directories(node: SimNode, machines: list[object]) -> StateDirectories | None:
+    """Return real directories, if one of these machines or classes is durable."""
+    if not any(hasattr(one, "_zraft_durable") for one in machines):
+        return None
+    real = node.disk.real = node.disk.real or RealFiles()
+    return StateDirectories(real.root, Identity(CLUSTER_ID, node.member_id))
 
 
 def _make_guard(node: SimNode, raft: ObservedRaft, this_process: int) -> RollbackGuard | None:

@@ -1,0 +1,317 @@
+"""A `zraft.Database` on real nodes: beside the store, through accidents, backups and power cuts.
+
+`ZRAFT_TEST_CUTS=100` sets the number of power cuts, and `ZRAFT_TEST_SEED` their losses.
+"""
+
+import asyncio
+import json
+import os
+import random
+import resource
+import shutil
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing, contextmanager
+from functools import partial
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+import zraft
+from tests.cluster import harness
+from tests.cluster.harness import STEADY
+from tests.cluster.in_process import run_in_process
+from tests.cluster.supervised import home
+from tests.support.databases import Sql
+from tests.support.shop import Jobs
+
+pytestmark = pytest.mark.cluster
+
+ROOT = Path(__file__).parents[3]
+CUTS = int(os.environ.get("ZRAFT_TEST_CUTS") or 4)
+SHORT_LOG = {"min_log_bytes": 16_384, "trailing_entries": 0, "trailing_bytes": 0, "held_bytes": 0}
+MARKED = "INSERT INTO t (name, data) VALUES ('marked', 'a text ' || 'to damage')"
+
+wait_until = partial(harness.wait_until, timeout_ms=60_000)
+
+
+class Site:
+    """A cluster with `Sql`, and the command line for it."""
+
+    def __init__(self, cluster):
+        self.cluster, self.sql = cluster, cluster.proxy(Sql, timeout=60)
+        self._names = count()
+
+    def run(self, *words, expect=0):
+        environ = {**self.cluster.environ, "ZRAFT_CLUSTER": self.cluster.name}
+        done = run_in_process([*map(str, words)], environ, cwd=ROOT)
+        assert done.returncode == expect, done
+        return " ".join((done.stdout + done.stderr).decode().split())
+
+    def state(self, node):
+        return self.cluster.up().directory / node / "state"
+
+    def status(self, node):
+        return self.cluster.up().statuses(timeout_ms=5000)[node]
+
+    def fill(self):
+        """Write until all running nodes have taken another snapshot."""
+
+        def statuses():
+            return [one for one in self.cluster.up().statuses().values() if one]
+
+        last = max(one.commit for one in statuses())
+        while min(one.snapshot_index for one in statuses()) <= last + 5:
+            self.sql.add(f"{next(self._names):2000}")
+
+    def check_equal(self):
+        self.cluster.wait(f"up={len(self.cluster.nodes)}", "converged")
+        rows = self.sql.ask("SELECT id, data FROM t ORDER BY id")
+        for node in self.cluster.nodes:
+            assert self.sql.ask("SELECT id, data FROM t ORDER BY id", at=node) == rows
+        assert self.run("doctor").count("are whole") == len(self.cluster.nodes)
+
+    def damage(self, node):
+        path = self.state(node) / "Sql/tables.sqlite"
+        path.write_bytes(path.read_bytes().replace(b"a text to damage", b"a test to damage"))
+
+
+@contextmanager
+def site_of(nodes, machine=None, objects=(Sql,), **settings):
+    settings = {"snapshot": SHORT_LOG, **settings}
+    with (
+        home() as place,
+        zraft.start(
+            machine, objects=objects, nodes=nodes, settings=settings, environ=place.environ
+        ) as cluster,
+    ):
+        yield Site(cluster)
+
+
+@pytest.mark.slow
+def test_it_lives_beside_keys_locks_watches_and_other_classes():
+    with site_of(1, objects=[Sql, Jobs]) as site, site.cluster.client(timeout=60) as client:
+        counts = client.watch(Sql).count()
+        assert next(counts) == 0
+        with client.lock("tables", ttl=600) as lock:
+            fenced = client.proxy(Sql, fence=lock)
+            assert (fenced.add("a"), next(counts)) == (1, 1)
+        counts.close()
+        with pytest.raises(zraft.LockLost):
+            fenced.add("b")
+        client.kv.put("key", "value")
+        client.proxy(Jobs).add("pack")
+        site.fill()
+        rows = site.sql.add("last")
+        site.cluster.kill("n1")
+        site.cluster.restart("n1")
+        assert (client.kv.get("key"), client.proxy(Jobs).count()) == (b"value", 1)
+        assert site.sql.count(consistency="stale") == rows
+        with pytest.raises(sqlite3.IntegrityError, match="SQLITE_CONSTRAINT_UNIQUE"):
+            site.sql.add("last")
+        assert "checkpoint" in site.run("snapshot", "show", "n1")
+        assert site.status("n1").sqlite_version == sqlite3.sqlite_version
+
+
+@pytest.mark.slow
+def test_a_follower_that_missed_the_log_gets_the_files_and_keeps_only_a_checkpoint():
+    with site_of(3, Sql, (), **STEADY) as site:
+        assert site.sql.count() == 0
+        (behind,) = site.cluster.kill("follower")
+        site.fill()
+        site.cluster.restart(behind)
+        site.check_equal()
+        assert [event["peer"] for event in site.cluster.events("snapshot.sent")] == [behind]
+        site.sql.add("one more")
+        wait_until(
+            "a checkpoint", lambda: site.status(behind).counters["snapshot.lacks_files"] or None
+        )
+
+
+@pytest.mark.thorough
+def test_each_accident_ends_in_a_clear_error_and_one_command_repairs_it(tmp_path):
+    def put(source):
+        shutil.rmtree(site.state("n3"))
+        if source:
+            shutil.copytree(source, site.state("n3"))
+
+    with site_of(3, **STEADY) as site:
+        site.sql.run(MARKED)
+        for source, words in (
+            (None, "they are gone"),
+            (tmp_path / "older", "they end at entry"),
+            (site.state("n2"), "they belong to another node"),
+        ):
+            site.fill()
+            site.run("node", "stop", "n3")
+            if source == tmp_path / "older":
+                shutil.copytree(site.state("n3"), source)
+                site.cluster.restart("n3")
+                site.fill()
+                site.run("node", "stop", "n3")
+            put(source)
+            assert words in site.run("doctor", expect=8)
+            said = site.run("node", "start", "n3", expect=65)
+            assert words in said
+            assert "node replace n3" in said
+            site.run("node", "replace", "n3", "--yes")
+            site.check_equal()
+        site.run("node", "stop", "n3")
+        site.damage("n3")
+        assert "a row is damaged" in site.run("doctor", site.state("n3").parents[1], expect=8)
+        site.run("node", "replace", "n3", "--yes")
+        site.check_equal()
+
+
+@pytest.mark.thorough
+def test_a_command_that_touches_a_damaged_row_names_the_node_that_diverges():
+    with site_of(3, **STEADY) as site, site.cluster.client(timeout=60) as client:
+        site.sql.run(MARKED)
+        site.fill()
+        site.run("node", "stop", "n3")
+        site.damage("n3")
+        site.cluster.restart("n3")
+        site.sql.run("DELETE FROM t WHERE name = 'marked'")
+        for _ in range(1100):
+            client.noop()
+        (failed, *_) = wait_until("n3 stops", lambda: site.cluster.events("node.failed") or None)
+        assert (failed["node"], "differs" in failed["error"]) == ("n3", True), failed
+
+
+@pytest.mark.thorough
+@pytest.mark.needs("linux")
+def test_a_node_without_room_for_its_tables_stops_alone_and_loses_nothing():
+    with site_of(3, storage={"segment_bytes": 65_536, "prealloc_bytes": 65_536}, **STEADY) as site:
+        node = site.cluster.leader()
+        resource.prlimit(site.status(node).pid, resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
+        assert [site.sql.add(str(number), 300_000) for number in range(6)] == [1, 2, 3, 4, 5, 6]
+        (failed,) = wait_until("it stops", lambda: site.cluster.events("node.failed") or None)
+        assert (failed["node"], failed["exit_code"]) == (node, 74)
+        assert "state/Sql" in failed["error"]
+        site.cluster.restart(node)
+        site.check_equal()
+
+
+@pytest.mark.thorough
+def test_a_backup_can_be_read_and_restored_and_damage_in_it_is_found(tmp_path):
+    def check_copy(name, *words):
+        try:
+            site.run(*words, "-n", "1")
+            with zraft.Client(name, environ=site.cluster.environ, timeout=60) as client:
+                assert client.proxy(Sql).add("new") == rows + 1
+                site.run("node", "restart", "n1", "-C", name)
+                assert client.proxy(Sql).count() == rows + 1
+        finally:
+            site.run("cluster", "down", "-C", name, "--purge", "--yes")
+
+    with site_of(1) as site:
+        site.sql.run(MARKED)
+        site.fill()
+        rows, backup, node = site.sql.add("last"), tmp_path / "good.zbak", site.state("n1").parent
+        site.run("node", "stop", "n1")
+        assert "all entries of n1 apply" in site.run("doctor", node, "--replay")
+        check_copy("rescued", "doctor", node, "--new-cluster", "rescued", "--accept-loss")
+        site.cluster.restart("n1")
+        site.run("backup", "save", backup)
+        site.run("backup", "verify", backup, "--extract", tmp_path / "out")
+        assert "exists" in site.run("backup", "verify", backup, "--extract", tmp_path, expect=2)
+        with closing(sqlite3.connect(tmp_path / "out/Sql/tables.sqlite")) as plain:
+            assert plain.execute("SELECT count(*) FROM t").fetchone() == (rows,)
+        check_copy("copy", "backup", "restore", backup, "-C", "copy", "--yes")
+        site.run("node", "stop", "n1")
+        site.damage("n1")
+        site.cluster.restart("n1")
+        site.run("backup", "save", tmp_path / "bad.zbak")
+        assert "a row is damaged" in site.run("backup", "verify", tmp_path / "bad.zbak", expect=65)
+
+
+@pytest.mark.slow
+def test_a_snapshot_rescues_files_that_were_deleted_under_a_running_node():
+    with site_of(1) as site:
+        site.fill()
+        rows = site.sql.count()
+        shutil.rmtree(site.state("n1"))
+        assert "zraft snapshot take all" in site.run("doctor", expect=8)
+        site.run("snapshot", "take", "all")
+        site.sql.add("later")
+        site.cluster.restart("n1")
+        assert site.sql.count() == rows + 1
+
+
+@pytest.mark.thorough
+def test_a_rolling_restart_migrates_and_the_cluster_outlives_a_long_command(tmp_path):
+    def install(*scripts):
+        schema = dict(enumerate([Sql.schema[1], *scripts], 1))
+        source = f"from tests.support import databases\nclass Sql(databases.Sql): schema = {schema}"
+        (tmp_path / "migrating.py").write_text(source)
+
+    def status():
+        return json.loads(site.run("cluster", "status", "--json"))
+
+    install()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(tmp_path)
+        patch.setenv("PYTHONPATH", str(ROOT))
+        with site_of(3, objects=["migrating:Sql"]) as site:
+            site.sql.run("INSERT INTO t (data) VALUES (1), (1)")
+            install("CREATE UNIQUE INDEX once ON t (data)")
+            site.run("cluster", "restart")
+            wait_until("it fails", lambda: status()["database_warnings"] or None)
+            assert "Sql stays at version 1: schema[2]: UNIQUE" in site.run("cluster", "status")
+            numbers = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000000)"
+            install(f"{numbers} UPDATE t SET data = data + (SELECT max(i) FROM n)")
+            site.run("cluster", "restart")
+            wait_until("it ran", lambda: site.sql.ask("SELECT data FROM t")[0] != (1,) or None)
+            site.sql.add("after")
+            assert site.sql.ask("SELECT data FROM t WHERE id < 3") == 2 * [(3_000_001,)]
+            site.cluster.wait("converged")
+            assert status()["database_warnings"] == []
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(120 + 20 * CUTS)
+def test_power_cuts_that_tear_sqlites_files_lose_and_double_nothing():
+    async def write(sql):
+        while not is_done:
+            name = str(next(names))
+            acknowledged[name] = await sql.add(name, 300)  # a second run would break UNIQUE
+            await asyncio.sleep(0.02)
+
+    def cut():
+        before = len(acknowledged)
+        wait_until("writes flow", lambda: len(acknowledged) > before + 20 or None)
+        targets = draws.choice(["all", "all", "n1", "n2", "n3"])
+        found = site.cluster.faults.power_cut(targets, seed=draws.randrange(1, 1 << 31))
+        losses.extend(loss.lost_bytes for loss in found.values() if loss)
+        assert not any(one.failure for one in site.cluster.up().act("start", [*found]))
+
+    async def main():
+        nonlocal is_done
+        async with site.cluster.async_client(timeout=120) as client, asyncio.TaskGroup() as group:
+            for _ in range(8):
+                group.create_task(write(client.proxy(Sql)))
+            for _ in range(CUTS):
+                await asyncio.to_thread(cut)
+            is_done = True
+
+    draws = random.Random(int(os.environ.get("ZRAFT_TEST_SEED") or 1))
+    names, acknowledged, losses, is_done = count(), {}, [], False
+    with site_of(3, snapshot=SHORT_LOG | {"min_log_bytes": 65_536}) as site:
+        asyncio.run(main())
+        assert dict(site.sql.ask("SELECT name, id FROM t")) == acknowledged
+        site.check_equal()
+        assert site.cluster.events("node.failed") == []
+        sent = len(site.cluster.events("snapshot.sent"))
+    torn = sum(lost > 16_384 for lost in losses)  # more than the log's batches have
+    sys.stderr.write(f"{len(acknowledged)} rows; {torn} of {len(losses)} torn; {sent} transfers\n")
+    assert torn
+
+
+@pytest.mark.slow
+def test_the_example_runs():
+    with home() as place:
+        words = [sys.executable, "-m", "examples.orders"]
+        said = subprocess.check_output(words, env=place.environ, cwd=ROOT, text=True)
+    assert said.splitlines()[1:] == ["out of stock: pear", "apples: 2", "unshipped: [(2, 'bob')]"]

@@ -1,0 +1,132 @@
+"""A database's files: copies under writes, power cuts, damage, and other programs."""
+
+import random
+import resource
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from functools import partial
+
+import pytest
+
+from tests.support.databases import Sql
+from tests.support.durable_logs import OnDisk
+from zraft.errors import StateFilesError, UnusableStateError
+from zraft.faults.sqlite_files import tear, wal_of
+from zraft.machine.database import file
+
+
+@pytest.fixture
+def node(tmp_path):
+    node = OnDisk(Sql, tmp_path)
+    for number in range(100):
+        node.proxy.add(f"row {number}", 1000)
+    node.checkpoint()
+    return node
+
+
+def test_a_copy_stays_frozen_while_checkpoints_keep_the_wal_short(node, tmp_path, monkeypatch):
+    monkeypatch.setattr(file, "CHUNK_BYTES", 8192)
+    monkeypatch.setattr(file, "WAL_BYTES", 30_000)
+    applied, digest, sections = node.replica.applied, node.replica.digest(), []
+    for number, section in enumerate(node.replica.snapshot()):
+        sections.append(section)
+        node.proxy.run(f"UPDATE t SET data = randomblob(1500) WHERE id % 17 = {number % 17}")
+        node.runner.commit()
+        assert wal_of(node.file).stat().st_size < 30_000
+    other = OnDisk(Sql, tmp_path, member=2)
+    other.replica.restore(applied, sections)
+    assert other.replica.digest() == digest
+    other.runner.verify()
+    other.log, other.saved = node.log, (applied, sections)
+    other.replay()
+    other.restart()
+    assert other.replica.digest() == node.replica.digest()
+
+
+@pytest.mark.slow
+def test_torn_files_lose_commits_that_the_log_brings_back(node):
+    draws, outcomes = random.Random(1), set()
+    for round_ in range(30):
+        for number in range(6):
+            node.proxy.run(f"UPDATE t SET data = randomblob(900) WHERE id % 20 = {number}")
+            node.proxy.add(f"{round_} {number}", 3000)
+            node.runner.commit()
+        digest, main = node.replica.digest(), node.file.read_bytes()
+        node.kill()
+        tear(node.file, draws)
+        is_main_torn = node.file.read_bytes() != main
+        node.start(until=0)
+        outcomes.add((is_main_torn, node.runner.stored_index < len(node.log)))
+        node.replay()
+        assert node.replica.digest() == digest
+        node.checkpoint()
+    assert {(True, False), (False, True)} <= outcomes
+    node.check()
+
+
+def test_a_flipped_byte_passes_sqlites_check_but_not_the_sum(node):
+    ((data,),) = node.proxy.ask("SELECT data FROM t WHERE id = 50")
+    node.kill()
+    node.file.write_bytes(node.file.read_bytes().replace(data, bytes([data[0] ^ 1]) + data[1:]))
+    with closing(sqlite3.connect(node.file)) as plain:
+        assert plain.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+    node.start()
+    with pytest.raises(UnusableStateError, match="a row is damaged"):
+        node.runner.verify()
+
+
+@pytest.mark.parametrize("writes", [True, False])
+def test_a_damaged_page_stops_the_node_even_if_the_method_catches_everything(node, writes):
+    ((data,),) = node.proxy.ask("SELECT data FROM t WHERE id = 50")
+    node.kill()
+    content = bytearray(node.file.read_bytes())
+    content[content.index(data) // 4096 * 4096] = 0
+    node.file.write_bytes(content)
+    node.start()
+    sql = "SELECT max(data) FROM t"
+    call = partial(node.proxy.run_all, [sql], True) if writes else partial(node.proxy.ask, sql)
+    with pytest.raises(UnusableStateError, match="SQLITE_CORRUPT"):
+        call()
+
+
+@pytest.mark.parametrize("content", [b"", b"not a database" * 100, None], ids=range(3))
+def test_a_file_that_is_emptied_overwritten_or_cut_is_refused(node, content):
+    node.runner.close()
+    node.file.write_bytes(node.file.read_bytes()[:50_000] if content is None else content)
+    with pytest.raises(UnusableStateError):
+        node.start()
+
+
+@pytest.mark.slow
+def test_a_write_that_the_disk_refuses_is_no_result_and_runs_again_after_a_start(node):
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, limits[1]))
+    try:
+        with pytest.raises(StateFilesError, match="SQLITE_") as raised:  # it outgrows the cache
+            node.proxy.run_all(["UPDATE t SET data = zeroblob(200000)"], catch=True)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    assert (raised.value.exit_code, node.replica.applied.index) == (74, len(node.log) - 1)
+    node.kill()
+    node.start()
+    assert node.proxy.ask("SELECT min(length(data)) FROM t") == [(200_000,)]
+
+
+def test_another_program_cannot_open_the_file_even_after_a_snapshot(node):
+    assert [*node.replica.snapshot()]
+    program = "import sqlite3, sys; sqlite3.connect(sys.argv[1], 0).execute('DELETE FROM t')"
+    words = [sys.executable, "-S", "-c", program, node.file]
+    assert b"database is locked" in subprocess.run(words, capture_output=True, check=False).stderr
+
+
+def test_the_pages_of_deleted_rows_and_of_notes_are_used_again(node):
+    sizes = []
+    for _ in range(4):
+        node.proxy.run("DELETE FROM t")
+        for number in range(100):
+            node.proxy.add(f"row {number}", 1000)
+        node.checkpoint()
+        sizes.append(node.file.stat().st_size)
+    assert sizes[-1] == sizes[1]

@@ -1,0 +1,43 @@
+"""The check of `zraft doctor` that reads all files of durable machines, to find damage at rest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+from zraft.cli.commands.backup.verbs import note_of
+from zraft.cluster.doctor.checkup import Check
+from zraft.errors import UnusableStateError, ZraftError
+from zraft.storage.directory import MEMBER_FILE, open_member
+from zraft.topology.paths import read_cluster_file, state_root
+
+
+def local_members(environ: Mapping[str, str]) -> list[Path]:
+    """Return the directories of the present nodes of all this user's clusters."""
+    found = sorted(path.parent for path in state_root(environ).glob(f"*/*/{MEMBER_FILE}"))
+    return [directory for directory in found if "." not in directory.name]
+
+
+def check_state_files(directories: Iterable[Path]) -> Iterator[Check]:
+    """Yield a check for each member that has such files, or should have them."""
+    from zraft.cluster.backup.backups import has_state_files, verify_state_files
+
+    for directory in directories:
+        try:
+            member = open_member(directory, needs_log=False)
+            if not has_state_files(member):
+                continue
+        except ZraftError:  # other checks report that
+            continue
+        title, files = f"cluster {member.cluster}", f"the state's files of {member.name}"
+        try:
+            verify_state_files(member, note_of(read_cluster_file(directory.absolute().parent)))
+        except UnusableStateError as error:
+            says = f"{files} cannot be used: {error.why or error.what}"
+            try_ = f"zraft node replace {member.name} -C {member.cluster}"
+            yield Check(name=title, verdict="error", says=says, try_=try_)
+        except ZraftError as error:
+            says = f"{files} were not checked: {error.what}"
+            yield Check(name=title, verdict="warn", says=says, try_="".join(error.try_[:1]))
+        else:
+            yield Check(name=title, verdict="ok", says=f"{files} are whole")

@@ -1,0 +1,44 @@
+"""Copies of the files of a member's durable machines. Tools never open the files themselves."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from zraft.errors import LockedError
+from zraft.machine.durable.directories import TemporaryDirectories
+from zraft.storage.directory import Member
+from zraft.storage.files import SUFFIX_TEMPORARY, io_error
+from zraft.storage.state_directories import STATE_DIRECTORY
+
+
+def copy_state(member: Member) -> TemporaryDirectories:
+    """Return a copy that is what a kill of the node would have left.
+
+    Raises:
+        LockedError: the node has changed the files meanwhile.
+        StorageError: they cannot be read, or the copy has no room.
+    """
+    source, copy = member.directory / STATE_DIRECTORY, TemporaryDirectories(member.identity)
+    before = _stamps(source)
+    try:
+        for directory in source.glob("*"):
+            if directory.is_dir() and directory.suffix != SUFFIX_TEMPORARY:
+                shutil.copytree(directory, copy.root / directory.name)
+    except OSError as error:
+        if _stamps(source) == before:
+            raise io_error(f"copy {source} to", copy.root, error) from error
+    if before is None or _stamps(source) != before:
+        raise LockedError(
+            f"{member.name} changed its state's files while they were read",
+            try_=f"zraft node stop {member.name} -C {member.cluster}",
+        )
+    return copy
+
+
+def _stamps(directory: Path) -> dict[Path, tuple[int, int]] | None:
+    try:
+        found = {path: path.lstat() for path in directory.rglob("*")}
+    except FileNotFoundError:
+        return None
+    return {path: (one.st_mtime_ns, one.st_size) for path, one in found.items()}

@@ -1,0 +1,12 @@
+"""Replicated classes whose state is SQLite. docs/guide/databases.md shows how to use them.
+
+base         the public API: `Database`
+machine      `DatabaseMachine`, which runs such a class as a durable machine
+connection   `self.db` and its cursors
+tables       the open database: calls, groups of commands, notes
+migrations   the statements of a class's `schema`, and running them
+rules        which statements may run
+functions    SQL's time and chance, from the log
+row_sums     the digest: a sum of the rows' hashes
+file         the database as a file: SQLite's checkpoints, and copies of it
+"""

@@ -1,0 +1,118 @@
+"""`self.db`: the part of sqlite3's connection and cursor that can be replicated.
+
+It wraps them, because a method must not reach `commit`, `blobopen` or `create_function`, and must
+not be able to catch a failure of the disk.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from itertools import islice
+from typing import Any, TypeAlias
+
+from zraft.machine.database.rules import OWN, QUERY, Rules
+
+Parameters: TypeAlias = Sequence[Any] | Mapping[str, Any]
+Row: TypeAlias = tuple[Any, ...]
+
+ROLLED_BACK = "went on after an error that had rolled its transaction back"
+
+_NO_CODE = re.compile(r"""--[^\n]*|/\*.*?\*/|'[^']*'|"[^"]*"|`[^`]*`|\[[^]]*]""", re.DOTALL)
+
+
+@lru_cache(maxsize=128)
+def words_of(sql: str) -> tuple[str, ...]:
+    """Return the words of a statement in capitals. A text or a quoted name becomes "_"."""
+    code = _NO_CODE.sub(lambda found: " " if found[0][0] in "-/" else " _ ", sql)
+    return (*re.findall(r"\w+", code.upper()),)
+
+
+class Cursor(Iterator[Row]):
+    """The result of a statement. Its rows are tuples, and can be read until the call ends."""
+
+    def __init__(self, cursor: sqlite3.Cursor, rows: Iterator[Row]) -> None:
+        self.lastrowid: int = cursor.lastrowid or 0
+        """The rowid of the last row that this command has inserted, or 0."""
+        self.rowcount: int = cursor.rowcount
+        """How many rows the statement has inserted, updated or deleted."""
+        self.description = cursor.description
+        """For each column, a tuple that begins with its name."""
+        self._rows = rows
+
+    def __next__(self) -> Row:
+        return next(self._rows)
+
+    def fetchone(self) -> Any:
+        """Return the next row, or None."""
+        return next(self._rows, None)
+
+    def fetchmany(self, size: int = 1) -> list[Any]:
+        """Return the next rows, `size` at most."""
+        return [*islice(self._rows, size)]
+
+    def fetchall(self) -> list[Any]:
+        """Return all remaining rows."""
+        return [*self._rows]
+
+
+class Connection:
+    """The tables of a `Database`, during one call."""
+
+    def __init__(
+        self, sqlite: sqlite3.Connection, rules: Rules, unread: set[sqlite3.Cursor]
+    ) -> None:
+        """The owner closes the cursors in `unread` after each call."""
+        self._sqlite = sqlite
+        self._rules = rules
+        self._unread = unread
+
+    def execute(self, sql: str, parameters: Parameters = (), /) -> Cursor:
+        """Run one statement, with values for its `?` or `:name`."""
+        return self._run(self._sqlite.execute, sql, parameters)
+
+    def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Cursor:
+        """Run one statement for each set of values."""
+        return self._run(self._sqlite.executemany, sql, self._each(parameters))
+
+    def _each(self, parameters: Iterable[Parameters]) -> Iterator[Parameters]:
+        for one in parameters:  # a generator may run statements of its own
+            self._check()
+            yield one
+
+    def _check(self) -> None:
+        rules = self._rules
+        if rules.mode == OWN:
+            raise sqlite3.ProgrammingError("self.db can be used only during its call")
+        if rules.mode != QUERY and not self._sqlite.in_transaction and not rules.is_local:
+            rules.refuse(ROLLED_BACK)  # SQLite would commit the statement by itself
+        rules.check()
+
+    def _run(self, run: Callable[[str, Any], sqlite3.Cursor], sql: str, parameters: Any) -> Cursor:
+        rules, words = self._rules, words_of(sql)
+        if (
+            words
+            and words[0] in {"VACUUM", "EXPLAIN"}
+            and (words[0], rules.mode) != ("EXPLAIN", QUERY)
+        ):
+            rules.refusal = f"used {words[0]}, which cannot be replicated"  # no authorizer is asked
+        self._check()
+        try:
+            cursor = run(rules.mode + sql, parameters)
+            if cursor.description is None or "RETURNING" in words:
+                # A write checks its foreign keys after its last row, which the method may not read.
+                return Cursor(cursor, iter(cursor.fetchall()))
+        except (sqlite3.Error, MemoryError) as error:
+            rules.on_error(error)
+        self._unread.add(cursor)
+        return Cursor(cursor, self._rows(cursor))
+
+    def _rows(self, cursor: sqlite3.Cursor) -> Iterator[Row]:
+        try:
+            yield from iter(cursor.fetchone, None)
+        except (sqlite3.Error, MemoryError) as error:
+            self._rules.on_error(error)
+        finally:
+            self._unread.discard(cursor)

@@ -1,0 +1,133 @@
+"""The database as a file: when SQLite's log is moved into it, and copies of it.
+
+SQLite appends changed pages to a second file, its WAL. Only its checkpoint changes the main file,
+so that file is a consistent state in between. To hold checkpoints during a long copy would end in
+one that blocks the node for seconds. So they go on, and each first saves the pages that it will
+overwrite and that the copy has not reached: copy-on-write, as for a state in memory.
+
+https://sqlite.org/fileformat2.html#the_write_ahead_log has the format of the WAL.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import tempfile
+import weakref
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+from zraft.faults.sqlite_files import FILE_NAME, PAGE_BYTES, frames_of, wal_of
+from zraft.machine.base import Steps
+from zraft.machine.database.tables import Tables
+from zraft.system.files import fdatasync, fsync
+
+WAL_BYTES = 4 << 20  # between two checkpoints: each takes about 15 ms, and three syncs
+CHUNK_BYTES = 64 * PAGE_BYTES
+SYNC_CHUNKS = 8
+
+
+class DatabaseFile:
+    """An open database on disk. Methods raise OSError or StateFilesError."""
+
+    def __init__(self, directory: Path) -> None:
+        """Open or create the file, and make what a killed process left in it durable."""
+        self._path = path = directory / FILE_NAME
+        self._copies: weakref.WeakSet[FrozenCopy] = weakref.WeakSet()
+        with ExitStack() as opened:
+            # To close any descriptor of a file ends this process's locks on it, also SQLite's.
+            self._fd = os.open(path, os.O_RDONLY | os.O_CREAT, 0o600)
+            opened.callback(os.close, self._fd)
+            self.tables = Tables(path)
+            opened.callback(self.tables.close)
+            self._wal_fd = os.open(wal_of(path), os.O_RDONLY)
+            opened.callback(os.close, self._wal_fd)
+            self.checkpoint()
+            _sync_directory(directory)
+            self.close = weakref.finalize(self, opened.pop_all().close)
+
+    def maybe_checkpoint(self) -> None:
+        """Keep the WAL short. No group may be open."""
+        if os.fstat(self._wal_fd).st_size >= WAL_BYTES:
+            self.checkpoint()
+
+    def checkpoint(self) -> None:
+        """Move all commits into the main file, and sync it. No group may be open."""
+        for copy in self._copies:
+            copy.save({frame.page for frame in frames_of(self._wal_fd)})
+        with self.tables.as_failures():
+            is_busy, _, _ = self.tables.sqlite.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+        assert not is_busy, "there is no other connection"
+
+    def freeze(self) -> Iterator[bytes]:
+        """Return the present state as the chunks of a file. No group may be open."""
+        self.checkpoint()
+        copy = FrozenCopy(self._fd, self._path.parent)
+        self._copies.add(copy)
+        return copy.chunks()
+
+
+class FrozenCopy:
+    """Reads a file as it was when this object was created."""
+
+    def __init__(self, fd: int, directory: Path) -> None:
+        self._fd = fd
+        self._size_bytes = os.fstat(fd).st_size
+        self._offset = 0
+        self._is_saved = bytearray(self._size_bytes // PAGE_BYTES)  # by page, from 0
+        # If the directory was deleted, this copy may be the state's only way out.
+        place = directory if directory.exists() else None
+        self._saved = tempfile.TemporaryFile(dir=place)  # noqa: SIM115  # sparse
+        weakref.finalize(self, self._saved.close)
+
+    def save(self, pages: Iterable[int]) -> None:
+        """Keep the old content of pages that are about to change."""
+        for page in pages:
+            offset = page * PAGE_BYTES
+            if self._offset <= offset < self._size_bytes and not self._is_saved[page]:
+                self._saved.seek(self._mirrored(offset))
+                self._saved.write(os.pread(self._fd, PAGE_BYTES, offset))
+                self._is_saved[page] = True
+
+    def _mirrored(self, offset: int) -> int:
+        """The saved pages are in reverse order, so that each chunk can cut off its own."""
+        return self._size_bytes - PAGE_BYTES - offset
+
+    def chunks(self) -> Iterator[bytes]:
+        """Yield the content."""
+        while (start := self._offset) < self._size_bytes:
+            self._offset = end = min(start + CHUNK_BYTES, self._size_bytes)
+            chunk = bytearray(os.pread(self._fd, end - start, start))
+            if len(chunk) < end - start:
+                raise OSError(f"{FILE_NAME} ends at byte {start + len(chunk)}")
+            saved = [at for at in range(start, end, PAGE_BYTES) if self._is_saved[at // PAGE_BYTES]]
+            for at in saved:
+                self._saved.seek(self._mirrored(at))
+                chunk[at - start : at - start + PAGE_BYTES] = self._saved.read(PAGE_BYTES)
+            if saved:
+                self._saved.truncate(self._size_bytes - end)
+            yield bytes(chunk)
+
+
+def write_file(directory: Path, chunks: Iterable[bytes]) -> Steps[None]:
+    """Replace a closed database by a copy. It syncs as it goes, so that no step takes long."""
+    wal_of(directory / FILE_NAME).unlink(missing_ok=True)
+    with (directory / FILE_NAME).open("wb") as file:
+        for count, chunk in enumerate(chunks, 1):
+            file.write(chunk)
+            if count % SYNC_CHUNKS == 0:
+                fdatasync(file.fileno())
+                if sys.platform == "linux":  # to reuse pages of the cache is cheaper than new ones
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            yield
+        file.flush()
+        fdatasync(file.fileno())
+
+
+def _sync_directory(directory: Path) -> None:
+    fd = os.open(directory, os.O_RDONLY)
+    try:
+        fsync(fd)
+    finally:
+        os.close(fd)

@@ -1,0 +1,255 @@
+"""Run a `Database` class: calls and versions as for any class, and its state in SQLite.
+
+    snapshot   SQLite's main file, in chunks
+
+The entry that raises the version holds the statements of `schema`, and each node runs those of the
+log. So a migration that failed does so again in a replay, even after the class has been corrected.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+from zraft.errors import ConfigError, LevelError, MachineError, StateFilesError
+from zraft.machine.base import CommandError, Ctx, Steps, run_steps
+from zraft.machine.database.connection import ROLLED_BACK
+from zraft.machine.database.file import DatabaseFile, write_file
+from zraft.machine.database.migrations import migrate
+from zraft.machine.database.tables import Tables
+from zraft.machine.durable.contract import DurableMachine
+from zraft.machine.levels import WITH_OBJECTS, ClassVersion
+from zraft.machine.limits import with_full_stack
+from zraft.machine.objects import calls
+from zraft.machine.objects.classes import AnyMethod, CallState
+from zraft.machine.objects.machine import ObjectMachine
+from zraft.machine.objects.rows import Rows
+from zraft.machine.objects.schema import Node, Part, decode_schema
+from zraft.machine.objects.values import ValueCodec
+from zraft.machine.objects.views import Changes
+
+OLDEST_SQLITE = (3, 34)
+_SCRIPTS = "scripts"  # the kind of the schema's node that has the exact statements
+
+
+def tables_in_memory(kind: Any) -> Tables:
+    """Return new tables with a class's newest schema; ConfigError if that cannot be replicated."""
+    what = f"the schema of {kind.__name__} cannot be replicated"
+    if sqlite3.sqlite_version_info < OLDEST_SQLITE:
+        why = f"this Python has SQLite {sqlite3.sqlite_version}"
+        raise ConfigError(what, why=why, try_="one with {}.{} or newer".format(*OLDEST_SQLITE))
+    items = kind.schema.items() if isinstance(kind.schema, Mapping) else ()
+    if not items or not all(
+        type(n) is int and 0 < n < 2**31 and type(sql) is str for n, sql in items
+    ):
+        raise ConfigError(
+            what,
+            why="it must map versions, from 1 on, to SQL",
+            try_='schema = {1: "CREATE TABLE orders (id INTEGER PRIMARY KEY, sku TEXT)"}',
+        )
+    tables = Tables(None)
+    try:
+        migrate(tables, kind.schema, Ctx(0, 0, 0))
+    except CommandError as error:
+        raise ConfigError(what, why=str(error), try_="see docs/guide/databases.md") from None
+    tables.commit(0, b"")
+    return tables
+
+
+class DatabaseMachine(ObjectMachine, DurableMachine):
+    """Runs a `Database`. Until the log names its first version, queries see new tables."""
+
+    sqlite_version = sqlite3.sqlite_version
+
+    def __init__(self, kind: Any) -> None:
+        """Check the class; ConfigError if it cannot be replicated."""
+        self._new_tables = self._tables = tables_in_memory(kind)
+        super().__init__(kind)
+        if self._fields:
+            raise ConfigError(
+                f"{kind.__name__} has the field {next(iter(self._fields))}",
+                why="the state of a zraft.Database is only in its tables",
+                try_="keep it in a table, or declare a constant with typing.ClassVar",
+            )
+        self._scripts: Mapping[int, str] = kind.schema
+        self._exact_class.db = property(lambda _: self._tables.connection)  # type: ignore[attr-defined]
+        self._opened: DatabaseFile | None = None
+        self._group: list[tuple[Ctx, bytes]] = []  # the commands since the last commit that count
+        self._has_returned = False
+        self.failed_migration = ""
+        """Why the last migration that this process ran has failed, if it has."""
+
+    @property
+    def _file(self) -> DatabaseFile:
+        assert self._opened is not None, "call `open` first"
+        return self._opened
+
+    def _set_level(self, number: int) -> None:
+        super()._set_level(max(number, WITH_OBJECTS))  # no release ran one by older rules
+
+    # Calls
+
+    def apply(self, ctx: Ctx, command: bytes) -> bytes:
+        """Run a command as a part of the open group."""
+        if not self.version:
+            raise CommandError("the log does not say yet which version of the class is in force")
+        self._tables = tables = self._file.tables
+        sum_before, self._has_returned = tables.sum, False
+        try:
+            return super().apply(ctx, command)
+        finally:
+            if self._has_returned:
+                self._group.append((ctx, command))
+            elif tables.rules.failure is None:
+                self._maybe_redo(sum_before)
+
+    def query(self, ctx: Ctx, request: bytes) -> bytes:
+        """Run a query."""
+        self._tables = tables = self._file.tables if self.version else self._new_tables
+        try:
+            return super().query(ctx, request)
+        finally:
+            tables.end_call()  # once more, in case the timer has struck in the first one
+            if self._group and not tables.sqlite.in_transaction:  # for lack of memory or of space
+                raise StateFilesError.of(tables.directory, "a query has undone the last commands")
+
+    def _maybe_redo(self, expected_sum: int) -> None:
+        """Repeat the group if SQLite has undone all of it, for OR ROLLBACK or RAISE(ROLLBACK)."""
+        tables = self._tables
+        if tables.sqlite.in_transaction:
+            return
+        for ctx, command in self._group:
+            with_full_stack(super().apply, Ctx(*ctx), command)  # a new `Ctx` draws the same again
+        if tables.sum != expected_sum:
+            why = "commands that were repeated after a rollback wrote other rows than before"
+            raise StateFilesError.of(tables.directory, why)
+
+    def _run(
+        self,
+        state: CallState,
+        method: AnyMethod,
+        arguments: dict[str, Any],
+        result: ValueCodec,
+        *,
+        warns: bool,
+    ) -> bytes:
+        tables, self._has_returned = self._tables, False
+        (tables.begin_command if method.writes else tables.begin_query)(state.ctx)
+        try:
+            return super()._run(state, method, arguments, result, warns=False)
+        finally:
+            if method.writes:
+                tables.end_command(keep=self._has_returned)
+            else:
+                tables.end_call()
+
+    def _changes(self, method: AnyMethod, instance: object) -> list[tuple[str, Rows, Changes]]:
+        """Take the last step of a call that has returned."""
+        tables = self._tables
+        tables.rules.check()
+        if method.writes and not tables.sqlite.in_transaction:
+            tables.rules.refuse(ROLLED_BACK)
+        super()._changes(method, instance)  # refuses attributes
+        self._has_returned = True
+        return []
+
+    def _raised(self, ctx: Ctx, method: AnyMethod, error: Exception) -> bytes:
+        if not (isinstance(error, sqlite3.Error) and hasattr(error, "sqlite_errorcode")):
+            return super()._raised(ctx, method, error)
+        if not isinstance(error, sqlite3.IntegrityError):  # a constraint refuses on purpose
+            self._report(ctx, error)
+        return calls.encode_error(error, is_replicated=False, level=self.level)  # it has only codes
+
+    # Versions
+
+    def _nodes(self, number: int) -> list[Node]:
+        """Add the scripts: each as a part, in which white space may change, and all as they are."""
+        *nodes, own = super()._nodes(number)
+        scripts = {since: sql for since, sql in sorted(self._scripts.items()) if since <= number}
+        for since, sql in scripts.items():
+            own.parts[f"schema[{since}]"] = Part(len(nodes))
+            nodes.append(Node(" ".join(sql.split()), {}))
+        exact = {str(since): Part(0, sql.encode()) for since, sql in scripts.items()}
+        return [*nodes, Node(_SCRIPTS, exact), Node("zraft.Database", own.parts)]
+
+    def migrate(self, version: ClassVersion, ctx: Ctx) -> bool:
+        """Bring the tables to a version; return False if that failed, as on every node."""
+        scripts = self._scripts  # below level 5, the log has no schema
+        if version.schema:
+            logged = [one for one in decode_schema(version.schema).nodes if one.kind == _SCRIPTS]
+            parts = logged[-1].parts.items() if logged else ()
+            scripts = {int(since): (part.default or b"").decode() for since, part in parts}
+        due = {n: sql for n, sql in scripts.items() if self.version < n <= version.number}
+        try:
+            migrate(self._file.tables, due, ctx)
+        except CommandError as error:
+            name = self.kind.__name__
+            if not self.version:  # it has worked on the leader's new tables
+                try_ = "use the same version of SQLite on all hosts"
+                raise LevelError(f"{name} has no tables", why=str(error), try_=try_) from None
+            self.failed_migration = f"{name} stays at version {self.version}: {error}"
+            self._report(ctx, MachineError(self.failed_migration))
+            return False
+        self.failed_migration = ""
+        return True
+
+    def adopt(self, version: ClassVersion) -> None:
+        """Put a snapshot's version in force; LevelError if the class cannot run it."""
+        self._adopt(version, self._check(version))
+
+    # The state: see `DurableMachine`
+
+    def open(self, directory: Path) -> int:
+        """Open or create the database."""
+        self._opened = DatabaseFile(directory)
+        return self._opened.tables.last_index()
+
+    def close(self) -> None:
+        """Close the database."""
+        if self._opened is not None:
+            self._opened.close()
+        self._opened, self._group = None, []
+
+    def commit(self, index: int, note: bytes) -> None:
+        """Commit the group with its note."""
+        self._file.tables.commit(index, note)
+        self._group.clear()
+        self._file.maybe_checkpoint()
+
+    def notes(self, after: int) -> Iterable[bytes]:
+        """Return the notes above an index."""
+        return self._file.tables.notes(after)
+
+    def forget(self, through: int) -> None:
+        """Delete the notes up to an index."""
+        self._file.tables.forget(through)
+
+    def sync(self) -> None:
+        """Make all commits durable."""
+        self._file.checkpoint()
+
+    def verify(self) -> None:
+        """Read all pages, indexes and rows."""
+        self._file.tables.verify()
+
+    def digest(self) -> int:
+        """Return the sum of the rows' hashes, plus the version of the tables."""
+        return 0 if self._opened is None else self._opened.tables.digest
+
+    def snapshot(self) -> Iterable[bytes]:
+        """Return the file in chunks; commands may be applied between two of them."""
+        return self._file.freeze()
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Run all steps of `restore_in_steps`."""
+        run_steps(self.restore_in_steps(chunks))
+
+    def restore_in_steps(self, chunks: Iterable[bytes]) -> Steps[list[object]]:
+        """Replace the file by a snapshot's."""
+        directory = self._file.tables.directory
+        self.close()
+        yield from write_file(directory, chunks)
+        self.open(directory)
+        return []

@@ -1,0 +1,148 @@
+"""The digest of a database: the sum of a hash of each row. Pages differ from node to node.
+
+Temporary triggers keep the sum in a table, so SQLite itself undoes it with each statement or
+command that it undoes. A scan never replaces the sum, or damage would become part of it.
+Snapshots store the sum: never change the hash.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from hashlib import blake2b
+from typing import NamedTuple
+
+from zraft.machine.database.connection import words_of
+from zraft.machine.database.rules import RESERVED, Rules
+from zraft.protocol.entries import pack
+
+MASK = (1 << 62) - 1  # SQLite's integers are signed, and must not overflow
+MAX_ARGUMENTS = 100  # of one function; SQLite allows 127
+LAST_ROWID = 2**63 - 1
+"""After this one, SQLite draws new rowids at random."""
+LAST_COUNTED_ROWID = 2**63 - 2**48
+"""An AUTOINCREMENT that ran out would look like a full disk, on every node."""
+
+
+class Table(NamedTuple):
+    """A table of the class."""
+
+    name: str
+    columns: tuple[str, ...]
+    defaults: tuple[str | None, ...]
+    has_rowid: bool
+    autoincrements: bool
+
+    def hash_of(self, prefix: str) -> str:
+        """Return the expression for the hash of a row, such as that with the prefix "NEW."."""
+        values = [_quoted(self.name, "'"), f"{prefix}_rowid_" if self.has_rowid else "0"]
+        return _hashed(values + [_canonical(prefix + _quoted(name)) for name in self.columns])
+
+    def has_hashes_of(self, old: Table) -> bool:
+        """Return whether the ALTER TABLE that made this of `old` left each row's hash the same."""
+        added = self.defaults[len(old.columns) :]
+        is_null = all(default is None or default.upper() == "NULL" for default in added)
+        return len(self.columns) >= len(old.columns) and is_null
+
+
+def _quoted(name: str, quote: str = '"') -> str:
+    return quote + name.replace(quote, 2 * quote) + quote
+
+
+def _canonical(value: str) -> str:
+    """A text need not be UTF-8, and a trigger may see 1.0 or -0.0 where a scan sees 1 or 0."""
+    whole = f"CAST({value} AS INTEGER)"
+    return (
+        f"CASE typeof({value}) WHEN 'text' THEN CAST({value} AS BLOB)"
+        f" WHEN 'real' THEN CASE WHEN {value} = {whole} THEN {whole} ELSE {value} END"
+        f" ELSE {value} END"
+    )
+
+
+def _hashed(values: list[str]) -> str:
+    starts = range(MAX_ARGUMENTS, len(values), MAX_ARGUMENTS)
+    rest = [_hashed(values[start : start + MAX_ARGUMENTS]) for start in starts]
+    return f"zraft_hash({', '.join(values[:MAX_ARGUMENTS] + rest)})"
+
+
+def _hash(*values: object) -> int | None:
+    """NULLs at the end do not count, so that ADD COLUMN needs no scan."""
+    end = len(values)
+    while end and values[end - 1] is None:
+        end -= 1
+    return int.from_bytes(blake2b(pack(values[:end]), digest_size=7).digest()) if end else None
+
+
+class RowSums:
+    """Maintains the table `zraft_sum`. The methods raise sqlite3.Error."""
+
+    def __init__(self, sqlite: sqlite3.Connection, rules: Rules) -> None:
+        self._sqlite = sqlite
+        self._rules = rules
+        too_large = "used a rowid near 2**63, after which SQLite cannot count on"
+        sqlite.create_function("zraft_hash", -1, _hash, deterministic=True)
+        sqlite.create_function("zraft_refuse_rowid", 0, lambda: rules.refuse(too_large))
+
+    def read(self) -> int:
+        """Return the sum."""
+        row = self._sqlite.execute("SELECT value FROM zraft_sum").fetchone()
+        if row is None or type(row[0]) is not int:
+            raise sqlite3.DatabaseError("the sum of the rows is missing")
+        return row[0]
+
+    def add(self, amount: int) -> None:
+        """Change the sum, for rows that no trigger has seen."""
+        self._sqlite.execute(f"UPDATE zraft_sum SET value = (value + ?) & {MASK}", (amount & MASK,))
+
+    def scan(self, table: Table) -> int:
+        """Return the sum of a table's rows, as they are stored."""
+        select = f"SELECT {table.hash_of('')} FROM {_quoted(table.name)} NOT INDEXED"
+        return sum(row[0] for row in self._sqlite.execute(select))
+
+    def tables(self) -> dict[str, Table]:
+        """Return the class's tables by name."""
+        found = {}
+        for name, _, sql in self._defined("table"):
+            if name not in {"sqlite_sequence", "zraft_sum", "zraft_notes"}:
+                info = self._sqlite.execute(f"PRAGMA table_info({_quoted(name)})").fetchall()
+                _, columns, _, _, defaults, _ = zip(*info, strict=True)
+                # Only a table WITHOUT ROWID is an index itself.
+                key = self._sqlite.execute(f"PRAGMA index_info({_quoted(name)})").fetchall()
+                counts = "AUTOINCREMENT" in words_of(sql)
+                found[name] = Table(name, columns, defaults, not key, counts)
+        return found
+
+    def _defined(self, kind: str) -> list[tuple[str, str, str]]:
+        select = "SELECT name, tbl_name, sql FROM sqlite_master WHERE type = ?"
+        return self._sqlite.execute(select, (kind,)).fetchall()
+
+    def drop_triggers(self) -> None:
+        """Drop the triggers, which would stand in the way of ALTER TABLE."""
+        for (name,) in self._sqlite.execute("SELECT name FROM sqlite_temp_master").fetchall():
+            self._sqlite.execute(f"DROP TRIGGER temp.{name}")
+
+    def create_triggers(self) -> None:
+        """Create the triggers for the present tables. They run before those of the class."""
+        self.drop_triggers()
+        for number, table in enumerate(self.tables().values()):
+            new, old = table.hash_of("NEW."), table.hash_of("OLD.")
+            if table.has_rowid:
+                new = f"iif(NEW._rowid_ = {LAST_ROWID}, zraft_refuse_rowid(), {new})"
+            changes = {"INSERT": f"+ {new}", "UPDATE": f"+ {new} - {old}", "DELETE": f"- {old}"}
+            bodies = {
+                f"AFTER {event}": f"UPDATE zraft_sum SET value = (value {change}) & {MASK}"
+                for event, change in changes.items()
+            }
+            if table.autoincrements:  # even a row that OR IGNORE skips advances the counter
+                guard = f"SELECT zraft_refuse_rowid() WHERE NEW._rowid_ >= {LAST_COUNTED_ROWID}"
+                bodies["BEFORE INSERT"] = bodies["BEFORE UPDATE"] = guard
+            for when, body in bodies.items():
+                name = f"{RESERVED}{number}_{when.replace(' ', '_')}"
+                on = f"{when} ON main.{_quoted(table.name)}"
+                self._sqlite.execute(f"CREATE TEMP TRIGGER {name} {on} BEGIN {body}; END")
+                self._rules.own_triggers.add(name)
+        self._rules.before_triggers = {
+            name: table.lower()
+            for name, table, sql in self._defined("trigger")
+            if words_of(sql)[3:5] != ("BEFORE", "INSERT")  # after CREATE TRIGGER name
+            and words_of(sql)[3] in {"BEFORE", "UPDATE", "DELETE"}
+        }

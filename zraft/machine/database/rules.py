@@ -1,0 +1,155 @@
+"""Which SQL a class may run, and what becomes of SQLite's errors.
+
+Whatever could differ between two nodes with equal tables is refused. The refusals are replicated
+results: never change one.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from pathlib import Path
+from typing import Final, NoReturn
+
+from zraft.errors import StateFilesError, UnusableStateError
+from zraft.machine.limits import QueryTimeout
+from zraft.machine.objects.exact_views import CallAborted
+
+# SQLite asks the authorizer only when it prepares a statement, and Python caches statements by
+# their text. So each begins with its mode, or a query could reuse a command's DELETE.
+OWN: Final = ""
+QUERY: Final = "/* query */ "
+COMMAND: Final = "/* command */ "
+MIGRATION: Final = "/* migration */ "
+
+RESERVED = "zraft_"
+"""The start of the names of zraft's own tables, triggers and functions."""
+
+PRAGMAS = frozenset({"table_info", "table_xinfo", "index_info", "foreign_key_list"})
+
+_LOCAL_TABLES = frozenset(
+    "dbstat sqlite_dbpage sqlite_stmt sqlite_temp_master bytecode tables_used".split()
+)
+_WRITES = frozenset({sqlite3.SQLITE_INSERT, sqlite3.SQLITE_UPDATE, sqlite3.SQLITE_DELETE})
+_DEFINITIONS = frozenset(
+    getattr(sqlite3, f"SQLITE_{verb}_{noun}")
+    for verb in ("CREATE", "DROP")
+    for noun in ("TABLE", "INDEX", "TRIGGER", "VIEW")
+) | {sqlite3.SQLITE_ALTER_TABLE, sqlite3.SQLITE_REINDEX}
+TEMPORARY = "used a temporary object, which a restart would lose"
+_TRANSACTION = "used a statement of transactions; each command is one, and an exception undoes it"
+_REFUSED = {
+    sqlite3.SQLITE_TRANSACTION: _TRANSACTION,
+    sqlite3.SQLITE_SAVEPOINT: _TRANSACTION,
+    sqlite3.SQLITE_ATTACH: "used ATTACH or VACUUM; other files are not replicated",
+    sqlite3.SQLITE_CREATE_VTABLE: "used a virtual table, whose rows cannot be compared",
+    sqlite3.SQLITE_ANALYZE: "used ANALYZE, after which nodes could choose different plans",
+}
+
+_OF_STATEMENT = frozenset(
+    getattr(sqlite3, f"SQLITE_{name}") for name in "ERROR CONSTRAINT MISMATCH TOOBIG RANGE".split()
+)
+"""The codes that every node gets alike. Any other one is this node's problem."""
+
+
+class Rules:
+    """Judges the statements of the running call, and remembers what its handlers must not hide."""
+
+    def __init__(self, directory: Path) -> None:
+        self.mode = OWN
+        self.is_defining = False
+        """Whether a CREATE, ALTER or DROP runs, for which SQLite uses its own tables."""
+        self.is_local = False
+        """Whether the object is a unit test's, whose one call never ends."""
+        self.own_triggers: set[str] = set()
+        self.before_triggers: dict[str, str] = {}
+        """The class's triggers that run before an update or a delete, and their tables."""
+        self.refusal = ""
+        self.failure: BaseException | None = None
+        self._directory = directory
+
+    def authorize(
+        self, action: int, first: str | None, second: str | None, db: str | None, by: str | None
+    ) -> int:
+        """Implement SQLite's authorizer. `by` is the trigger or the view that acts."""
+        if self.mode == OWN or (by in self.own_triggers and first != "zraft_notes"):
+            return sqlite3.SQLITE_OK
+        name, detail = (first or "").lower(), (second or "").lower()
+        if (name, detail) == ("sqlite_master", "rootpage") and not self.is_defining:
+            return sqlite3.SQLITE_IGNORE  # reads as NULL: each node has other pages
+        if why := self._judge(action, name, detail, db, by):
+            self.refusal = self.refusal or why
+            return sqlite3.SQLITE_DENY
+        return sqlite3.SQLITE_OK
+
+    def _judge(self, action: int, name: str, detail: str, db: str | None, by: str | None) -> str:
+        if name.startswith(RESERVED) or (action in _DEFINITIONS and detail.startswith(RESERVED)):
+            return f"used a name that begins with {RESERVED}, which is reserved"
+        if action in {sqlite3.SQLITE_SELECT, sqlite3.SQLITE_FUNCTION, sqlite3.SQLITE_RECURSIVE}:
+            return ""
+        if action == sqlite3.SQLITE_READ:
+            is_local = name in _LOCAL_TABLES and not (self.is_defining and db == "temp")
+            return f"read {name}, which differs from node to node" if is_local else ""
+        if action in _WRITES:
+            return self._judge_write(action, name, by)
+        if action == sqlite3.SQLITE_PRAGMA:
+            is_allowed = name in PRAGMAS or (self.is_defining and name.endswith("_check"))
+            return "" if is_allowed else f"used PRAGMA {name:.100}, which is not replicated"
+        if db == "temp":
+            return TEMPORARY
+        if action in _DEFINITIONS:
+            return "" if self.mode == MIGRATION else "changed the schema; add a version to `schema`"
+        return _REFUSED.get(action, "used a statement that cannot be replicated")
+
+    def _judge_write(self, action: int, table: str, by: str | None) -> str:
+        if table in {"sqlite_master", "sqlite_temp_master"}:
+            return ""  # SQLite protects them itself, and asks this at the first use of json_each
+        if self.mode == QUERY:
+            return f"is a query, but changed {table}"
+        if table.startswith("sqlite_") and action != sqlite3.SQLITE_DELETE and not self.is_defining:
+            return f"changed {table}, which belongs to SQLite"
+        if by is not None and self.before_triggers.get(by) == table:
+            return f"changed {table} in its BEFORE trigger {by}, which SQLite leaves undefined"
+        return ""
+
+    def refuse(self, why: str) -> NoReturn:
+        """Abort the call. This also works in a function of SQL, whose exceptions are dropped."""
+        self.refusal = self.refusal or why
+        raise CallAborted(self.refusal)
+
+    def check(self) -> None:
+        """Abort the call if anything in it has been refused or has failed."""
+        why = self.refusal
+        if why and self.is_local:
+            self.refusal = ""
+            raise sqlite3.ProgrammingError(f"in a cluster, this is refused: the method {why}")
+        if why or self.failure is not None:
+            raise CallAborted(why)
+
+    def on_error(self, error: sqlite3.Error | MemoryError) -> NoReturn:
+        """Raise what a method sees of an error in its statement."""
+        self.check()
+        code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+        if self.mode == QUERY:
+            if code == sqlite3.SQLITE_INTERRUPT:  # the timer's exception has ended a callback
+                raise QueryTimeout("a query has used up its processor time") from None
+            if code in {0, sqlite3.SQLITE_FULL, sqlite3.SQLITE_AUTH, *_OF_STATEMENT}:
+                raise error  # FULL: a large sort has no room for its temporary file
+        if isinstance(error, MemoryError) or (code and code not in _OF_STATEMENT):
+            self.failure = error if isinstance(error, MemoryError) else self.as_failure(error)
+            raise CallAborted from error
+        if not code or self.mode == MIGRATION or self.is_local:
+            raise error
+        # SQLite's texts vary with its version. That of RAISE() is the class's own.
+        is_own = error.sqlite_errorcode == sqlite3.SQLITE_CONSTRAINT_TRIGGER
+        plain = type(error)(str(error) if is_own else error.sqlite_errorname)
+        vars(plain).update(vars(error))
+        raise plain from error
+
+    def as_failure(self, error: sqlite3.Error) -> StateFilesError:
+        """Return the error that stops this node."""
+        code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+        why = f"{error} ({getattr(error, 'sqlite_errorname', type(error).__name__)})"
+        if code == sqlite3.SQLITE_BUSY:
+            why += ": another program has opened the file"
+        is_damage = code in {0, sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, *_OF_STATEMENT}
+        return (UnusableStateError if is_damage else StateFilesError).of(self._directory, why)

@@ -1,0 +1,174 @@
+"""One open database. A group of commands is a transaction, and each command a savepoint in it."""
+
+from __future__ import annotations
+
+import sqlite3
+import weakref
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from zraft.errors import UnusableStateError
+from zraft.machine.base import Ctx
+from zraft.machine.database.connection import Connection
+from zraft.machine.database.functions import Functions
+from zraft.machine.database.row_sums import MASK, RowSums
+from zraft.machine.database.rules import COMMAND, OWN, QUERY, Rules
+
+MAX_ROW_BYTES = 64 << 20
+SIGNAL_STEPS = 100_000  # of SQLite's program: about a millisecond
+
+_SETUP = """
+    PRAGMA locking_mode = EXCLUSIVE;  -- no other program can change the file, or delay a checkpoint
+    PRAGMA page_size = 4096;
+    PRAGMA auto_vacuum = NONE;
+    PRAGMA journal_mode = WAL;
+    PRAGMA synchronous = NORMAL;      -- only SQLite's checkpoints sync
+    PRAGMA checkpoint_fullfsync = ON;
+    PRAGMA wal_autocheckpoint = 0;    -- see `DatabaseFile`
+    PRAGMA cache_size = -16384;       -- KiB
+    PRAGMA mmap_size = 0;             -- a failed read must be an error, not a signal
+    PRAGMA secure_delete = FAST;
+    PRAGMA trusted_schema = ON;       -- a DEFAULT may call the replaced functions
+    PRAGMA foreign_keys = ON;
+    PRAGMA recursive_triggers = ON;   -- or REPLACE would delete rows without their triggers
+    BEGIN IMMEDIATE;
+    CREATE TABLE IF NOT EXISTS zraft_notes (log_index INTEGER PRIMARY KEY, note BLOB);
+    CREATE TABLE IF NOT EXISTS zraft_sum (id INTEGER PRIMARY KEY, value INTEGER);
+    INSERT OR IGNORE INTO zraft_sum VALUES (0, 0);
+    COMMIT;
+"""
+
+
+class Tables:
+    """SQLite's connection, with the rules and the digest. Methods raise StateFilesError."""
+
+    def __init__(self, path: Path | None) -> None:
+        """Open or create a file; without a path, a database in memory."""
+        self.directory = Path() if path is None else path.parent
+        self.rules = rules = Rules(self.directory)
+        self._checks_keys = True
+        self._unread: set[sqlite3.Cursor] = set()
+        with self.as_failures(), ExitStack() as opened:
+            self.sqlite = sqlite = sqlite3.connect(
+                path or ":memory:", timeout=0, isolation_level=None, check_same_thread=False
+            )
+            opened.callback(sqlite.close)
+            sqlite.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_ROW_BYTES)
+            sqlite.setlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER, 32_766)  # builds differ
+            self.functions = Functions(sqlite, rules)
+            opened.callback(self.functions.close)
+            self.sums = RowSums(sqlite, rules)
+            sqlite.executescript(_SETUP)
+            self.sums.create_triggers()
+            self.sum = self.sums.read()
+            """The sum of all rows after the last call."""
+            self.version: int = sqlite.execute("PRAGMA user_version").fetchone()[0]
+            """That of the last script that has run."""
+            sqlite.set_authorizer(rules.authorize)
+            # Python handles signals, such as that of the queries' timer, only in its own code.
+            sqlite.set_progress_handler(lambda: 0, SIGNAL_STEPS)
+            self.connection = Connection(sqlite, rules, self._unread)
+            self.close = weakref.finalize(self.connection, opened.pop_all().close)
+            """Close the database, and drop the open group."""
+
+    @contextmanager
+    def as_failures(self) -> Iterator[None]:
+        """Stop the node at any error of zraft's own statements in this block."""
+        try:
+            yield
+        except sqlite3.Error as error:
+            raise self.rules.as_failure(error) from error
+        except UnicodeDecodeError as error:  # in SQLite's message about a damaged definition
+            raise UnusableStateError.of(self.directory, "their schema is damaged") from error
+
+    @property
+    def digest(self) -> int:
+        """A hash of the rows, and of how far the migrations have got."""
+        return self.sum + self.version
+
+    def suspend_foreign_keys(self) -> None:
+        """Switch them off for the next group. SQLite can do that only between transactions."""
+        self.sqlite.executescript("PRAGMA foreign_keys = OFF")
+        self._checks_keys = False
+
+    # Calls
+
+    def begin_query(self, ctx: Ctx) -> None:
+        """Let `connection` read. `end_call` must follow."""
+        self.functions.ctx, self.rules.mode = ctx, QUERY
+
+    def begin_command(self, ctx: Ctx) -> None:
+        """Let `connection` write. `end_command` must follow."""
+        execute = self.sqlite.execute
+        try:
+            if not self.sqlite.in_transaction:
+                execute("BEGIN")
+            # This resets last_insert_rowid() and changes(), which a restart would change.
+            execute("REPLACE INTO zraft_sum VALUES (0, ?)", (self.sum,))
+            execute("SAVEPOINT command")
+        except sqlite3.Error as error:
+            raise self.rules.as_failure(error) from error
+        self.functions.ctx, self.rules.mode = ctx, COMMAND
+
+    def end_call(self) -> None:
+        """End the class's use of `connection`; raise a failure, even one that it has caught."""
+        rules = self.rules
+        rules.mode, rules.refusal = OWN, ""
+        while self._unread:
+            self._unread.pop().close()
+        if rules.failure is not None:
+            raise rules.failure
+
+    def end_command(self, *, keep: bool) -> None:
+        """Keep or undo a command. If SQLite has ended the transaction, its group is undone."""
+        self.end_call()
+        try:
+            if self.sqlite.in_transaction:
+                if not keep:
+                    self.sqlite.execute("ROLLBACK TO command")
+                self.sqlite.execute("RELEASE command")
+            self.sum = self.sums.read()
+        except sqlite3.Error as error:
+            raise self.rules.as_failure(error) from error
+
+    # Notes
+
+    def commit(self, index: int, note: bytes) -> None:
+        """End the group."""
+        with self.as_failures():
+            self.sqlite.execute("INSERT INTO zraft_notes VALUES (?, ?)", (index, note))
+            self.sqlite.commit()
+            if not self._checks_keys:
+                self.sqlite.executescript("PRAGMA foreign_keys = ON")
+                self._checks_keys = True
+
+    def last_index(self) -> int:
+        """Return the index of the last commit, or 0."""
+        with self.as_failures():
+            return self.sqlite.execute("SELECT max(log_index) FROM zraft_notes").fetchone()[0] or 0
+
+    def notes(self, after: int) -> Iterator[bytes]:
+        """Yield the notes above an index. No statement stays open between two of them."""
+        select = "SELECT * FROM zraft_notes WHERE log_index > ? ORDER BY log_index LIMIT 1"
+        with self.as_failures():
+            while row := self.sqlite.execute(select, (after,)).fetchone():
+                after, note = row
+                yield note
+
+    def forget(self, through: int) -> None:
+        """Delete the notes up to an index."""
+        with self.as_failures():
+            self.sqlite.execute("DELETE FROM zraft_notes WHERE log_index <= ?", (through,))
+
+    def verify(self) -> None:
+        """Check the pages and the indexes, and then the rows, in which SQLite notices no change."""
+        with self.as_failures():
+            self.sqlite.execute("PRAGMA ignore_check_constraints = ON")  # they may read the time
+            (verdict,) = self.sqlite.execute("PRAGMA integrity_check(1)").fetchone()
+            self.sqlite.execute("PRAGMA ignore_check_constraints = OFF")
+            if verdict != "ok":
+                raise UnusableStateError.of(self.directory, " ".join(verdict.split()))
+            if sum(map(self.sums.scan, self.sums.tables().values())) & MASK != self.sum:
+                why = "a row is damaged, or was changed by another program"
+                raise UnusableStateError.of(self.directory, why)

@@ -1,0 +1,72 @@
+"""Runs a durable replicated class. A change of its version is an entry that reaches its files."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from zraft.errors import DecodeError
+from zraft.machine.apply import OnError
+from zraft.machine.base import Ctx
+from zraft.machine.durable.directories import Directories
+from zraft.machine.durable.runner import DurableRunner
+from zraft.machine.levels import ClassVersion
+
+if TYPE_CHECKING:
+    from zraft.machine.database.machine import DatabaseMachine
+
+
+class VersionedRunner(DurableRunner):
+    """Stands in for an `ObjectMachine`, and so also implements `Levelled` and `Versioned`."""
+
+    def __init__(
+        self,
+        machine: DatabaseMachine,
+        name: str,
+        directories: Directories,
+        on_error: OnError | None,
+    ) -> None:
+        super().__init__(name, machine, directories, on_error)
+        self._class = machine
+        self.kind, self.newest_version = machine.kind, machine.newest_version
+        self.describe, self.shape, self.pieces = machine.describe, machine.shape, machine.pieces
+        self.level_of, self.report_to = machine.level_of, machine.report_to
+
+    @property
+    def level(self) -> int:
+        """The level in force."""
+        return self._class.level
+
+    @level.setter
+    def level(self, number: int) -> None:
+        self._class.level = number
+
+    @property
+    def version(self) -> int:
+        """The version of the class in force."""
+        return self._class.version
+
+    @property
+    def schema(self) -> bytes:
+        """What the log has recorded about that version."""
+        return self._class.schema
+
+    def raise_version(self, version: ClassVersion, ctx: Ctx) -> None:
+        """Migrate the files, unless a start has found that done, and put the version in force."""
+        if self.is_replaying:
+            if self._replay(ctx).ok:
+                self._class.raise_version(version, ctx)
+            return
+        self.commit()  # a migration is a group of its own
+        ok = self._class.migrate(version, ctx)
+        if ok:
+            self._class.raise_version(version, ctx)
+        self._record(ctx, ok, b"")
+        self.commit()
+
+    def _version_in_force(self) -> ClassVersion:
+        return self.describe(self.version)._replace(schema=self.schema)
+
+    def _adopt_version(self, version: ClassVersion | None) -> None:
+        if version is None:
+            raise DecodeError("the snapshot is not that of a replicated class")
+        self._class.adopt(version)

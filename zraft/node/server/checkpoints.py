@@ -1,0 +1,175 @@
+"""Snapshots on a node with durable machines (docs/adr/0038).
+
+    checkpoint   takes the place of the periodic snapshot. For each durable machine, it has only the
+                 index and the digest that its files have durably reached. It is never sent.
+                 The order: commit, sync, the checkpoint's file, cut the log, forget the notes
+    full         also has the machines' files. It is taken for a follower or an operator
+
+A full snapshot doubles the disk space and slows a start, so a checkpoint replaces it once its
+readers have had their time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from zraft.core.model import SnapshotMeta
+from zraft.core.state import FAR_MS
+from zraft.errors import MachineError, StorageError
+from zraft.machine.replica import Replica, Section
+from zraft.node.server.snapshots import PendingSnapshot, Snapshotter
+
+COMMIT_MS = 10  # the longest that a group stays open
+
+FREQUENCY = 8
+"""How many checkpoints are taken in `min_log_bytes`. They are cheap, and keep a start short."""
+
+KEEP_MS = 30_000
+KEEP_BYTES_PER_MS = 10_000
+"""A full snapshot stays for `KEEP_MS`, and for as long as it takes to read it at this rate."""
+
+
+class Checkpointer(Snapshotter):
+    """A `Snapshotter` that also commits. Each method may raise StateFilesError (exit 74 or 65)."""
+
+    def __init__(self, *, replica: Replica, **parts: Any) -> None:
+        """Restore as a `Snapshotter` does, and check that the files fit the log."""
+        assert replica.durables is not None, "other replicas take plain snapshots"
+        self._durables = replica.durables
+        self._checkpoint: SnapshotMeta | None = None  # by identity: a full one may have its index
+        self._takes_checkpoint = False  # of the snapshot that is being written
+        self._wants_full = False  # of the next one
+        self._is_awaited = False  # an operator waits for a full one
+        self._all_full_ms = 0  # until then, a backup may be looking for a full one
+        self._keep_ms = 0  # until then, only the log's growth replaces a full one
+        self._frozen_at: dict[str, int] = {}  # each machine's index in the one being written
+        self._saved_at: dict[str, int] = {}  # and in the last one that is durable
+        self._now_ms = 0
+        self._commit_ms = FAR_MS
+        self._durables.check_within(parts["raft"].last_id.index)
+        super().__init__(replica=replica, **parts)
+        if replica.is_from_checkpoint:
+            self._checkpoint = self._store.newest
+            self.limit_bytes = self._next_limit()
+
+    # State
+
+    @property
+    def _full(self) -> SnapshotMeta | None:
+        """The newest snapshot, unless it is a checkpoint."""
+        return None if self._store.newest is self._checkpoint else self._store.newest
+
+    def counters(self) -> dict[str, int]:
+        """Return the counters for `status`."""
+        return super().counters() | {"snapshot.lacks_files": int(self._full is None)}
+
+    def next_deadline_ms(self) -> int:
+        """Return when `work` has something to do."""
+        return min(self._commit_ms, super().next_deadline_ms())
+
+    def _min_log_bytes(self) -> int:
+        return max(1, super()._min_log_bytes() // (1 if self._full else FREQUENCY))
+
+    # Input
+
+    def bytes_until_due(self, most: int) -> int:
+        """Return after how many more bytes of entries a snapshot begins, or `most` if later."""
+        return super().bytes_until_due(most) if self._durables.are_current else most
+
+    def on_entries(self, size_bytes: int) -> None:
+        """Commit full groups. Their notes count like entries: a result may dwarf its command."""
+        super().on_entries(size_bytes + self._durables.commit_full_groups())
+
+    def work(self, now_ms: int) -> None:
+        """Commit groups that have waited, and do one slice of a snapshot's work."""
+        self._now_ms, applied_index = now_ms, self._replica.applied.index
+        self._durables.check_progress(applied_index)
+        if now_ms >= self._commit_ms:
+            for runner in self._durables:
+                runner.commit()
+        is_open = any(runner.group for runner in self._durables)
+        self._commit_ms = min(self._commit_ms, now_ms + COMMIT_MS) if is_open else FAR_MS
+        super().work(now_ms)
+        if (full := self._full) is not None and not self.is_taking:
+            self._maybe_replace(full, now_ms)
+
+    def _maybe_replace(self, full: SnapshotMeta, now_ms: int) -> None:
+        if self._is_awaited or self.sending.next_deadline_ms() < FAR_MS:
+            self._keep_ms = now_ms + KEEP_MS + full.size_bytes // KEEP_BYTES_PER_MS
+        if self._is_awaited:
+            self._is_awaited, self._all_full_ms = False, self._keep_ms
+        # At the same index, the rename would free the whole file in one long step.
+        is_outdated = full.index < self._replica.applied.index and self._has_files()
+        is_time = now_ms >= self._keep_ms and not (self.failure or self._to_compact)
+        if is_outdated and is_time and self._durables.lost_directory() is None:
+            self.begin()
+
+    def _has_files(self) -> bool:
+        """Return False as long as no entry has reached a durable machine."""
+        return any(runner.last_index for runner in self._durables)
+
+    # Taking
+
+    def request(self) -> int:
+        """Take a full snapshot of all that is applied; return its least index."""
+        self._is_awaited = True
+        self._request_full()
+        return self._replica.applied.index
+
+    def _request_full(self) -> None:
+        self._wants_full = self._is_requested = True
+        self._due_ms = 0
+
+    def _can_send(self, newest: SnapshotMeta) -> bool:
+        return newest is self._full and super()._can_send(newest)
+
+    def _retake(self) -> None:
+        if self._taking is None or self._takes_checkpoint:
+            self._request_full()
+
+    def _lacks(self, index: int) -> bool:
+        return (self._wants_full and self._full is None) or super()._lacks(index)
+
+    def begin(self) -> int:
+        """Freeze the current state, unless the files are at another index."""
+        if not self._durables.are_current:
+            return self._replica.applied.index
+        index = super().begin()
+        self._wants_full &= self._is_requested
+        return index
+
+    def _freeze(self) -> Iterator[Section]:
+        is_full = self._wants_full or self._now_ms < self._all_full_ms
+        is_full |= self._durables.lost_directory() is not None  # no start would find the files
+        self._takes_checkpoint = self._has_files() and not is_full
+        self._frozen_at = {runner.name: runner.last_index for runner in self._durables}
+        return self._replica.checkpoint() if self._takes_checkpoint else self._replica.snapshot()
+
+    def _publish(self, taking: PendingSnapshot) -> None:
+        before = self._store.newest
+        try:
+            super()._publish(taking)
+        finally:  # it may fail after the file has become the newest
+            if self._takes_checkpoint and self._store.newest is not before:
+                self._checkpoint = self._store.newest
+        self.limit_bytes = self._next_limit()
+
+    def _report_saved(self, meta: SnapshotMeta, now_ms: int) -> None:
+        super()._report_saved(meta, now_ms)
+        self._saved_at = self._frozen_at
+        if not self._takes_checkpoint:
+            self._retake_ms = 0  # that pause is for attempts that fail
+
+    def _free_piece(self) -> bool:
+        if super()._free_piece():
+            return True
+        return self._durables.are_current and any(
+            runner.forget_piece(self._saved_at.get(runner.name, 0)) for runner in self._durables
+        )
+
+    def _fail(self, index: int, error: StorageError | MachineError) -> None:
+        for runner in self._durables:
+            runner.check_failure()
+        self._is_awaited, self._all_full_ms = False, 0  # a checkpoint may still find room
+        super()._fail(index, error)

@@ -1,0 +1,99 @@
+"""The directories in which a member's durable machines keep their files.
+
+    state/<name>/       one machine's own; `name` is that of a class beside the store, or "machine"
+    state/<name>.tmp/   a snapshot that is being restored, or old files that are being deleted
+
+Only a rename fills or empties a machine's directory, so a crash never leaves half of a state in it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from zraft.storage.base import Identity
+from zraft.storage.files import OS_FILES, SUFFIX_TEMPORARY, Files, sync_directory
+from zraft.storage.snapshots.files import FREE_BYTES
+
+STATE_DIRECTORY = "state"
+
+
+class StateDirectories:
+    """Implements `zraft.machine.durable.directories.Directories`. All methods raise OSError."""
+
+    def __init__(self, member_directory: Path, owner: Identity, files: Files = OS_FILES) -> None:
+        """This touches nothing: a member without a durable machine has no such directory."""
+        self.owner = owner
+        self._root = member_directory / STATE_DIRECTORY
+        self._files = files
+
+    def prepare(self, name: str) -> Path:
+        """Return a machine's directory, whose name is durable."""
+        for directory in (self._root, self._root / name):
+            if not self._exists(directory):
+                self._files.mkdir(directory)
+            sync_directory(self._files, directory.parent)  # a kill may have come before the sync
+        return self._root / name
+
+    def is_empty(self, name: str) -> bool:
+        """Return whether a machine's directory is certainly gone or empty."""
+        try:
+            return not self._files.listdir(self._root / name)
+        except OSError as error:
+            return isinstance(error, FileNotFoundError)
+
+    def discard(self, name: str) -> Iterator[None]:
+        """Delete a machine's directory, and any staged one, in short steps."""
+        directory, staged = self.prepare(name), self._staged(name)
+        if self._exists(staged):
+            yield from self._delete(staged)
+        self._rename(directory, staged)
+        yield from self._delete(staged)
+
+    def stage(self, name: str) -> Path:
+        """Create an empty directory, which no start will use before `publish`."""
+        self._files.mkdir(self._staged(name))
+        return self._staged(name)
+
+    def publish(self, name: str) -> None:
+        """Make the staged directory the machine's."""
+        self._rename(self._staged(name), self._root / name)
+
+    def _staged(self, name: str) -> Path:
+        return self._root / f"{name}{SUFFIX_TEMPORARY}"
+
+    def _exists(self, path: Path) -> bool:
+        return path.name in self._files.listdir(path.parent)
+
+    def _rename(self, source: Path, target: Path) -> None:
+        sync_directory(self._files, source)
+        self._files.rename(source, target)
+        sync_directory(self._files, self._root)
+
+    def _delete(self, path: Path) -> Iterator[None]:
+        files = self._files
+        try:
+            names = None if path.is_symlink() else files.listdir(path)
+        except NotADirectoryError:
+            names = None
+            while self._shorten(path):
+                yield
+        for name in names or ():
+            yield from self._delete(path / name)
+        (files.unlink if names is None else files.rmdir)(path)
+        yield
+
+    def _shorten(self, path: Path) -> bool:
+        """Free the end of a large file: to delete gigabytes at once would cause an election."""
+        try:
+            fd = self._files.open(path, os.O_WRONLY)
+        except PermissionError:  # the machine has made it read-only
+            return False
+        try:
+            size_bytes = self._files.size(fd)
+            if size_bytes > FREE_BYTES:
+                self._files.truncate(fd, size_bytes - FREE_BYTES)
+            return size_bytes > FREE_BYTES
+        finally:
+            self._files.close(fd)
