@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim import test_client_progress, test_restores
+from tests.sim import test_client_progress, test_restores, test_rights
 from tests.support import witness_bench
 from tests.support.frames import lose_the_end_of_a_run
 from tests.support.server_bench import ServerBench
@@ -223,6 +223,7 @@ def first_violation(bug: str) -> str | None:
         if bug
         not in {*RARE, *FRAMES, *WITNESSED, *HINTS, *DROPPED, *STORE, *RECOVERY, *ANCHORS}
         | RESTORED
+        | test_rights.BUGS.keys()
         | RETRIES
     ],
 )
@@ -488,6 +489,6 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
     found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *DROPPED, *STORE, *RECOVERY]
     found += [*WITNESSED, *FRAMES, *HINTS, *STALLS, *OVERWRITTEN, *ANCHORS]
-    found += RESTORED | RETRIES
+    found += RESTORED | RETRIES | test_rights.BUGS.keys()
     assert sorted(found) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

@@ -157,7 +157,28 @@ WITH_PROGRESS = {
 }
 """The same, for worlds that check progress."""
 
-_KNOWN = WITH_PROGRESS | REQUIRED | WITH_GATEWAYS | WITH_LIMITS | WITH_RESTORES
+WITH_USERS = {
+    "users_drawn": "a world had a client that acts for users",
+    "rights_changed": "a change of users or roles was committed",
+    "users_restored": "a node restored its users from a snapshot",
+    "user_served": "a request with a user was served",
+    "write_denied": "the log refused a write for its user",
+    "read_denied": "a node refused a read for its user",
+    "watch_denied": "a node refused or ended a watch for its user",
+}
+"""Required of a campaign that has such a world. With `USERS_ALONE`, the usual ones are not."""
+
+USERS_ALONE = {"users_alone": "a world had no other load than that of users"}
+
+_KNOWN = (
+    WITH_USERS
+    | USERS_ALONE
+    | WITH_PROGRESS
+    | REQUIRED
+    | WITH_GATEWAYS
+    | WITH_LIMITS
+    | WITH_RESTORES
+)
 
 
 class Marks:
@@ -179,8 +200,10 @@ def required(counts: Mapping[str, int]) -> dict[str, str]:
     """Return the situations that a campaign with these counts has to reach, and what they mean."""
     has_special = counts.get("restores_began") or counts.get("progress_checked")
     has_ordinary = counts.get("snapshot_taken")  # the special worlds count none
-    needed = {} if has_special and not has_ordinary else dict(REQUIRED)
-    for group in (WITH_GATEWAYS, WITH_LIMITS, WITH_RESTORES, WITH_PROGRESS):
+    needed = (
+        {} if (has_special and not has_ordinary) or counts.get("users_alone") else dict(REQUIRED)
+    )
+    for group in (WITH_USERS, WITH_GATEWAYS, WITH_LIMITS, WITH_RESTORES, WITH_PROGRESS):
         if counts.get(next(iter(group))):  # the first mark of each says that a world had it
             needed |= group
     return needed

@@ -63,6 +63,12 @@ RESTORING_SEEDS = range(1_000_000, 2_000_000)
 PROGRESS_SEEDS = range(2_000_000, 3_000_000)
 """The worlds of these seeds check the progress of clients. In the odd ones, commits are slow."""
 
+USERS_FROM = 240
+"""From here on, even seeds have users. Tests rely on what the lower ones find and reach."""
+
+RIGHTS_SEEDS = range(3_000_000, 4_000_000)
+"""The worlds of these seeds have only the load of users, and always snapshots and restarts."""
+
 FAULT_GROUPS = (
     (("backlog", "hand-back"), 0.4, 1.5),
     (("slow-client", "cut-client"), 0.3, 0.7),
@@ -149,6 +155,7 @@ class Plan:
     gateways: bool = False  # each node is the home of a client like that of its etcd gateway
     read_faults: float = 0.0  # share of the reads of entries that fail, or end the process
     restores: bool = False  # a member on an outdated disk goes on, unless it is stopped
+    users: bool = False  # a client acts for users, whose rights change
     progress: bool = False  # the rules of `zraft.testing.sim.clients.progress` are checked
 
 
@@ -241,7 +248,21 @@ def draw_plan(seed: int, *, nodes: int | None = None, progress: bool = True) -> 
         return _with_restores(plan)
     if progress and seed in PROGRESS_SEEDS:
         return _draw_progress(plan, RandomStream(seed, "plan of progress"))
+    if seed in RIGHTS_SEEDS:
+        return _with_users_alone(plan)
+    if seed >= USERS_FROM and seed % 2 == 0:  # half start upgraded, since users need their level
+        plan = replace(plan, users=True, upgrade_us=plan.upgrade_us if seed % 4 else 0)
     return _draw_limits(plan, RandomStream(seed, "plan of limits"))
+
+
+def _with_users_alone(plan: Plan) -> Plan:
+    """Return a world that spends its time on users, snapshots and restarts."""
+    snapshots = plan.limits.snapshots._replace(min_log_bytes=600, size_percent=1)
+    faults = [fault for fault in plan.faults if fault[0] not in {"kill", "idle", "bulk-delete"}]
+    kills = "kill", sum(weight for _, weight in faults)
+    plan = replace(plan, limits=plan.limits._replace(snapshots=snapshots), faults=(*faults, kills))
+    plan = replace(plan, clients=0, watchers=0, lockers=0, gateways=False)
+    return replace(plan, users=True, upgrade_us=0, fault_gap_us=500_000, down_us=200_000)
 
 
 def _with_restores(plan: Plan) -> Plan:

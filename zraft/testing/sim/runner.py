@@ -159,6 +159,11 @@ class Simulation:
         if self.plan.progress:
             self._progress_phases()
             return
+        if self.plan.users:
+            self._scene.reach("users_drawn")
+        if self.plan.users and not self.plan.clients:
+            self._scene.reach("users_alone")
+            self._await_users()
         if self.plan.read_faults:
             self._scene.reach("limits_drawn")
         calm_us = CALM_US if self.plan.machine else 0
@@ -166,7 +171,7 @@ class Simulation:
             self._scheduler.run_until(calm_us)
         self.world.nemesis.start()
         world.operators.start()
-        self._scheduler.run_until(calm_us + int(outcome.time_s * 1_000_000))
+        self._scheduler.run_until(self._scheduler.now_us + int(outcome.time_s * 1_000_000))
         outcome.phase = "progress"
         healed = self._await_members(self._heal())
         self._await_leader(healed)
@@ -237,6 +242,12 @@ class Simulation:
                     whose = "client" if client.home is None else "gateway"
                     raise Violation(f"no progress: a {whose}'s {kind} within {limit_us // 1000} ms")
                 self._scheduler.run_until(self._scheduler.now_us + 50_000)
+
+    def _await_users(self) -> None:
+        """Put the faults off until there are users: their level needs all members at once."""
+        limit_us = DISCOVERY_US + self._timeouts_us(REST_TIMEOUTS)
+        while not self.world.history.rights.roles and self._scheduler.now_us < limit_us:
+            self._scheduler.run_until(self._scheduler.now_us + 100_000)
 
     # The second phase
 
@@ -552,6 +563,6 @@ def run_seed(
     if machine or objects:
         plan = replace(plan, machine=machine or BUILT_IN_MACHINE, objects=objects)
         plan = replace(plan, clients=0, watchers=0, lockers=0, gateways=False, upgrade_us=0)
-        plan = replace(plan, restores=False)
+        plan = replace(plan, restores=False, users=False)
     simulation = Simulation(plan, time_s=time_s, steps=steps, trace=trace, listener=listener)
     return simulation.run()

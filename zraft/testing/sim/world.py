@@ -27,6 +27,7 @@ from zraft.testing.sim.clients.progress import ProgressClient
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.clients.store import StoreClient
 from zraft.testing.sim.clients.user_machine import UserMachineClient
+from zraft.testing.sim.clients.users import UsersClient
 from zraft.testing.sim.env.discovery import SimDiscovery
 from zraft.testing.sim.env.network import Network
 from zraft.testing.sim.env.node import SimNode
@@ -112,6 +113,8 @@ class World:
         self.clients += self.progress_clients
         if "bulk-delete" in dict(plan.faults) and not plan.machine:
             self.clients.append(BulkClient(scene, nodes, members, len(self.clients) + 1))
+        if plan.users:
+            self.clients.append(UsersClient(scene, nodes, members, history, len(self.clients) + 1))
         self.client_faults = ClientFaults(scene, self.clients, history)
         self.nemesis = SimNemesis(
             scene,

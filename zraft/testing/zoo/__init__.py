@@ -6,6 +6,7 @@ anchor_bugs   patches for what a member remembers of commits
 node_bugs     patches for disks, sessions and state digests
 restore_bugs  patches for tokens, refused starts, and reports of lost data
 retry_bugs    patches for a client's timers and attempts
+rights_bugs   patches for users and their rights
 turn_bugs     patches for a turn's input, quick turns and skipped passes
 store_bugs    patches for watches, leases, the quota, transactions and locks
 window_bugs   patches for fetching entries from disk

@@ -54,6 +54,7 @@ from zraft.machine.kv.keyspace import Keyspace
 from zraft.machine.kv.leases import Leases
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
+from zraft.machine.rights.table import UserTable
 from zraft.machine.sessions import SessionTable
 from zraft.node.discovery.gossip import Gossip
 from zraft.node.discovery.tokens import TokenExchange, TokenLedger
@@ -66,6 +67,7 @@ from zraft.node.server.outcomes import Outcomes
 from zraft.node.server.rollbacks import RollbackGuard
 from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
+from zraft.node.server.users import UserChecks
 from zraft.node.server.watermarks import WatermarkTable
 from zraft.protocol.wire import Here
 from zraft.storage import directory
@@ -78,6 +80,7 @@ from zraft.testing.zoo import (
     anchor_bugs,
     restore_bugs,
     retry_bugs,
+    rights_bugs,
     store_bugs,
     turn_bugs,
     window_bugs,
@@ -805,6 +808,26 @@ ZOO = {
         "after one call has timed out at a node that hangs, the others there never move",
         "zraft 0.6.0",
         (Patch(ClientCore, "_expire", retry_bugs.expire_and_strand),),
+    ),
+    "merged-rights-outlive-a-change": Bug(
+        "a node keeps a user's merged ranges when a role changes",
+        "etcd #14571, after a snapshot",
+        (Patch(UserTable, "_forget_merged", restore_bugs.do_nothing),),
+    ),
+    "user-ids-return-after-a-snapshot": Bug(
+        "a restarted node gives a new user the id of a deleted one",
+        "etcd #11651, where a counter differed after a restart",
+        (Patch(UserTable, "_head", rights_bugs.head_without_last_id),),
+    ),
+    "watch-outlives-its-right": Bug(
+        "an open watch goes on after its right was revoked",
+        "etcd 3.4, by design",
+        (Patch(UserChecks, "revoked", rights_bugs.revoke_nothing),),
+    ),
+    "anonymous-write-overtakes-enable": Bug(
+        "a leader judges a write by a table that an earlier entry is about to change",
+        "zraft 0.6.0, whose gateways checked against a copy",
+        (Patch(UserChecks, "_is_table_final", restore_bugs.always),),
     ),
     "token-goes-back": Bug(
         "tokens count the waiters, so a later holder can get a smaller one",

@@ -11,6 +11,7 @@ snapshots        snapshot installation and failures
 turns            quick turns: the passes that they skip would have found nothing
 history          client results, compared with the committed log
 sessions         a reference model of client sessions
+rights           a reference model of users and their rights
 linearizability  passes the clients' histories to `zraft.testing.checker`
 reference_store  a reference replica that records every change for the store checker
 store            the last phase: lease expiry, the quota and follower memory

@@ -44,6 +44,7 @@ from zraft.protocol.client import Consistency, Reply
 from zraft.protocol.entries import Entry
 from zraft.protocol.request_ids import WriteId
 from zraft.testing.sim.checks.reference_store import ReferenceStore
+from zraft.testing.sim.checks.rights import RightsModel
 from zraft.testing.sim.checks.sessions import SessionModel
 from zraft.testing.sim.trace import Violation
 
@@ -110,6 +111,7 @@ class HistoryChecks:
         self._sessions = SessionModel(scene.marks)
         self._changes: dict[bytes, tuple[list[int], list[bytes | None]]] = {}
         self._states: dict[int, int] = {}  # digests, by index
+        self.rights = RightsModel()
         self.level = 1
         """The feature level of the replicated state."""
         self.reference = ReferenceStore(scene.scheduler) if scene.plan.watchers else None
@@ -124,11 +126,17 @@ class HistoryChecks:
             self._sessions.on_session_entry(index, entry)
         elif entry.type == _LEVEL:
             self.level = max(self.level, decode_level(entry.body).number)
+        elif entry.type == EntryType.USERS and self._sessions.executes(index, entry):
+            self._reach("rights_changed")
+            self.rights.on_change(index, entry.body)
         if entry.type != _COMMAND or not self._sessions.executes(index, entry):
             self._results.append(None)
             return
         if level_of(entry.body) > self.level:
             self._results.append(None)  # a leader of an older version took it as malformed
+            return
+        if (claim := self.rights.claims.get(entry.body)) and not self.rights.permits(claim, index):
+            self._results.append(None)
             return
         if self.reference is not None:
             self.reference.on_command(index, entry)

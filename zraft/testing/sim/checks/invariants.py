@@ -131,6 +131,8 @@ class Invariants:
         if state.snapshot is not None:
             view.handed = view.applied = state.snapshot.index
             view.chain = self._committed_log.chains[view.handed]
+            if node.server is not None and node.server.replica.users.version:
+                self._reach("users_restored")
         if shadow.hard_state.term < promised.term and node.outdated is None:
             raise Violation(
                 f"{node.member_id} sent term {promised.term}, and recovers {shadow.hard_state}"

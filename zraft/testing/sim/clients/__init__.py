@@ -8,6 +8,7 @@ store         transactions, historical reads, leases, compactions and watches
 lock          processes that compete for a lock
 progress      requests and leases that must not stall, beside short calls
 bulk          deletes of hundreds of keys, with reads meanwhile
+users         requests of users, while their rights change
 user_machine  the client of a user's state machine
 user_calls    random requests for a user's state machine
 """
