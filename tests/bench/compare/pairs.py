@@ -102,7 +102,7 @@ class EtcdPair:
         command += [f"--initial-cluster={members}", "--strict-reconfig-check=false"]
         command += [f"--initial-cluster-state={'existing' if number else 'new'}"]
         command += [f"--snapshot-count={ETCD_SNAPSHOT_COUNT}"]
-        command += [f"--quota-backend-bytes={QUOTA_BYTES}"]
+        command += [f"--quota-backend-bytes={QUOTA_BYTES}", f"--election-timeout={PATIENT_MS}"]
         return self._stack.enter_context(background(command, self._directory / f"{number}.log"))
 
     @property
