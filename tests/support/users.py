@@ -33,7 +33,7 @@ class UsersLog:
 
     def apply(self, body, user=0, *, kind=EntryType.COMMAND, name=(0, 0)):
         """Apply an entry, and return its outcome."""
-        command = Command(body, kind, *name, user=user)
+        command = Command(body, kind, *name).of_user(user)
         self.payloads.append(EntryCodec().encode(command, term=1, log_time_ms=10))
         return self.replica.apply(len(self.payloads), self.payloads[-1])
 

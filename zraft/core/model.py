@@ -105,32 +105,40 @@ class Fetch(NamedTuple):
     last_index: int
 
 
-class Command(NamedTuple):
-    """A proposal for the log: the entry's header fields (thesis §6.3) and its body.
-
-    `session` 0 means no session; `ack_below` and `sequence` are then 0. `user` 0 means that no
-    rights are checked.
-    """
-
+class _CommandFields(NamedTuple):
     body: bytes
     type: EntryType = EntryType.COMMAND
     session: int = 0
     sequence: int = 0
     ack_below: int = 0
-    user: int = 0
+
+
+class Command(_CommandFields):
+    """A proposal for the log: the entry's header fields (thesis §6.3) and its body.
+
+    `session` 0 means no session; `ack_below` and `sequence` are then 0.
+    """
+
+    __slots__ = ()
+    user = 0
+    """Whose rights it needs; 0 for no check. This is no field, because programs unpack those."""
+
+    def of_user(self, user: int) -> "Command":
+        """Return the same command for a user."""
+        command = new_record(_UserCommand, self)
+        command.user = user
+        return command
+
+
+class _UserCommand(Command):
+    """A command with room for its own `user`."""
 
 
 def commands_from_columns(
-    bodies: Iterable[bytes],
-    session: int,
-    sequences: Iterable[int],
-    acks_below: Iterable[int],
-    user: int = 0,
+    bodies: Iterable[bytes], session: int, sequences: Iterable[int], acks_below: Iterable[int]
 ) -> Iterator[Command]:
     """Return commands of one session for the state machine, without Python code for each."""
-    rows = zip(
-        bodies, repeat(EntryType.COMMAND), repeat(session), sequences, acks_below, repeat(user)
-    )
+    rows = zip(bodies, repeat(EntryType.COMMAND), repeat(session), sequences, acks_below)
     return map(new_record, repeat(Command), rows)
 
 

@@ -214,11 +214,9 @@ class Replica:
         """The running digest after each of the last entries."""
         self.sessions = SessionTable()
         self.keys = KeyTable()
-        self.guard = Guard(machine.keys_of if type(machine) is KV else None)
+        self.guard = Guard(machine if type(machine) is KV else None)
         self.objects = ObjectTable(objects, on_error, runners)
-        self._tables = (
-            0  # the digests of `keys`, `users` and `objects`, added once for many entries
-        )
+        self._tables = 0  # the digests of keys, users and objects, added once for many entries
         self.runs_users_code = self._runs is None
         """The built-in store needs no guards, and would only be slower with them."""
         assert not (objects and self.runs_users_code), "the settings do not allow it"
@@ -362,7 +360,8 @@ class Replica:
         machine, sessions, is_guarded = self._machine, self.sessions, self._is_guarded
         results: list[bytes] = []
         for index, entry in enumerate(run, first_index):
-            _, term, log_time_ms, session, sequence, ack_below, body, user = entry
+            _, term, log_time_ms, session, sequence, ack_below, body = entry
+            user = entry.user
             ctx = new_record(Ctx, (index, term, log_time_ms))
             begun = (
                 sessions.begin(session, sequence, ack_below, log_time_ms, user) if session else None
@@ -423,7 +422,8 @@ class Replica:
         self, index: int, entry: Entry, runs: AppliesRuns[Write]
     ) -> Steps[RunOutcome]:
         """Apply a command of the store that may take long, or of a class, as a run of one."""
-        _, term, log_time_ms, session, sequence, ack_below, body, user = entry
+        _, term, log_time_ms, session, sequence, ack_below, body = entry
+        user = entry.user
         ctx = new_record(Ctx, (index, term, log_time_ms))
         if log_time_ms >= self._next_sweep_ms:
             self._sweep(log_time_ms)
@@ -458,7 +458,8 @@ class Replica:
 
     def _apply_own(self, index: int, entry: Entry) -> RunOutcome:
         """Apply an entry that is not for the machine, as a run of one."""
-        entry_type, term, log_time_ms, session, sequence, _, body, user = entry
+        entry_type, term, log_time_ms, session, sequence, _, body = entry
+        user = entry.user
         ctx = new_record(Ctx, (index, term, log_time_ms))
         ran_at, code, result = index, _OK, b""
         if entry_type == _SESSION:
@@ -477,7 +478,8 @@ class Replica:
 
     def _change_users(self, index: int, entry: Entry) -> StoredResult:
         """Apply a USERS entry: like a command, once for its request id."""
-        _, _, time_ms, session, sequence, ack_below, body, user = entry
+        _, _, time_ms, session, sequence, ack_below, body = entry
+        user = entry.user
         sessions = self.sessions
         begun = sessions.begin(session, sequence, ack_below, time_ms, user) if session else None
         if isinstance(begun, StoredResult):

@@ -325,9 +325,9 @@ class SessionGate:
             new_record, repeat(StoredResult), zip(count(first_index), repeat(ok), results)
         )
         for entry, command, outcome in zip(entries, commands, outcomes, strict=False):
-            _, _, log_time_ms, session_id, sequence, ack_below, _, user = entry
+            _, _, log_time_ms, session_id, sequence, ack_below, _ = entry
             if session_id:
-                begun = table.begin(session_id, sequence, ack_below, log_time_ms, user)
+                begun = table.begin(session_id, sequence, ack_below, log_time_ms, entry.user)
                 if isinstance(begun, StoredResult):
                     self.known = begun
                     return

@@ -90,9 +90,7 @@ def open_ended(named: type[tuple[Any, ...]]) -> type[msgspec.Struct]:
     return msgspec.defstruct(named.__name__, fields_of(named), array_like=True)
 
 
-class Entry(NamedTuple):
-    """One decoded entry of the log."""
-
+class _EntryFields(NamedTuple):
     type: Natural
     term: Natural
     log_time_ms: Natural
@@ -100,7 +98,17 @@ class Entry(NamedTuple):
     sequence: Natural
     ack_below: Natural
     body: bytes
-    user: Natural = 0
+
+
+class Entry(_EntryFields):
+    """One decoded entry of the log. Its `user` is as in `Command`."""
+
+    __slots__ = ()
+    user = 0
+
+
+class _UserEntry(Entry):
+    """An entry with room for its own `user`."""
 
 
 class _EntryView(NamedTuple):
@@ -129,7 +137,7 @@ _TYPE, _TERM = attrgetter("type"), attrgetter("term")
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 _view_entry = msgspec.msgpack.Decoder(_EntryView).decode
 _LongerEntry = msgspec.defstruct(  # `_STOPS_OLD` stands in the place of the user
-    "Entry", [*fields_of(Entry)[:-1], ("user", Any, 0)], array_like=True
+    "Entry", [*fields_of(Entry), ("user", Any, 0)], array_like=True
 )
 _decode_longer_entry = msgspec.msgpack.Decoder(_LongerEntry).decode
 
@@ -150,12 +158,22 @@ class EntryCodec:
         """
         return [
             b"%b" % pack((kind, term, log_time_ms, session, sequence, ack_below, body))
-            if not user and kind is not _LEVEL
+            if not one.user and kind is not _LEVEL
             else b"%b"
             % pack(
-                (kind, term, log_time_ms, session, sequence, ack_below, body, user or _STOPS_OLD)
+                (
+                    kind,
+                    term,
+                    log_time_ms,
+                    session,
+                    sequence,
+                    ack_below,
+                    body,
+                    one.user or _STOPS_OLD,
+                )
             )
-            for body, kind, session, sequence, ack_below, user in commands
+            for one in commands
+            for body, kind, session, sequence, ack_below in [one]
         ]
 
     def log_time_ms(self, payload: bytes) -> int:
@@ -185,8 +203,16 @@ def decode_entry(payload: bytes) -> Entry:
     try:
         return _decode_entry(payload)
     except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
-        *fields, user = astuple(read(_decode_longer_entry, payload, "an entry"))
-        return new_record(Entry, (*fields, user if type(user) is int else 0))
+        return _decode_longer(payload)
+
+
+def _decode_longer(payload: bytes) -> Entry:
+    *fields, user = astuple(read(_decode_longer_entry, payload, "an entry"))
+    if type(user) is not int or not user:
+        return new_record(Entry, fields)
+    entry = new_record(_UserEntry, fields)
+    entry.user = user
+    return entry
 
 
 def decode_each(payloads: Sequence[bytes]) -> list[Entry]:
@@ -194,7 +220,7 @@ def decode_each(payloads: Sequence[bytes]) -> list[Entry]:
     try:
         return [*map(_decode_entry, payloads)]
     except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
-        return [*map(decode_entry, payloads)]
+        return [*map(_decode_longer, payloads)]
 
 
 def decode_entries(first_index: int, payloads: list[bytes], limit_term: int) -> Entries:

@@ -126,6 +126,7 @@ class KV:
         self._keys = Keyspace()
         self._revision = 1
         self._level = 1
+        self._checked: tuple[bytes | None, kv_codec.Command] = None, Txn((), ())
 
     @property
     def level(self) -> int:
@@ -181,11 +182,18 @@ class KV:
         lease = self._keys.leases.get(lease_id)
         return KeyOrder() if lease is None else lease.keys
 
+    def decode_next(self, command: bytes) -> kv_codec.Command:
+        """Decode a command for a check of rights. If it is applied next, that saves the work."""
+        self._checked = command, decode_command(command, self._level, self._txn_operations)
+        return self._checked[1]
+
     # `StateMachine`
 
     def apply(self, ctx: Ctx, command: bytes) -> bytes:
         """Run one command; see `StateMachine.apply`."""
-        decoded = decode_command(command, self._level, self._txn_operations)
+        checked, decoded = self._checked
+        if checked is not command:
+            decoded = decode_command(command, self._level, self._txn_operations)
         self._tidy(ctx.log_time_ms)
         if isinstance(decoded, _Short):
             result = self._run(decoded, ctx)
@@ -241,7 +249,9 @@ class KV:
         Between two steps the state is inconsistent. The caller must not query it, take its digest
         or start a snapshot. A snapshot that was started before can be read.
         """
-        decoded = decode_command(command, self._level, self._txn_operations)
+        checked, decoded = self._checked
+        if checked is not command:
+            decoded = decode_command(command, self._level, self._txn_operations)
         if not isinstance(decoded, _Long):
             return self.apply(ctx, command)
         self._tidy(ctx.log_time_ms)

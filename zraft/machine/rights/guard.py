@@ -12,8 +12,9 @@ from operator import attrgetter, itemgetter
 
 from zraft.machine.base import CommandError
 from zraft.machine.kv import guarded
-from zraft.machine.kv.commands import decode_command, decode_query
+from zraft.machine.kv.commands import decode_query
 from zraft.machine.kv.keyspace import Pair
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import WITH_USERS
 from zraft.machine.objects.addressed import decode_addressed, is_addressed
 from zraft.machine.rights import messages, refusals
@@ -29,11 +30,12 @@ _USER, _FIRST = attrgetter("user"), itemgetter(0)
 class Guard:
     """Checks a replica's requests against its table of users."""
 
-    def __init__(self, keys_of: KeysOfLease | None) -> None:
-        """Without `keys_of` the machine is not the store, and needs a right on all keys."""
+    def __init__(self, store: KV | None) -> None:
+        """Without `store`, the machine is another one, and needs a right on all keys."""
         self.table = UserTable()
         self.level = 1
-        self._keys_of = keys_of
+        self._store = store
+        self._keys_of = None if store is None else store.keys_of
 
     def command_refusal(self, user: int, command: bytes) -> bytes:
         """Return why a user may not run a command."""
@@ -63,16 +65,16 @@ class Guard:
         return refusals.NO_RIGHT.encode()
 
     def _command_needs(self, command: bytes) -> Needs:
-        if self._keys_of is None:
+        if self._store is None:
             return Needs(writes=[ALL_KEYS])
-        if key := guarded.only_key(command):  # in a tenth of the time that decoding takes
+        if key := guarded.only_key(command):  # a planned one is never fully decoded
             return Needs(reads=[(key, None)], writes=[(key, None)])
         if is_addressed(command):
             return needs_of(ClassCall(decode_addressed(command), is_command=True))
-        return needs_of(decode_command(command, self.level))
+        return needs_of(self._store.decode_next(command))
 
     def _query_needs(self, query: bytes) -> Needs:
-        if self._keys_of is None:
+        if self._store is None:
             return Needs(reads=[ALL_KEYS])
         if is_addressed(query):
             return needs_of(ClassCall(decode_addressed(query), is_command=False))

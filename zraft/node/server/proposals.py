@@ -197,29 +197,28 @@ class Proposals:
             first = first.following
 
 
-def commands_of(ticket: Ticket, terms: SessionLimits, user: int = 0) -> Iterable[Command]:
+def commands_of(ticket: Ticket, terms: SessionLimits) -> Iterable[Command]:
     """Return the writes of a run as the log stores them."""
     if len(ticket.requests) == 1:
-        return (command_of(ticket.request, terms, user),)
+        return (command_of(ticket.request, terms),)
     requests, session = ticket.requests, ticket.request.session
     sequences = map(SEQUENCE, requests) if session else repeat(0)  # else ids for the trace
-    acks_below = map(_ACK_BELOW, requests)
-    return commands_from_columns(map(BODY, requests), session, sequences, acks_below, user)
+    return commands_from_columns(map(BODY, requests), session, sequences, map(_ACK_BELOW, requests))
 
 
-def command_of(request: Request, terms: SessionLimits, user: int = 0) -> Command:
+def command_of(request: Request, terms: SessionLimits) -> Command:
     """Return a write as the log stores it. Opening a session records the leader's `terms`."""
     flags, body, session = request.flags, request.body, request.session
     sequence = request.sequence if session else 0  # else an id for the trace
     if not flags & _NOT_A_COMMAND:
-        return new_record(Command, (body, _COMMAND, session, sequence, request.ack_below, user))
+        return new_record(Command, (body, _COMMAND, session, sequence, request.ack_below))
     if flags & _BARRIER:
         return Command(body, EntryType.BARRIER)
     if not flags & _SESSION:
-        return Command(body, EntryType.USERS, session, sequence, request.ack_below, user)
+        return Command(body, EntryType.USERS, session, sequence, request.ack_below)
     if decode_op(body)[0] is SessionOp.OPEN:
-        return Command(encode_open(terms), EntryType.SESSION, user=user)
-    return Command(body, EntryType.SESSION, session, request.sequence, user=user)
+        return Command(encode_open(terms), EntryType.SESSION)
+    return Command(body, EntryType.SESSION, session, request.sequence)
 
 
 def chain_of(ticket: Ticket | None) -> Iterator[Ticket]:

@@ -418,11 +418,12 @@ class RequestRouter:
             if may_wait and wait(ticket):
                 continue
             new.append(ticket)
-            user = 0
+            own = commands_of(ticket, self._limits.session_terms)
             if ticket.request.flags >= _USERS:
                 index = self._raft.state.log.last_index + len(commands) + 1
-                user = self._users.user_in_entry(ticket.request, index)
-            commands += commands_of(ticket, self._limits.session_terms, user)
+                if user := self._users.user_in_entry(ticket.request, index):
+                    own = [command.of_user(user) for command in own]
+            commands += own
         if not new:
             return
         first = self._raft.propose(commands, now_ms=now_ms)

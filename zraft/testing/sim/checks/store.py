@@ -186,7 +186,7 @@ def count_values(store: KV) -> int:
     from a snapshot has none of it. It also leaves out pins, which only the node that was read has.
     """
     keys = store._keys
-    skipped = {id(keys._gone), id(keys._gone_order)}
+    skipped = {id(keys._gone), id(keys._gone_order), id(store._checked)}
     if keys.history is not None:
         skipped |= {id(keys.history.dropped), id(keys.history.pins)}
     count = 0
