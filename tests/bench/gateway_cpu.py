@@ -62,7 +62,7 @@ class Client:
     def once(self):
         return self
 
-    async def call(self, command, consistency, timeout):  # noqa: ASYNC109
+    async def call(self, command, consistency, **_):
         self.waiting.append(asyncio.get_running_loop().create_future())
         return await self.waiting[-1]
 

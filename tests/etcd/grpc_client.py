@@ -1,5 +1,6 @@
 """A blocking gRPC client without threads, which reads only when a test tells it to."""
 
+import re
 import socket
 from collections import defaultdict, deque
 from urllib.parse import unquote
@@ -39,6 +40,13 @@ METHODS = {
     "LeaderRequest": ("v3electionpb.Election/Leader", pb.LeaderResponse),
     "ResignRequest": ("v3electionpb.Election/Resign", pb.ResignResponse),
 }
+METHODS |= {
+    f"{name}Request": (
+        f"etcdserverpb.Auth/{re.sub('Auth(?=User|Role)', '', name)}",
+        getattr(pb, f"{name}Response", pb.AuthEnableResponse),
+    )
+    for name in re.findall(r"(Auth[A-Z]\w+)Request", " ".join(vars(pb)))
+}
 
 
 class StatusError(Exception):
@@ -57,6 +65,7 @@ class GrpcClient:
         self.h2.initiate_connection()
         self.h2.increment_flow_control_window(1 << 30)  # so that only streams' windows fill up
         self.events = defaultdict(deque)
+        self.metadata = {}  # of every call
 
     def __enter__(self):
         """Send the preface: a gateway closes a connection that is silent for `handshake_ms`."""
@@ -88,6 +97,7 @@ class GrpcClient:
         stream_id = self.h2.get_next_available_stream_id()
         headers = {":method": "POST", ":scheme": "http", ":authority": self._authority}
         headers |= {":path": path, "content-type": "application/grpc", "te": "trailers"}
+        headers |= self.metadata
         headers |= {name.replace("_", "-"): value for name, value in metadata.items()}
         self.h2.send_headers(stream_id, headers.items())
         return GrpcStream(self, stream_id, response_type)

@@ -135,7 +135,6 @@ def test_nospace_is_raised_exactly_while_the_store_is_full():
         ("Cluster/MemberRemove", "cluster/member/remove", "node remove"),
         ("Cluster/MemberPromote", "cluster/member/promote", "node promote"),
         ("Cluster/MemberUpdate", "cluster/member/update", "cluster up --host"),
-        ("Auth/UserAdd", "auth/user/add", "key add"),
     ],
 )
 def test_other_calls_name_the_command_that_does_the_job(three, method, route, command):

@@ -2,11 +2,13 @@
 
 import os
 import random
+from collections import Counter
 
 import pytest
 
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
+from tests.etcd.users import PASSWORD, enable, log_in
 from tests.support.etcd_server import etcd
 from zraft.etcd.rpc.messages import CompareTarget, SortOrder, SortTarget, pb
 
@@ -140,10 +142,63 @@ class Requests:
         return self.random.choices([*makers], [*makers.values()])[0]()
 
 
-def outcome(client, request):
+class RequestsWithRights(Requests):
+    """Also draws users and rights. It leaves out what etcd 3.4 forgets to check."""
+
+    USERS, ROLES = ("ann", "bob", "cy"), ("r1", "r2", "r3")
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        # One end for each start: etcd may store a range twice if another begins at the same key.
+        ends = {key: [b"", b"\0", *(end for end in KEYS if end > key)] for key in [b"\0", *KEYS]}
+        self.ranges = [{"key": key, "range_end": self.random.choice(ends[key])} for key in ends]
+
+    def value(self):
+        return self.random.choice([b"", b"1", b"2"])
+
+    def bounds(self):
+        found = super().bounds()
+        is_empty = b"\0" < found["range_end"] <= found["key"]
+        return self.bounds() if is_empty else found
+
+    def of_user(self):
+        """Return a request whose rights etcd checks completely."""
+        if self.chance(0.1):
+            return self.management()
+        request = self.next()
+        unchecked = pb.LeaseKeepAliveRequest, pb.LeaseTimeToLiveRequest, pb.LeaseLeasesRequest
+        if isinstance(request, (*unchecked, pb.CompactionRequest)):
+            return self.of_user()
+        for one in (*getattr(request, "success", ()), *getattr(request, "failure", ())):
+            if one.HasField("request_txn") or one.request_put.lease or one.request_put.prev_kv:
+                return self.of_user()
+        return request
+
+    def management(self):
+        user, role, bounds = map(self.random.choice, (self.USERS, self.ROLES, self.ranges))
+        right = {"permType": self.random.choice([0, 1, 2, 2]), **bounds}
+        weighted = [
+            (pb.AuthUserAddRequest(name=user, password=PASSWORD), 4),
+            (pb.AuthUserDeleteRequest(name=self.random.choice([user, "root"])), 1),
+            (pb.AuthUserChangePasswordRequest(name=user, password=PASSWORD), 1),
+            (pb.AuthUserGrantRoleRequest(user=user, role=role), 14),
+            (pb.AuthUserRevokeRoleRequest(name=user, role=role), 5),
+            (pb.AuthUserGetRequest(name=user), 4),
+            (pb.AuthUserListRequest(), 1),
+            (pb.AuthRoleAddRequest(name=role), 8),
+            (pb.AuthRoleDeleteRequest(role=role), 1),
+            (pb.AuthRoleGrantPermissionRequest(name=role, perm=right), 20),
+            (pb.AuthRoleRevokePermissionRequest(role=role, **bounds), 12),
+            (pb.AuthRoleGetRequest(role=role), 6),
+            (pb.AuthRoleListRequest(), 1),
+        ]
+        return self.random.choices(*zip(*weighted, strict=True))[0]
+
+
+def outcome(client, request, **metadata):
     """Return a response without what must differ between two servers, or the error."""
     try:
-        response = client.call(request)
+        response = client.call(request, **metadata)
     except StatusError as error:
         return error.args
     revision = response.header.revision
@@ -216,3 +271,36 @@ def test_answers_and_events_are_those_of_etcd(seed):
                 requests.revision = found.header.revision
     assert requests.revision > 100
     assert len(seen) >= 6, "too few kinds of errors were compared"
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_users_have_the_rights_that_etcd_gives_them(seed):
+    requests, seen = RequestsWithRights(seed), Counter()
+    with (
+        etcd() as real,
+        etcd_cluster() as (_, urls),
+        GrpcClient(real.url) as theirs,
+        GrpcClient(urls["n1"]) as ours,
+    ):
+        for client in ours, theirs:
+            enable(client)
+        tokens = {"root": (log_in(ours, "root"), log_in(theirs, "root"))}
+        for _ in range(1_200):
+            is_change = requests.chance(0.25)
+            name = "root" if is_change else requests.random.choice(sorted(tokens))
+            request = requests.management() if is_change else requests.of_user()
+            found = outcome(ours, request, token=tokens[name][0])
+            if found == DUPLICATE and may_hide_a_duplicate(request):
+                continue
+            expected = outcome(theirs, request, token=tokens[name][1])
+            assert found == expected, f"{name}: {type(request).__name__}\n{short(request)}"
+            if name != "root":
+                seen[found[0] if isinstance(found, tuple) else 0] += 1
+            if isinstance(found, tuple):
+                continue
+            requests.revision = found.header.revision
+            if isinstance(request, pb.AuthUserDeleteRequest):
+                del tokens[request.name]
+            elif hasattr(request, "password"):
+                tokens[request.name] = log_in(ours, request.name), log_in(theirs, request.name)
+    assert min(seen[0], seen[7]) >= 30, "too few calls were permitted, or denied"

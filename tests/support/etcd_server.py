@@ -95,8 +95,8 @@ def answers(port: int) -> bool:
     with closing(Etcd(port)) as server:
         try:
             server.call("kv/range", {"key": text(b"k")})
-        except (OSError, Refused):
-            return False
+        except (OSError, Refused) as error:
+            return "user name is empty" in str(error)
         return True
 
 

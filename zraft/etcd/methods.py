@@ -20,8 +20,11 @@ from zraft.etcd.services.locks import LockService
 from zraft.etcd.services.maintenance import MaintenanceService
 from zraft.etcd.services.one_key import KeyPlan, plan_get, plan_guarded_put, plan_put
 from zraft.etcd.services.snapshots import SnapshotPaths, SnapshotService
+from zraft.etcd.services.users import AuthService
 from zraft.etcd.services.watch import WatchService
 from zraft.etcd.store.backend import Backend
+
+AUTH_SERVICE = "etcdserverpb.Auth/"
 
 
 class Access(IntEnum):
@@ -54,11 +57,12 @@ class Method(NamedTuple):
 def make_methods(
     backend: Backend, limits: Limits, client_urls: ClientUrls = lambda _dialed: {}
 ) -> list[Method]:
-    """Return every method that the gateway implements, except `snapshot_method`."""
+    """Return every method that the gateway implements, except Snapshot and Authenticate."""
     return [
         *_store_methods(backend, limits),
         *_node_methods(backend, client_urls),
         *_concurrency_methods(backend, limits),
+        *_auth_methods(backend),
         *_health_methods(backend),
     ]
 
@@ -207,6 +211,38 @@ def _concurrency_methods(backend: Backend, limits: Limits) -> list[Method]:
     ]
 
 
+def _auth_methods(backend: Backend) -> list[Method]:
+    auth = AuthService(backend)
+    rows = [
+        ("AuthEnable", "enable", auth.switch),
+        ("AuthDisable", "disable", auth.switch),
+        ("AuthStatus", "status", auth.status),
+        ("UserAdd", "user/add", auth.add_user),
+        ("UserGet", "user/get", auth.get_user),
+        ("UserList", "user/list", auth.list_users),
+        ("UserDelete", "user/delete", auth.change),
+        ("UserChangePassword", "user/changepw", auth.change_password),
+        ("UserGrantRole", "user/grant", auth.change),
+        ("UserRevokeRole", "user/revoke", auth.change),
+        ("RoleAdd", "role/add", auth.change),
+        ("RoleGet", "role/get", auth.get_role),
+        ("RoleList", "role/list", auth.list_roles),
+        ("RoleDelete", "role/delete", auth.change),
+        ("RoleGrantPermission", "role/grant", auth.change),
+        ("RoleRevokePermission", "role/revoke", auth.change),
+    ]
+    return [
+        Method(
+            AUTH_SERVICE + name,
+            f"auth/{route}",
+            getattr(pb, f"Auth{name.removeprefix('Auth')}Request"),
+            Access.READ if name == "AuthStatus" else Access.ADMIN,
+            handler,
+        )
+        for name, route, handler in rows
+    ]
+
+
 def _health_methods(backend: Backend) -> list[Method]:
     health, service = HealthService(backend.monitor), "grpc.health.v1.Health"
     request, public = pb.HealthCheckRequest, Access.PUBLIC
@@ -222,7 +258,6 @@ _INSTEAD = {
     "memberpromote": "zraft node promote",
     "memberupdate": "zraft cluster up --host, on the machine whose address changes",
     "downgrade": "zraft backup restore, with a backup from before the upgrade",
-    "auth": "zraft key add, zraft key list and zraft key revoke",
 }
 
 

@@ -15,6 +15,7 @@ from zraft.cluster.checks.gateways import gateway_dir, needs_credentials
 from zraft.cluster.logs.files import SUPERVISOR
 from zraft.cluster.supervisors.record import recorded_config, supervisor_dir
 from zraft.etcd.access.auth import Authenticator
+from zraft.etcd.access.logins import Logins
 from zraft.etcd.access.tls import ServerTls
 from zraft.etcd.http.server import HttpServer
 from zraft.etcd.methods import make_methods, snapshot_method
@@ -63,7 +64,9 @@ async def serving(
         paths = SnapshotPaths(directory / node / SNAPSHOT_DIRECTORY, gateway_dir(directory, node))
         methods.append(snapshot_method(backend, paths))
         required = needs_credentials(file, settings)
-        auth = Authenticator(monitor, limits, required, is_ipc=file.transport == "ipc")
+        logins, is_ipc = Logins(backend.users, backend.cluster_id), file.transport == "ipc"
+        auth = Authenticator(monitor, limits, required, is_ipc=is_ipc, logins=logins)
+        stack.callback(asyncio.create_task(backend.users.run()).cancel)
         stack.callback(asyncio.create_task(auth.run()).cancel)
         counts = make_counts([*methods, auth.method])
         admit = auth.admit_scrape if settings.ca else None

@@ -21,7 +21,7 @@ from zraft.cli.render.node_faults import loss_text
 from zraft.cli.render.settings import settings_document, settings_lines
 from zraft.cli.render.voters import spare_text, weak_spot
 from zraft.cluster.access.contexts import NOT_ASKED
-from zraft.cluster.checks.gateways import INSECURE
+from zraft.cluster.checks.gateways import INSECURE, PLAIN_PASSWORDS
 from zraft.cluster.health.addresses import duplicate_warnings
 from zraft.cluster.health.conditions import backlog
 from zraft.cluster.health.failures import COMPARE_LOGS, lost_file_text, strangers_text
@@ -272,7 +272,7 @@ def _node(
     fields: dict[str, Any] = dict.fromkeys(
         (
             "role term leader voted_for commit applied last_index last_term persisted_index lag "
-            "timer_ms last_contact_ms uptime_s incarnation state_hash revision"
+            "timer_ms last_contact_ms uptime_s incarnation state_hash revision auth_enabled"
         ).split()
     )
     if status is not None:
@@ -547,7 +547,11 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
     for node in document["nodes"]:
         if node["etcd"]:
             out.line(gateway_text(node["name"], node["etcd"]))
-    if insecure := [n["name"] for n in document["nodes"] if n["etcd"] and n["etcd"]["insecure"]]:
+    gateways = {node["name"]: node["etcd"] for node in document["nodes"] if node["etcd"]}
+    if any(node.get("auth_enabled") for node in document["nodes"]):
+        if any(one["url"].startswith("http:") for one in gateways.values()):
+            out.line(out.paint(f"auth    {PLAIN_PASSWORDS}", "yellow"))
+    elif insecure := [name for name, one in gateways.items() if one["insecure"]]:
         out.line(out.paint(f"etcd    {join_and(insecure)} {INSECURE}", "yellow"))
     for warning in document.get("tls_warnings", ()):
         out.line(out.paint(f"tls     {warning}", "yellow"))

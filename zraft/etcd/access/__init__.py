@@ -1,6 +1,7 @@
 """Who may use the port: TLS, credentials, and the budget of clients without one.
 
 auth       credentials and roles
+logins     passwords and tokens of users
 strangers  the memory budget of clients that have shown no credential
 tls        follows renewed TLS files, and reports failed handshakes
 """

@@ -1,7 +1,10 @@
 """Who may call what: credentials and roles.
 
-The gateway has its host's key, so the node lets it do everything, and it enforces the roles itself.
-A token is the login itself. So it works at every gateway, and never expires under a watch.
+The gateway has its host's key, so the node believes whom it names. A caller is one of three:
+
+    a row of the key table   its role covers all keys, and is enforced here. Its token is its login
+    a user                   while authentication is enabled. Nodes check each of its requests
+    anonymous                on an open port. Nodes refuse it once authentication is enabled
 """
 
 from __future__ import annotations
@@ -21,14 +24,28 @@ from zraft.cluster.provision.etcd_credentials import (
     login_of,
     name_prefix,
 )
+from zraft.core.records import new_record
+from zraft.etcd.access.logins import TOKEN, Logins
 from zraft.etcd.http.connection import Connection, Exchange
-from zraft.etcd.methods import Access, Method
+from zraft.etcd.methods import AUTH_SERVICE, Access, Method
 from zraft.etcd.rpc.call import Call
-from zraft.etcd.rpc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS, Code, RpcError, Status
+from zraft.etcd.rpc.errors import (
+    INVALID_TOKEN,
+    NO_LEADER,
+    PERMISSION_DENIED,
+    TIMED_OUT,
+    TOO_MANY_REQUESTS,
+    USER_EMPTY,
+    Code,
+    RpcError,
+    Status,
+)
 from zraft.etcd.rpc.limits import Limits
 from zraft.etcd.rpc.messages import ONEOF, Message, pb
 from zraft.etcd.store.monitor import NodeMonitor
 from zraft.etcd.wire.grpc import metadata_of
+from zraft.machine.rights.messages import ROOT
+from zraft.protocol.client import ANONYMOUS
 from zraft.protocol.node import GetKnown, KnownReply
 from zraft.topology.keys import Role
 
@@ -37,13 +54,10 @@ MIN_REFRESH_S = 0.05  # between two reads of the key table, however many logins 
 ANY_CERTIFICATE = "any certificate"  # stands where a row's key would
 
 NOT_ENABLED = Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled"
-USER_EMPTY = Code.INVALID_ARGUMENT, "etcdserver: user name is empty"
 AUTH_FAILED = (
     Code.INVALID_ARGUMENT,
     "etcdserver: authentication failed, invalid user ID or password",
 )
-INVALID_TOKEN = Code.UNAUTHENTICATED, "etcdserver: invalid auth token"
-PERMISSION_DENIED = Code.PERMISSION_DENIED, "etcdserver: permission denied"
 SCRAPE_REFUSED = Code.UNAUTHENTICATED, "zraft: /metrics needs a certificate of the CA, or a token"
 
 _ACCESS: dict[str, Access] = {
@@ -60,28 +74,61 @@ class Credential(NamedTuple):
     """Of the rows that may be meant for it. The first one that exists counts."""
     refusal: Status
     """The error if there is no such row."""
+    token: bytes = b""
+    """If it has the form of a user's."""
+    common_name: str | None = None
+    """If it is a certificate."""
+
+
+class Caller(NamedTuple):
+    """Whom a credential proves."""
+
+    key: str | int | None
+    """That of its row, or its id as a user."""
+    access: Access
+    user: int = 0
+
+
+_WRITE, _ADMIN = Access.WRITE, Access.ADMIN  # faster than through their class
+_NO_CREDENTIAL = Credential((), USER_EMPTY)
+_ANYONE = Caller(None, Access.ADMIN, ANONYMOUS)
+_ANY_CERTIFIED = _ANYONE._replace(key=ANY_CERTIFICATE)
+_ABOUT_ONESELF = pb.AuthUserGetRequest, pb.AuthRoleGetRequest
+_TOKEN_FIELDS = frozenset(
+    prefix + name for prefix in (b"", b"grpc-metadata-") for name in (b"token", b"authorization")
+)
 
 
 class Authenticator:
-    """Checks calls against a copy of the node's key table."""
+    """Checks calls against copies of the node's key table and of its users."""
 
     def __init__(
-        self, monitor: NodeMonitor, limits: Limits, required: bool, *, is_ipc: bool = False
+        self,
+        monitor: NodeMonitor,
+        limits: Limits,
+        required: bool,
+        *,
+        is_ipc: bool = False,
+        logins: Logins | None = None,
     ) -> None:
-        """Unless credentials are `required`, every caller may do everything.
+        """Unless credentials are `required` or authentication is enabled, all may do everything.
 
         Over ipc, so may every certificate of the CA until the first credential is added: before
         0.6.0, such a cluster could list none, and its clients must keep working.
         """
         self.method = Method(
-            "etcdserverpb.Auth/Authenticate",
+            f"{AUTH_SERVICE}Authenticate",
             "auth/authenticate",
             pb.AuthenticateRequest,
             Access.PUBLIC,
             self._authenticate,
             uses_store=False,
         )
-        self.is_required = required
+        self.is_required = self._is_protected = required
+        self._logins = logins
+        if logins is not None:
+            logins.users.on_change = self._on_users
+        self._changed = asyncio.Event()  # set at the next change of either table
         self._monitor = monitor
         self._limits = limits
         self._is_ipc = is_ipc
@@ -91,15 +138,28 @@ class Authenticator:
         self._wanted = asyncio.Event()
         self._next_read = asyncio.Event()  # set after a read that has not begun yet
 
+    def _on_users(self) -> None:
+        assert self._logins is not None
+        self._logins.forget_ended()
+        self.is_required = self._is_protected or self._logins.users.state.is_enabled
+        self._wanted.set()
+        self._announce()
+
+    def _announce(self) -> None:
+        self._changed.set()
+        self._changed = asyncio.Event()
+
     async def run(self) -> NoReturn:
         """Keep the copy up to date, until cancelled. If the node is silent, the last one holds."""
         if not self.is_required:
-            await asyncio.Future()
+            await self._wanted.wait()
         while True:
             self._wanted.clear()
             read, self._next_read = self._next_read, asyncio.Event()
             try:
-                self._access = await self._read_table()
+                if (access := await self._read_table()) != self._access:
+                    self._access = access
+                    self._announce()
                 self._is_current = True
             except RpcError:
                 self._is_current = False
@@ -112,6 +172,8 @@ class Authenticator:
     async def _read_table(self) -> dict[str, Access]:
         if self._is_replaying and (await self._monitor.status()).staleness_ms is None:
             raise RpcError(*TIMED_OUT)  # its table may still lack a revocation, or seem unused
+        if self._is_replaying and self._logins is not None:
+            await self._logins.users.refresh()
         reply = await self._monitor.expect(GetKnown(), KnownReply)
         self._is_replaying = False
         if self._is_ipc and not reply.has_had_keys:
@@ -125,28 +187,46 @@ class Authenticator:
 
     async def admit(self, exchange: Exchange, method: Method, call: Call) -> Credential | None:
         """Check a call before its request is read; return its credential if it needs one."""
-        if not self.is_required:
-            return None
-        if method is self.method:
+        if method is self.method and self.is_required:
             await self._wait_for_table(call)
         if method.access is Access.PUBLIC:
             return None
         credential = _credential_of(exchange.connection, exchange.headers)
-        if self._is_replaying:
+        if self._is_replaying and self.is_required:
             # Operators need Status most without a leader, and it tells no more than /metrics.
             if method.request_type is pb.StatusRequest and exchange.connection.certificate:
                 return None
             await self._wait_for_table(call)
+        needed = Access.READ if _is_txn(method) else method.access
+        if self._logins is not None and self._is_in_doubt(credential, needed, method):
+            await self._logins.users.catch_up(call)
         try:
-            await self._verify(exchange.connection, credential)
+            caller = await self._verify(exchange.connection, credential)
         except RpcError as error:
             # `etcdctl endpoint health` takes a Range that is denied for proof of a quorum.
             is_probe = error.status == PERMISSION_DENIED and method.request_type is pb.RangeRequest
             if is_probe and (await self._monitor.status()).leader is None:
                 raise RpcError(*NO_LEADER) from None
             raise
-        self._require(credential, Access.READ if _is_txn(method) else method.access)
+        if caller.access < needed and not (caller.user and method.request_type in _ABOUT_ONESELF):
+            raise RpcError(*PERMISSION_DENIED)
+        call.user = caller.user
         return credential
+
+    def _is_in_doubt(self, credential: Credential, needed: Access, method: Method) -> bool:
+        """Return whether a change of the users that the copy lacks could decide about a call."""
+        caller = self._find(credential)
+        if caller is None:
+            return bool(credential.token or credential.common_name) or not self._is_protected
+        is_checked_by_node = needed < Access.ADMIN or method.name.startswith(AUTH_SERVICE)
+        is_safe = is_checked_by_node and caller.access >= needed
+        return caller.user != 0 and (not is_safe or self._may_be_user(caller, credential))
+
+    def _may_be_user(self, caller: Caller, credential: Credential) -> bool:
+        """Return whether an anonymous caller is a user, if authentication was just enabled."""
+        if caller.user != ANONYMOUS or self._logins is None:
+            return False
+        return bool(credential.token) or credential.common_name in self._logins.users.by_name
 
     async def _wait_for_table(self, call: Call) -> None:
         """Wait until a node that starts has caught up; else RpcError: nothing was applied."""
@@ -160,104 +240,148 @@ class Authenticator:
 
     def admit_at_once(
         self, connection: Connection, headers: Mapping[bytes, bytes], needed: Access
-    ) -> None:
-        """Raise RpcError unless the table gives a call this access now. `admit` may know better."""
-        connection.credential_key = self._require(_credential_of(connection, headers), needed)
+    ) -> int:
+        """Return a call's user if it has this access now; else RpcError: `admit` knows better."""
+        credential = _credential_of(connection, headers)
+        caller = self._require(credential, needed)
+        if self._may_be_user(caller, credential):
+            raise RpcError(*credential.refusal)
+        connection.credential_key = caller.key
+        return caller.user
 
-    async def check_request(
-        self, exchange: Exchange, method: Method, credential: Credential | None, request: Message
-    ) -> None:
-        """Check what only the request shows: a login, or whether a transaction can write."""
-        if credential is not None:
+    def check_request(self, method: Method, credential: Credential, request: Message) -> None:
+        """Check a call again once its request has come, which shows whether a Txn can write."""
+        if self.is_required:
             is_read = _is_txn(method) and not can_write(request)
+            is_read = is_read or method.request_type in _ABOUT_ONESELF
             self._require(credential, Access.READ if is_read else method.access)
-        elif self.is_required and method is self.method:
-            key = login_key(login_of(request.name, request.password))
-            await self._verify(exchange.connection, Credential((key,), AUTH_FAILED))
+
+    async def check_login(self, connection: Connection, call: Call, request: Message) -> None:
+        """Raise RpcError unless a login is a row's or a user's. The latter becomes `call.user`."""
+        credential = Credential((login_key(login_of(request.name, request.password)),), AUTH_FAILED)
+        if self._logins is not None and credential.keys[0] not in self._access:
+            if connection.failed_logins.count >= self._limits.failed_logins_per_s:
+                raise RpcError(*TOO_MANY_REQUESTS)
+            await self._logins.users.catch_up(call)
+            if self.is_required and self._logins.users.by_name:
+                call.user = await self._logins.verify(call, request.name, request.password.encode())
+        if not call.user:
+            await self._verify(connection, credential)
 
     async def admit_scrape(self, exchange: Exchange) -> None:
         """Raise RpcError unless a request has a credential, or any certificate of the CA."""
         if exchange.connection.certificate is not None:
             return
-        try:
-            credential = _credential_of(exchange.connection, exchange.headers)
-        except RpcError:
-            raise RpcError(*SCRAPE_REFUSED) from None
+        credential = _credential_of(exchange.connection, exchange.headers)
+        if credential is _NO_CREDENTIAL:
+            raise RpcError(*SCRAPE_REFUSED)
         await self._verify(exchange.connection, credential)
 
     def knows(self, exchange: Exchange) -> bool:
-        """Return whether a request has a credential that is in the table right now."""
-        try:
-            return self._find(_credential_of(exchange.connection, exchange.headers)) is not None
-        except RpcError:
-            return False
+        """Return whether a request has a credential that holds right now."""
+        return self._find(_credential_of(exchange.connection, exchange.headers)) is not None
 
     def is_trusted(self, connection: Connection | None) -> bool:
         """Return whether a connection has shown a credential that still holds, or needs none."""
         key = connection.credential_key if connection else None
-        return not self.is_required or key in self._access
+        is_user = self._logins is not None and key in self._logins.users.by_id
+        return not self.is_required or is_user or key in self._access
 
-    async def fail_when_revoked(self, credential: Credential, needed: Access) -> NoReturn:
-        """Raise RpcError once the table no longer gives a credential this access."""
+    async def fail_when_revoked(
+        self, call: Call, credential: Credential, needed: Access
+    ) -> NoReturn:
+        """Raise RpcError once a long call lacks this access, and tell it of its changing rights."""
         while True:
-            self._require(credential, needed)
-            await self._next_read.wait()
+            changed = self._changed
+            call.user = self._require(credential, needed).user
+            if self._logins is not None:
+                rights = await self._logins.users.rights_of(call.user)
+                if call.on_rights is not None:
+                    call.on_rights(rights)
+            await changed.wait()
 
     async def _authenticate(self, call: Call, request: Message) -> Message:
-        """Return the token for a login that `check_request` has accepted."""
-        if not self.is_required:
+        """Return the token for a login that `check_login` has accepted."""
+        if self.is_required and not call.user:
+            token = base64.b64encode(login_of(request.name, request.password))
+        elif self._logins is not None and self._logins.users.state.is_enabled:
+            token = self._logins.token_for(call.user)
+        else:
             raise RpcError(*NOT_ENABLED)
-        token = base64.b64encode(login_of(request.name, request.password)).decode()
-        response = pb.AuthenticateResponse(token=token)
+        response = pb.AuthenticateResponse(token=token.decode())
         response.header.raft_term = self._monitor.term
         return response
 
-    async def _verify(self, connection: Connection, credential: Credential) -> None:
-        """Raise RpcError unless a credential is in the table."""
+    async def _verify(self, connection: Connection, credential: Credential) -> Caller:
+        """Return whom a credential proves; RpcError if no one."""
         failures, limit = connection.failed_logins, self._limits.failed_logins_per_s
-        if self._find(credential) is None:
+        if (caller := self._find(credential)) is None:
+            if not credential.keys:  # it cannot be a row's, and a MAC cannot be guessed
+                raise RpcError(*credential.refusal)
             if failures.count >= limit:  # never for a valid one: a proxy may share the connection
                 raise RpcError(*TOO_MANY_REQUESTS)
             self._wanted.set()  # it may have been added a moment ago
             await self._next_read.wait()
-        if (key := self._find(credential)) is None:
+            caller = self._find(credential)
+        if caller is None:
             if not self._is_current:
                 raise RpcError(*TIMED_OUT)
             raise RpcError(*(TOO_MANY_REQUESTS if failures.add() > limit else credential.refusal))
-        connection.credential_key = key
+        connection.credential_key = caller.key
+        return caller
 
-    def _find(self, credential: Credential) -> str | None:
+    def _find(self, credential: Credential) -> Caller | None:
+        if not self.is_required:
+            return _ANYONE
         for key in credential.keys:
             if key in self._access:
-                return key
-        return None
+                return new_record(Caller, (key, self._access[key], 0))
+        logins, name = self._logins, credential.common_name
+        if logins is None or not logins.users.state.is_enabled:
+            return _ANY_CERTIFIED if name is not None and ANY_CERTIFICATE in self._access else None
+        if credential.token:
+            user = logins.users.by_id.get(logins.holder(credential.token))
+        else:
+            user = logins.users.by_name.get(name or "")
+        if user is None:
+            return None
+        user_id = user.password_id if credential.token else user.id
+        return new_record(Caller, (user_id, _ADMIN if ROOT in user.roles else _WRITE, user_id))
 
-    def _require(self, credential: Credential, needed: Access) -> str:
-        """Return the key of the row that gives a credential this access; RpcError if none does."""
-        if (key := self._find(credential)) is None:
+    def _require(self, credential: Credential, needed: Access) -> Caller:
+        """Return whom a credential proves; RpcError unless it has this access."""
+        if (caller := self._find(credential)) is None:
             raise RpcError(*credential.refusal)
-        if self._access[key] < needed:
+        if caller.access < needed:
             raise RpcError(*PERMISSION_DENIED)
-        return key
+        return caller
+
+
+def has_token(headers: Mapping[bytes, bytes]) -> bool:
+    """Return whether a call has metadata for a token."""
+    return not _TOKEN_FIELDS.isdisjoint(headers)
 
 
 def _credential_of(connection: Connection, headers: Mapping[bytes, bytes]) -> Credential:
     """Return a call's token or, like etcd, else its connection's certificate."""
     if token := metadata_of(headers, b"token") or metadata_of(headers, b"authorization"):
+        token = token.removeprefix(b"Bearer ")
+        if TOKEN.fullmatch(token):
+            return new_record(Credential, ((), INVALID_TOKEN, token, None))
         try:
-            login = base64.b64decode(token.removeprefix(b"Bearer "), validate=True)
+            login = base64.b64decode(token, validate=True)
         except binascii.Error:
-            login = b""
+            return Credential((), INVALID_TOKEN)  # such as one of the etcd that was here before
         return Credential((login_key(login),), INVALID_TOKEN)
     if connection.certificate:
         return _certified(connection.certificate, connection.common_name)
-    raise RpcError(*USER_EMPTY)
+    return _NO_CREDENTIAL
 
 
-@lru_cache(maxsize=64)
+@lru_cache(maxsize=1024)
 def _certified(certificate: bytes, common_name: str) -> Credential:
     by_name = (name_prefix(common_name),) if common_name else ()
-    return Credential((certificate_key(certificate), *by_name, ANY_CERTIFICATE), PERMISSION_DENIED)
+    return Credential((certificate_key(certificate), *by_name), PERMISSION_DENIED, b"", common_name)
 
 
 def _is_txn(method: Method) -> bool:

@@ -27,15 +27,16 @@ class Strangers:
     def __init__(self, main: MemoryBudget, auth: Authenticator) -> None:
         self._main = main
         self._auth = auth
-        self.budget = main
-        """Also that of every new connection."""
-        if auth.is_required:
-            self.budget = MemoryBudget(max(MIN_BYTES, main.limit_bytes // SHARE), stalled_ms=0)
+        self._own = MemoryBudget(max(MIN_BYTES, main.limit_bytes // SHARE), stalled_ms=0)
+        self.budget = self._own if auth.is_required else main
+        """That of every new connection."""
 
     def budget_of(self, exchange: Exchange) -> MemoryBudget:
         """Return the budget for a request. Its own credential decides, not its connection's."""
-        if self.budget is self._main or not self._auth.knows(exchange):
-            return self.budget
+        if not self._auth.is_required:
+            return self._main
+        if not self._auth.knows(exchange):
+            return self._own
         exchange.connection.charge_to(self._main)
         return self._main
 
@@ -46,28 +47,28 @@ class Strangers:
 
     @contextmanager
     def unverified(self, exchange: Exchange, call: Call, end: Callable[[], None]) -> Iterator[None]:
-        """Let a call that waits for the key table give way to newer ones, by calling `end`.
+        """Let a call that waits for a table or a hash give way to newer ones, by `end`.
 
         While a node starts, its table is empty, so this may be every call for some seconds.
         """
         waiting = _Unverified(exchange, call, end)
         if call.budget is not self._main:
-            self.budget.senders[waiting] = clock.now_ms()
+            self._own.senders[waiting] = clock.now_ms()
         try:
             yield
         finally:
-            self.budget.senders.pop(waiting, None)
+            self._own.senders.pop(waiting, None)
 
     @contextmanager
     def expendable(self, exchange: Exchange, call: Call) -> Iterator[None]:
         """Let a stranger's stream, which may last indefinitely, give way to newer calls."""
         stream = _Stream(exchange, call)
         if call.budget is not self._main:
-            self.budget.expendable[stream] = clock.now_ms()
+            self._own.expendable[stream] = clock.now_ms()
         try:
             yield
         finally:
-            self.budget.expendable.pop(stream, None)
+            self._own.expendable.pop(stream, None)
 
 
 class _Unverified:

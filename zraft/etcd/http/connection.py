@@ -167,7 +167,7 @@ class Connection(ABC):
         self.stalled_ms = float("-inf")
         """When it last held up other lists by not reading its own."""
         self.failed_logins = RateCounter()
-        self.credential_key: str | None = None
+        self.credential_key: str | int | None = None
         """Names the last valid credential that the client has shown."""
         tls = transport.get_extra_info("ssl_object")
         self.is_encrypted = tls is not None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from math import inf
 from typing import Protocol
 
@@ -11,6 +12,7 @@ from zraft.etcd.rpc.limits import MemoryBudget
 from zraft.etcd.rpc.list_queue import ListQueue
 from zraft.etcd.rpc.long_response import LongResponse
 from zraft.etcd.rpc.messages import Message
+from zraft.machine.rights.ranges import Rights
 
 REQUEST_TIMEOUT_MS = 7_000  # etcd's own, with its default timing
 MARGIN_MS = 200  # our error must reach the client before its own deadline does
@@ -19,13 +21,26 @@ MARGIN_MS = 200  # our error must reach the client before its own deadline does
 class Call:
     """A call's deadline and metadata, and the memory that it holds."""
 
-    __slots__ = ("_budget", "_deadline_ms", "_held_bytes", "dialed", "ends_ms", "requires_leader")
+    __slots__ = (
+        "_budget",
+        "_deadline_ms",
+        "_held_bytes",
+        "dialed",
+        "ends_ms",
+        "on_rights",
+        "requires_leader",
+        "user",
+    )
 
     def __init__(
         self, budget: MemoryBudget, *, timeout_ms: int | None = None, requires_leader: bool = False
     ) -> None:
         """`timeout_ms` is the client's, for the whole call. None: it waits indefinitely."""
         self.requires_leader = requires_leader
+        self.user = 0
+        """The id that nodes check its requests against; 0: they check nothing."""
+        self.on_rights: Callable[[Rights], None] | None = None
+        """Gets a long call's rights when they may have changed. It may raise RpcError."""
         self.dialed: tuple[str, int] | None = None
         """The host and port at which the client reached this gateway; only for MemberList."""
         self._budget = budget
@@ -40,7 +55,13 @@ class Call:
     def fork(self) -> Call:
         """Return a call with this one's deadline, whose memory is released separately."""
         child = Call(self._budget, requires_leader=self.requires_leader)
-        child._deadline_ms = self._deadline_ms
+        child._deadline_ms, child.user = self._deadline_ms, self.user
+        return child
+
+    def unchecked(self) -> Call:
+        """Return a fork for the gateway's own requests, whose keys the client does not get."""
+        child = self.fork()
+        child.user = 0
         return child
 
     def take_deadline_s(self) -> float | None:

@@ -21,6 +21,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.machine.kv import refusals
+from zraft.machine.rights import refusals as of_users
 
 
 class Code(IntEnum):
@@ -92,8 +93,32 @@ TOO_LARGE = Code.INVALID_ARGUMENT, "etcdserver: request is too large"
 INVALID_SORT = Code.INVALID_ARGUMENT, "etcdserver: invalid sort option"
 DUPLICATE_KEY = Code.INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request"
 TOO_MANY_OPERATIONS = Code.INVALID_ARGUMENT, "etcdserver: too many operations in txn request"
+USER_EMPTY = Code.INVALID_ARGUMENT, "etcdserver: user name is empty"
+INVALID_TOKEN = Code.UNAUTHENTICATED, "etcdserver: invalid auth token"
+PERMISSION_DENIED = Code.PERMISSION_DENIED, "etcdserver: permission denied"
 
+_WITH_ETCDS_TEXT = {
+    Code.INVALID_ARGUMENT: (of_users.USER_EMPTY, of_users.ROLE_EMPTY, of_users.LOCKS_OUT),
+    Code.FAILED_PRECONDITION: (
+        of_users.USER_EXISTS,
+        of_users.ROLE_EXISTS,
+        of_users.USER_NOT_FOUND,
+        of_users.ROLE_NOT_FOUND,
+        of_users.ROLE_NOT_GRANTED,
+        of_users.RIGHT_NOT_GRANTED,
+        of_users.NO_ROOT_USER,
+        of_users.NO_ROOT_ROLE,
+    ),
+}
 _BY_REFUSAL = {
+    of_users.NO_USER: USER_EMPTY,
+    of_users.UNKNOWN_USER: INVALID_TOKEN,
+    of_users.DENIED: PERMISSION_DENIED,  # after those two, which begin with it
+    **{
+        text: (code, f"etcdserver: {text}")
+        for code, texts in _WITH_ETCDS_TEXT.items()
+        for text in texts
+    },
     refusals.KEY_NOT_FOUND: KEY_NOT_FOUND,
     refusals.LEASE_NOT_FOUND: LEASE_NOT_FOUND,
     refusals.LEASE_EXISTS: LEASE_EXISTS,

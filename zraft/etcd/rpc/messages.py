@@ -25,6 +25,7 @@ FilterType = IntEnum("FilterType", "NOPUT NODELETE", start=0)
 AlarmAction = IntEnum("AlarmAction", "GET ACTIVATE DEACTIVATE", start=0)
 AlarmType = IntEnum("AlarmType", "NONE NOSPACE CORRUPT", start=0)
 ServingStatus = IntEnum("ServingStatus", "UNKNOWN SERVING NOT_SERVING SERVICE_UNKNOWN", start=0)
+PermissionType = IntEnum("PermissionType", "READ WRITE READWRITE", start=0)
 
 ENUMS: tuple[type[IntEnum], ...] = (
     SortOrder,
@@ -36,6 +37,7 @@ ENUMS: tuple[type[IntEnum], ...] = (
     AlarmAction,
     AlarmType,
     ServingStatus,
+    PermissionType,
 )
 
 _HEADER = "header:ResponseHeader"
@@ -109,6 +111,31 @@ FIELDS = {
     # Auth
     "AuthenticateRequest": "name:string password:string",
     "AuthenticateResponse": f"{_HEADER} token:string",
+    "AuthEnableRequest": "",
+    "AuthEnableResponse": _HEADER,
+    "AuthDisableRequest": "",
+    "AuthStatusRequest": "",
+    "AuthStatusResponse": f"{_HEADER} enabled:bool authRevision:uint64",
+    "UserAddOptions": "no_password:bool",
+    "AuthUserAddRequest": "name:string password:string options:UserAddOptions"
+    " hashedPassword:string",
+    "AuthUserGetRequest": "name:string",
+    "AuthUserGetResponse": f"{_HEADER} roles:*string",
+    "AuthUserListRequest": "",
+    "AuthUserListResponse": f"{_HEADER} users:*string",
+    "AuthUserDeleteRequest": "name:string",
+    "AuthUserChangePasswordRequest": "name:string password:string hashedPassword:string",
+    "AuthUserGrantRoleRequest": "user:string role:string",
+    "AuthUserRevokeRoleRequest": "name:string role:string",
+    "Permission": "permType:PermissionType key:bytes range_end:bytes",
+    "AuthRoleAddRequest": "name:string",
+    "AuthRoleGetRequest": "role:string",
+    "AuthRoleGetResponse": f"{_HEADER} perm:*Permission",
+    "AuthRoleListRequest": "",
+    "AuthRoleListResponse": f"{_HEADER} roles:*string",
+    "AuthRoleDeleteRequest": "role:string",
+    "AuthRoleGrantPermissionRequest": "name:string perm:Permission",
+    "AuthRoleRevokePermissionRequest": "role:string key:bytes range_end:bytes",
     # grpc.health.v1
     "HealthCheckRequest": "service:string",
     "HealthCheckResponse": "status:ServingStatus",

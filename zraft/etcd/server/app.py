@@ -21,7 +21,7 @@ from zraft.etcd.rpc.call import Call, Stream
 from zraft.etcd.rpc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS, Code, RpcError, translate
 from zraft.etcd.rpc.limits import Limits, MemoryBudget
 from zraft.etcd.rpc.long_response import LongResponse
-from zraft.etcd.rpc.messages import pb
+from zraft.etcd.rpc.messages import Message, pb
 from zraft.etcd.server.running import RunningCalls
 from zraft.etcd.store.backend import Backend
 from zraft.etcd.wire import grpc, json_api
@@ -184,7 +184,9 @@ class Gateway:
                 await self.backend.require_level(call)
             if method.streaming is not None:
                 call.take_deadline_s()
-                async with self._guarded(method, credential, requires_leader=call.requires_leader):
+                async with self._guarded(
+                    method, call, credential, requires_leader=call.requires_leader
+                ):
                     with self.strangers.expendable(exchange, call):
                         await self.interception.stream(exchange, method, call, stream)
                 return None
@@ -197,14 +199,12 @@ class Gateway:
                 and can_write(request)
             ):
                 return RpcError(*WRITES_BY_GET)
-            await self.auth.check_request(exchange, method, credential, request)
-            if method.request_type is pb.MemberListRequest:
-                call.dialed = _dialed(exchange)
+            await self._prepare(exchange, method, call, credential, request)
             unary = method.unary
             if self.interception.is_on:
                 unary = self.interception.unary(exchange, method)
             if method.waits:
-                async with self._guarded(method, credential):
+                async with self._guarded(method, call, credential):
                     stream.send(await unary(call, request))
                     self.running.remove(call)  # it has won, and ending the guards takes a turn
             elif isinstance(response := await unary(call, request), LongResponse):
@@ -224,7 +224,7 @@ class Gateway:
     async def _admit(self, exchange: Exchange, method: Method, call: Call) -> Credential | None:
         """Return a call's credential if it needs one; RpcError if it is refused."""
         if not self.auth.is_required:
-            return None
+            return await self.auth.admit(exchange, method, call)
         end = partial(self.running.end, call, TOO_MANY_REQUESTS)
         with self.strangers.unverified(exchange, call, end):
             credential = await self.auth.admit(exchange, method, call)
@@ -232,17 +232,40 @@ class Gateway:
             self.strangers.admit(exchange, call)
         return credential
 
+    async def _prepare(
+        self,
+        exchange: Exchange,
+        method: Method,
+        call: Call,
+        credential: Credential | None,
+        request: Message,
+    ) -> None:
+        """Do the part of a unary call that needs both its request and its connection."""
+        if credential is not None:
+            self.auth.check_request(method, credential, request)
+        elif method is self.auth.method:
+            end = partial(self.running.end, call, TOO_MANY_REQUESTS)
+            with self.strangers.unverified(exchange, call, end):
+                await self.auth.check_login(exchange.connection, call, request)
+        elif method.request_type is pb.MemberListRequest:
+            call.dialed = _dialed(exchange)
+
     @asynccontextmanager
     async def _guarded(
-        self, method: Method, credential: Credential | None, *, requires_leader: bool = False
+        self,
+        method: Method,
+        call: Call,
+        credential: Credential | None,
+        *,
+        requires_leader: bool = False,
     ) -> AsyncIterator[None]:
-        """End a long call with RpcError if it loses its credential, or a leader that it needs."""
+        """End a long call with RpcError if it loses its rights, or a leader that it needs."""
         async with asyncio.TaskGroup() as tasks:
             guards: list[asyncio.Task[None]] = []
             if requires_leader:
                 guards.append(tasks.create_task(self._fail_without_leader()))
             if credential is not None:
-                revoked = self.auth.fail_when_revoked(credential, method.access)
+                revoked = self.auth.fail_when_revoked(call, credential, method.access)
                 guards.append(tasks.create_task(revoked))
             yield
             for guard in guards:

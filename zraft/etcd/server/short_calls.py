@@ -12,6 +12,7 @@ import asyncio
 from google.protobuf.message import DecodeError
 
 from zraft.errors import ZraftError
+from zraft.etcd.access.auth import has_token
 from zraft.etcd.http.shortcut import ShortcutConnection
 from zraft.etcd.methods import Method
 from zraft.etcd.routes.call_counts import CANCELED, OK
@@ -22,9 +23,10 @@ from zraft.etcd.server.app import CALL_BYTES, Gateway, as_rpc_error, is_cross_si
 from zraft.etcd.services.one_key import KeyPlan
 from zraft.etcd.store.backend import LEVEL, STALE, WRITE
 from zraft.etcd.store.client import GatewayClient
+from zraft.etcd.store.users import flags_of
 from zraft.etcd.wire import grpc
 from zraft.etcd.wire.grpc import CONTENT_TYPE, PREFIX_BYTES, SUCCESS
-from zraft.protocol.client import Reply
+from zraft.protocol.client import ANONYMOUS, Reply
 
 COPIES = 3  # of a request, as for other writes: its bytes, its message and its command
 
@@ -64,15 +66,17 @@ class ShortCalls:
             return None
         method = self.paths[headers[b":path"]]
         assert method.plan is not None
+        user = ANONYMOUS
         try:
-            if gateway.auth.is_required:
-                gateway.auth.admit_at_once(connection, headers, method.access)
+            if gateway.auth.is_required or has_token(headers):
+                user = gateway.auth.admit_at_once(connection, headers, method.access)
                 connection.charge_to(gateway.budget)
             request = method.request_type.FromString(body[PREFIX_BYTES:])
             plan = method.plan(request)
         except (RpcError, DecodeError, ZraftError):
             return None
         call = Call(gateway.budget, timeout_ms=grpc.timeout_ms_of(headers))
+        call.user = user
         if plan is None or not call.reserve_if_ample(CALL_BYTES + COPIES * size_bytes):
             return None
         return _ShortCall(gateway, self._client, connection, stream_id, method, request, plan, call)
@@ -104,13 +108,20 @@ class _ShortCall:
         self._began_ns = self._counts.begin()
         gateway.running.add(call, self, is_long=False)
         consistency, timeout_ms = plan.consistency, REQUEST_TIMEOUT_MS
+        user, session = call.user, None
         if consistency is WRITE:
+            session = gateway.backend.users.session_of(user)
             timeout_ms = gateway.backend.write_ms(plan.body)
         elif consistency is STALE:
             self._least_revision = gateway.backend.least_revision
         timeout_ms = call.within_deadline_ms(timeout_ms)
         self._request_id = client.begin(
-            plan.body, consistency, plan.flags, timeout_ms, self._on_outcome
+            plan.body,
+            consistency,
+            flags_of(user, plan.flags),
+            timeout_ms,
+            self._on_outcome,
+            session,
         )
 
     def cancel(self) -> None:

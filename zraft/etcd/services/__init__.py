@@ -15,6 +15,7 @@ watcher      one watch: its position and its responses
 cluster      MemberList
 maintenance  Status, Alarm, Defragment, Hash, HashKV and MoveLeader
 snapshots    Snapshot
+users        the Auth service: users, roles and rights
 grpc_health  the standard service grpc.health.v1
 locks        the Lock service
 elections    the Election service

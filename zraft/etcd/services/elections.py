@@ -61,7 +61,8 @@ class ElectionService:
 
     async def leader(self, call: Call, request: Message) -> Message:
         """Return the current leader's key and value."""
-        found = await self._queue.kv.range(call, owner(request.name))
+        with as_nested_call():
+            found = await self._queue.kv.range(call, owner(request.name))
         if not found.kvs:
             raise RpcError(*NO_LEADER)
         return pb.LeaderResponse(header=found.header, kv=found.kvs[0])
@@ -71,6 +72,7 @@ class ElectionService:
         request = await stream.receive()
         if request is None:
             raise RpcError(Code.INTERNAL, "grpc: the call has no request")
+        await self._queue.require_rights(call, request.name)
         sent_revision = 0
         with self._queue.waiting():
             while True:

@@ -13,6 +13,7 @@ from zraft.etcd.services.selection import Selection
 from zraft.etcd.services.txn import put_operation, run_txn
 from zraft.etcd.store.backend import Backend
 from zraft.machine.kv.commands import (
+    Compact,
     encode_compact,
     encode_get,
     encode_lease_query,
@@ -22,6 +23,7 @@ from zraft.machine.kv.results import (
     decode_get_result,
     decode_lease_facts,
 )
+from zraft.machine.rights.needs import needs_of
 
 MAX_WRITE_BYTES = 3 << 19  # etcd's default for --max-request-bytes
 
@@ -49,7 +51,8 @@ class KvService:
         except RpcError as error:
             if error.status == KEY_NOT_FOUND and put.lease:  # etcd checks the lease first
                 query = encode_lease_query(put.lease)
-                if (await backend.read(call, query, decode_lease_facts)).facts is None:
+                found = await backend.read(call.unchecked(), query, decode_lease_facts)
+                if found.facts is None:
                     raise RpcError(*LEASE_NOT_FOUND) from error
             raise
 
@@ -77,7 +80,8 @@ class KvService:
             raise RpcError(*COMPACTED)
         backend, response = self._backend, pb.CompactionResponse()
         if request.revision == 1:  # a new store's history begins there, so it would refuse
-            first = await backend.read(call, encode_get(b"\0", 1), decode_get_result)
+            await backend.users.require(call, needs_of(Compact(1)))
+            first = await backend.read(call.unchecked(), encode_get(b"\0", 1), decode_get_result)
             return backend.stamp(response, first.revision)
         result = await backend.write(call, encode_compact(request.revision), decode_compact_result)
         return backend.stamp(response, result.revision)

@@ -88,7 +88,7 @@ class LeaseService:
         )
         if lease not in renewed.over:  # a leader of 0.5.0 lists those of a whole batch
             query = encode_lease_query(lease, _AFTER_ALL_KEYS)
-            found = await backend.read(call, query, decode_lease_facts)
+            found = await backend.read(call.unchecked(), query, decode_lease_facts)
             response.TTL = 0 if found.facts is None else _seconds(found.facts.ttl_ms)
         return backend.stamp(response, renewed.revision)
 
@@ -97,9 +97,9 @@ class LeaseService:
         backend, lease = self._backend, store_lease(request.ID)
         response, draft = pb.LeaseTimeToLiveResponse(ID=request.ID), Draft(call)
         listing = Listing(pb.LeaseTimeToLiveResponse, "keys")
-        start = b"" if request.keys else _AFTER_ALL_KEYS
+        start, asker = (b"", call) if request.keys else (_AFTER_ALL_KEYS, call.unchecked())
         while True:
-            found = await backend.read(call, encode_lease_query(lease, start), decode_lease_facts)
+            found = await backend.read(asker, encode_lease_query(lease, start), decode_lease_facts)
             if found.facts is None:
                 return backend.stamp(
                     pb.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1), found.revision

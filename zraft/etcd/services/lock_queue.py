@@ -21,6 +21,8 @@ from zraft.etcd.services.kv import MAX_WRITE_BYTES, KvService
 from zraft.etcd.services.leases import LeaseService
 from zraft.etcd.services.watcher import Watcher
 from zraft.etcd.store.backend import Backend
+from zraft.machine.rights.needs import Needs, permits
+from zraft.machine.rights.ranges import Rights
 
 DEFAULT_TTL_S = 60  # of the lease of a contender that brings none; never renewed
 RETRY_S = 0.1
@@ -79,12 +81,14 @@ class LockQueue:
     async def _acquire(
         self, call: Call, name: bytes, lease: int, value: bytes, if_lost: Status
     ) -> tuple[Ticket, int]:
-        with self.waiting():
+        with self.waiting(), as_nested_call():
             call.reserve(2 * (len(name) + len(value)))
             if not lease:
                 lease = (await self._leases.grant(call, pb.LeaseGrantRequest(TTL=DEFAULT_TTL_S))).ID
+            key = b"%s/%x" % (name, lease)
+            await self.require_rights(call, name, key)
             # The put outlives a cancelled call, so that the removal can come after it.
-            entry = asyncio.create_task(self._enter(name, lease, value))
+            entry = asyncio.create_task(self._enter(call.user, key, lease, value))
             has_waited = False
             try:
                 ticket = await asyncio.shield(entry)
@@ -98,23 +102,37 @@ class LockQueue:
                 own = await self.read(call, pb.RangeRequest(key=ticket.key, keys_only=True))
                 if not own.kvs or own.kvs[0].create_revision != ticket.create_revision:
                     raise RpcError(*if_lost)
+                if has_waited:
+                    await self.require_rights(call, name, key)
             except (RpcError, asyncio.CancelledError):
                 withdrawal = asyncio.create_task(self._withdraw(name, entry, has_waited=has_waited))
                 self._withdrawals.add(withdrawal)
                 withdrawal.add_done_callback(self._withdrawals.discard)
                 raise
+            call.on_rights = None  # it has won, so its client must learn its key
             return ticket, own.header.revision
 
-    async def _enter(self, name: bytes, lease: int, value: bytes) -> Ticket:
+    async def require_rights(self, call: Call, name: bytes, *own_keys: bytes) -> None:
+        """End a call, now or while it waits, unless it may read a queue and write its keys."""
+        needs = Needs(reads=[(name + b"/", name + b"0")], writes=[(key, None) for key in own_keys])
+
+        def check(rights: Rights) -> None:
+            if not permits(rights, needs):
+                raise RpcError(Code.UNKNOWN, errors.PERMISSION_DENIED[1])  # see `as_nested_call`
+
+        check(await self._backend.users.current_rights(call))
+        call.on_rights = check
+
+    async def _enter(self, user: int, key: bytes, lease: int, value: bytes) -> Ticket:
         """Write the contender's key, also if it exists.
 
         A repeated call keeps its place that way, and a late removal for the call before it finds
         another `mod_revision`, so it cannot delete a key that has won meanwhile.
         """
-        key = b"%s/%x" % (name, lease)
         put = pb.PutRequest(key=key, value=value, lease=lease, prev_kv=True)
-        with as_nested_call():
-            done = await self.kv.put(_detached_call(), put)
+        call = _detached_call()
+        call.user = user
+        done = await self.kv.put(call, put)
         revision = done.header.revision
         return Ticket(key, lease, done.prev_kv.create_revision or revision, revision)
 
@@ -210,11 +228,11 @@ def as_nested_call() -> Iterator[None]:
     try:
         yield
     except RpcError as error:
-        if error.status in {errors.LEASE_NOT_FOUND, errors.EMPTY_KEY}:
+        if error.status in {errors.LEASE_NOT_FOUND, errors.EMPTY_KEY, errors.PERMISSION_DENIED}:
             raise RpcError(Code.UNKNOWN, error.message) from error
         raise
 
 
 def _detached_call() -> Call:
-    """Return a call for one write that must not end with the client's deadline."""
+    """Return a call for one write that must not end with the client's deadline or rights."""
     return Call(MemoryBudget(4 * MAX_WRITE_BYTES))

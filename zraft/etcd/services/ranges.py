@@ -95,7 +95,7 @@ def pinned(
             await asyncio.sleep(PIN_EVERY_S)
         while revision:
             with suppress(RpcError):  # the next page will report it
-                await backend.read(call, count, decode_range_result, serializable=True)
+                await backend.read(call.unchecked(), count, decode_range_result, serializable=True)
             await asyncio.sleep(PIN_EVERY_S)
 
     task = asyncio.create_task(prolong())

@@ -29,6 +29,7 @@ from zraft.machine.kv.commands import (
     encode_txn,
 )
 from zraft.machine.kv.results import decode_level_result, decode_txn_result
+from zraft.machine.rights.needs import Needs, needs_of
 from zraft.protocol.entries import MAX_U64
 
 _TARGETS = {
@@ -74,6 +75,10 @@ async def run_txn(backend: Backend, call: Call, request: Message) -> Message | L
     # A read at a given revision does not depend on the transaction, so it comes first. If it
     # fails, its branch must not run, but the other one may.
     failures = [await _read_history(backend, steps) for steps in plan[1:]]
+    if any(failures):  # the node will not see that branch
+        needs = needs_of(txn)
+        ranges = [step.query[:2] for step in _all_steps([plan]) if isinstance(step, Selection)]
+        await backend.users.require(call, Needs([*needs.reads, *ranges], needs.writes))
     txn = Txn(txn.compares, () if failures[0] else txn.then, () if failures[1] else txn.otherwise)
     steps = _all_steps([plan])
     deletes_many = any(isinstance(step, DeleteAll) and step.end is not None for step in steps)

@@ -20,7 +20,14 @@ from contextlib import suppress
 from itertools import count
 
 from zraft.etcd.rpc.call import Call, Stream
-from zraft.etcd.rpc.errors import TOO_MANY_REQUESTS, Code, CompactedError, NoMemoryError, RpcError
+from zraft.etcd.rpc.errors import (
+    PERMISSION_DENIED,
+    TOO_MANY_REQUESTS,
+    Code,
+    CompactedError,
+    NoMemoryError,
+    RpcError,
+)
 from zraft.etcd.rpc.keys import range_end
 from zraft.etcd.rpc.messages import ONEOF, Message, pb
 from zraft.etcd.services.feed import Feed, Feeds
@@ -28,8 +35,10 @@ from zraft.etcd.services.intercepted_stream import InterceptedStream
 from zraft.etcd.services.watcher import Watcher, answer_bytes
 from zraft.etcd.store.backend import Backend
 from zraft.etcd.store.codec import decode_changes_result
-from zraft.machine.kv.commands import MAX_KEY_BYTES, encode_get, encode_watch
+from zraft.machine.kv.commands import MAX_KEY_BYTES, Watch, encode_get, encode_watch
 from zraft.machine.kv.results import ChangesResult, decode_get_result
+from zraft.machine.rights.needs import needs_of, permits
+from zraft.machine.rights.ranges import ADMIN, Rights
 
 NO_WATCH = -1  # as the id of a response: a refusal, or progress of the whole stream
 PROGRESS_INTERVAL_S = 5.0
@@ -40,6 +49,7 @@ MANY_WATCHES = 100  # of a gateway
 
 EMPTY_RANGE = "mvcc: watcher range is empty"
 DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
+DENIED = f"rpc error: code = PermissionDenied desc = {PERMISSION_DENIED[1]}"
 FEED_FAILED = Code.UNAVAILABLE, "zraft: the gateway has lost its subscription"  # clients resume
 
 
@@ -56,6 +66,7 @@ class WatchService:
         """Serve a stream until the client cancels it. The end of its requests ends no watch."""
         tasks = asyncio.TaskGroup()
         session = _WatchStream(self, call, stream, tasks)
+        call.on_rights = session.end_denied
         if isinstance(stream, InterceptedStream):
             stream.end_watch = session.end_compacted
         try:
@@ -68,6 +79,7 @@ class WatchService:
                     if next(handled) % SLICE == 0:
                         await asyncio.sleep(0)
         finally:
+            call.on_rights = None
             session.close()
 
 
@@ -101,6 +113,12 @@ class _WatchStream:
         """End a watch whose events a fault has held back until they were compacted."""
         self._cancel(watch_id, 0, compact_revision=oldest)
 
+    def end_denied(self, rights: Rights) -> None:
+        """End the watches whose keys the client may no longer read."""
+        for watcher in [*self._feeds]:
+            if not permits(rights, needs_of(watcher.position)):
+                self._fail(watcher, RpcError(*PERMISSION_DENIED))
+
     async def handle(self, request: Message) -> None:
         match request.WhichOneof(ONEOF):
             case "create_request":
@@ -122,7 +140,9 @@ class _WatchStream:
         revision = applied = await self._revision_for(request)
         if not request.start_revision:  # a node that lags may lack writes of this very port
             revision = max(revision, reported)
-        if reason := self._refusal(request):
+        # Nothing is awaited after this, so `end_denied` hears of every later change.
+        rights = await self._backend.users.current_rights(self._call) if self._call.user else ADMIN
+        if reason := self._refusal(request, rights):
             refusal = pb.WatchResponse(created=True, canceled=True, cancel_reason=reason)
             refusal.watch_id = NO_WATCH
             self._send(refusal, revision)
@@ -153,8 +173,10 @@ class _WatchStream:
             return self._backend.revision
         return await self._backend.current_revision(self._call)
 
-    def _refusal(self, request: Message) -> str:
+    def _refusal(self, request: Message, rights: Rights) -> str:
         start, end = request.key or b"\0", range_end(request)
+        if not permits(rights, needs_of(Watch(start, end, 0))):
+            return DENIED
         if end and start >= end:
             return EMPTY_RANGE
         if request.watch_id and request.watch_id in self._watchers:
@@ -187,7 +209,8 @@ class _WatchStream:
         if isinstance(error, CompactedError):
             self._cancel(watcher.watch_id, 0, compact_revision=error.oldest)
         else:
-            self._cancel(watcher.watch_id, self._backend.revision, cancel_reason=error.message)
+            reason = DENIED if error.status == PERMISSION_DENIED else error.message
+            self._cancel(watcher.watch_id, self._backend.revision, cancel_reason=reason)
 
     # Events
 
@@ -279,7 +302,9 @@ class _WatchStream:
 
     async def _check_first_revision(self, watcher: Watcher) -> None:
         """Raise CompactedError for a start before all changes, unless nothing is compacted."""
-        await self._backend.read_local(self._call, encode_get(b"\0", 1), decode_get_result)
+        await self._backend.read_local(
+            self._call.unchecked(), encode_get(b"\0", 1), decode_get_result
+        )
         if watcher.start_revision < 0:
             raise CompactedError(-1)
 

@@ -14,8 +14,9 @@ of the newest state waits longer. The leader's answer to a read is never ahead o
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, nullcontext
+from functools import partial
 from math import inf
 from typing import Protocol, TypeVar
 
@@ -35,10 +36,13 @@ from zraft.etcd.rpc.errors import (
 from zraft.etcd.rpc.messages import Message
 from zraft.etcd.store.codec import decode_changes_result
 from zraft.etcd.store.monitor import LEADERLESS_MS, NodeMonitor
+from zraft.etcd.store.users import Users, flags_of
 from zraft.machine.kv.commands import Watch, encode_watch
 from zraft.machine.kv.results import ChangesResult
 from zraft.machine.levels import WITH_BULK
+from zraft.machine.rights.messages import Change
 from zraft.protocol.client import Consistency, Flag, Reply
+from zraft.protocol.entries import pack
 from zraft.transport.pacing import LARGE_BYTES, transfer_ms
 
 LEVEL = WITH_BULK  # of the store: the first with etcd's request size and atomic deletes
@@ -76,6 +80,7 @@ class Backend:
     ) -> None:
         """`client` must send its requests to the node that `monitor` polls."""
         self.monitor = monitor
+        self.users = Users(client, monitor)
         self.cluster_id = cluster_id
         self.member_id = member_id
         self.revision = 0
@@ -102,13 +107,13 @@ class Backend:
         header.revision, header.raft_term = revision, self.monitor.term
         return response
 
-    async def require_level(self, call: Call) -> None:
-        """Raise RpcError unless the store has the level that etcd's guarantees need."""
-        if self.monitor.level >= LEVEL:
+    async def require_level(self, call: Call, level: int = LEVEL) -> None:
+        """Raise RpcError unless the store has a level; by default, that of etcd's guarantees."""
+        if self.monitor.level >= level:
             return
         ends_ms = clock.now_ms() + min(LEVEL_WAIT_MS, int(call.timeout_s * 1000))
         commit_index = 0  # the first that the node has heard of; later ones may always be ahead
-        while (status := await self.monitor.status()).level < LEVEL:
+        while (status := await self.monitor.status()).level < level:
             commit_index = commit_index or status.told_commit
             if (left_ms := ends_ms - clock.now_ms()) <= 0:
                 # A node that catches up may not have come to the entry that raises the level.
@@ -158,12 +163,24 @@ class Backend:
     ) -> Result:
         """Apply a command once, and return its result. An idempotent one needs no session."""
         timeout_s = call.within_deadline_s(self.write_ms(command, deletes_many=deletes_many))
-        sender = self._client.idempotent() if is_idempotent else self._client.once()
+        send = self._client.idempotent().call if is_idempotent else self._once(call.user)
         try:
-            answer = await sender.call(command, WRITE, timeout=timeout_s)
+            answer = await send(command, WRITE, flags=flags_of(call.user), timeout=timeout_s)
             return self.take(answer, decode, WRITE)
         except ZraftError as error:
             raise translate(error) from error
+
+    async def change_users(self, call: Call, change: Change) -> None:
+        """Change the table of users, once."""
+        flags = flags_of(call.user, Flag.USERS)
+        try:
+            await self._once(call.user)(pack(change), WRITE, flags=flags, timeout=call.timeout_s)
+        except ZraftError as error:
+            raise translate(error) from error
+
+    def _once(self, user: int) -> Callable[..., Awaitable[CallResult]]:
+        session = self.users.session_of(user)
+        return partial(self._client.call, session=session) if session else self._client.once().call
 
     async def read(
         self,
@@ -184,6 +201,7 @@ class Backend:
             must_be_recent: raise RpcError rather than miss a revision that the port has reported.
                 A node without a leader would never get there, so its state counts as it is.
         """
+        flags = flags_of(call.user, flags)
 
         async def ask() -> Result:
             consistency = STALE if serializable else LINEARIZABLE
@@ -242,22 +260,26 @@ class Backend:
                 await asyncio.sleep((min(self._next_poll_ms, ends_ms) - now_ms) / 1000)
             else:
                 self._next_poll_ms = now_ms + LAG_POLL_MS
-                found = await self.read_local(call, _CURRENT_REVISION, decode_changes_result)
+                query, decode = _CURRENT_REVISION, decode_changes_result
+                found = await self._query(query, decode, STALE, call.timeout_s)
                 self._applied = found.revision
 
     async def read_local(
         self, call: Call, query: bytes, decode: Callable[[bytes], Result]
     ) -> Result:
         """Answer a query from what the node has applied, however old that is."""
-        return await self._query(query, decode, STALE, call.timeout_s)
+        return await self._query(query, decode, STALE, call.timeout_s, flags_of(call.user))
 
     async def current_revision(self, call: Call, *, serializable: bool = True) -> int:
-        """Return the store's revision."""
-        query, decode = _CURRENT_REVISION, decode_changes_result
+        """Return the store's revision, which every user may know."""
+        call, query, decode = call.unchecked(), _CURRENT_REVISION, decode_changes_result
         return (await self.read(call, query, decode, serializable=serializable)).revision
 
     async def subscribe(self, watch: Watch) -> AsyncGenerator[ChangesResult]:
-        """Yield the changes after a position, in a few answers; then subscribe again."""
+        """Yield the changes after a position, in a few answers; then subscribe again.
+
+        No rights are checked here.
+        """
         answers = self._client.subscribe(
             encode_watch(watch), wait_ms=SUBSCRIPTION_MS, timeout=REQUEST_TIMEOUT_MS / 1000
         )

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
 from zraft.client.engine.pending import FinishedRequest, Inbox
+from zraft.client.engine.sessions import ClientSession
 from zraft.client.engine.timers import NEVER_MS
 from zraft.client.net.discovery import DiscoveredCluster
 from zraft.errors import ZraftError
@@ -27,7 +28,13 @@ class GatewayClient(AsyncClient):
         self._unsent = 0
 
     def begin(
-        self, body: bytes, consistency: int, flags: int, timeout_ms: int, on_outcome: OnOutcome
+        self,
+        body: bytes,
+        consistency: int,
+        flags: int,
+        timeout_ms: int,
+        on_outcome: OnOutcome,
+        session: ClientSession | None = None,
     ) -> int:
         """Queue a request for `send`, a write as `once` does; return its id.
 
@@ -39,7 +46,7 @@ class GatewayClient(AsyncClient):
             flags,
             timeout_ms=timeout_ms,
             now_ms=clock.now_ms(),
-            session=None if consistency else self._own_session._state,
+            session=None if consistency else session or self._own_session._state,
             inbox=self._inbox,
         )
         self._callbacks[request_id] = on_outcome

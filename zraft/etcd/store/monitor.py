@@ -42,6 +42,10 @@ class NodeMonitor:
         self.level = 0
         self.term = 0
         self.store_bytes = 0
+        self.has_replayed = False
+        """Whether the node has caught up with a leader since it started."""
+        self.users_version = 0
+        self.users_changed = asyncio.Event()
         self._endpoint = endpoint
         self._context = zmq.asyncio.Context()
         self._socket: zmq.asyncio.Socket | None = None
@@ -95,6 +99,10 @@ class NodeMonitor:
             return None
         self.level, self.term = status.level, max(self.term, status.term)
         self.store_bytes = status.store_bytes
+        self.has_replayed |= status.staleness_ms is not None
+        if status.auth_version > self.users_version:
+            self.users_version = status.auth_version
+            self.users_changed.set()
         if status.leader is None:
             self._note_no_leader()
         else:

@@ -15,8 +15,9 @@ if sys.argv[1] == "ours":
     from zraft.etcd.rpc.messages import pb
     found = [kind.DESCRIPTOR for kind in vars(pb).values()]
 else:
-    from aetcd.rpc import kv_pb2, rpc_pb2
-    found = [d for m in (kv_pb2, rpc_pb2) for d in m.DESCRIPTOR.message_types_by_name.values()]
+    from aetcd.rpc import auth_pb2, kv_pb2, rpc_pb2
+    modules = auth_pb2, kv_pb2, rpc_pb2
+    found = [d for m in modules for d in m.DESCRIPTOR.message_types_by_name.values()]
 
 def describe(field):
     values = field.enum_type and {value.name: value.number for value in field.enum_type.values}

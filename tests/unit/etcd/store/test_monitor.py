@@ -21,7 +21,14 @@ class Monitor(module.NodeMonitor):
     async def _exchange(self, request):
         self.requests.append(type(request).__name__)
         await self._answers.acquire()
-        return SimpleNamespace(term=len(self.requests), level=6, store_bytes=0, leader="n1")
+        return SimpleNamespace(
+            term=len(self.requests),
+            level=6,
+            store_bytes=0,
+            leader="n1",
+            staleness_ms=0,
+            auth_version=0,
+        )
 
     async def answer(self):
         self._answers.release()

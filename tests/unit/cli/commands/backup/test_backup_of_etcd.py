@@ -12,13 +12,17 @@ import pytest
 from tests.support.etcd_files import database, delete, lease, message, put, with_hash
 from zraft.cli.main import main
 from zraft.cluster.backup.etcd_backups import EtcdBackup
-from zraft.errors import ForeignDataError
+from zraft.cluster.backup.restoring import resumed_revision
+from zraft.errors import Conflict, ForeignDataError
 from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import MAX_KEY_BYTES
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
+from zraft.machine.rights.ranges import Mode
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
 from zraft.storage.directory import NamedMember, create_member
+from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, encode_role, encode_user
+from zraft.topology.paths import ClusterFile, render_cluster_file
 from zraft_supervisor.seeding import Seeder
 
 FILE = Path("snapshot.db")
@@ -75,6 +79,12 @@ REFUSALS = {
         [],
         65,
     ),
+    "leave out --with-users": (
+        with_hash(database(authRoles=[(b"r", encode_role(EtcdRole("r" * 300, [])))])),
+        ["--with-users"],
+        65,
+    ),
+    "is not UTF-8": (with_hash(database(authUsers=[(b"u", b"\n\1\xff")])), ["--with-users"], 65),
     "no room for later ones": (with_hash(database(key=[put(2**63 - 1, b"k")])), [], 65),
     "ZRAFT_STORE_MAX_BYTES=2MiB": (with_hash(database(key=[put(2, b"k", bytes(1 << 20))])), [], 78),
 }
@@ -124,3 +134,27 @@ def test_import_names_the_command_for_a_snapshot(data, capsys):
     said = capsys.readouterr().err
     assert "zraft backup restore snapshot.db" in said
     assert "UTF-8" not in said
+
+
+def test_odd_users_of_etcd_keep_their_rights_and_only_on_request():
+    rights = [(b"a", b"c", "READ"), (b"a", b"c", "WRITE"), (b"z", b"b", "READ")]
+    users = [(b"u", encode_user(EtcdUser("u", b"hash", ("gone", "r"))))]
+    FILE.write_bytes(
+        database(authUsers=users, authRoles=[(b"r", encode_role(EtcdRole("r", rights)))])
+    )
+    assert "users" not in dict(EtcdBackup(FILE).sections())
+    backup, replica = EtcdBackup(FILE, secret=bytes(32)), Replica(KV())
+    replica.restore(Ctx(1, 1, 0), backup.sections())
+    assert replica.digest() == backup.backup.meta.digest
+    assert replica.users.roles["r"].rights == ((b"a", b"c", Mode.READWRITE),)
+    assert (replica.users.users["u"].roles, replica.users.is_enabled) == (("r",), False)
+
+
+def test_an_interrupted_restore_continues_with_its_own_choices(tmp_path):
+    assert resumed_revision(tmp_path, 0, with_users=False) is None
+    file = ClusterFile(1, "c", "0" * 16, "ipc", "/run", 0, False, restored_revision=70)
+    (tmp_path / "cluster.toml").write_text(render_cluster_file(file))
+    assert resumed_revision(tmp_path, 69, with_users=False) == 70
+    for above, with_users in (70, False), (0, True):
+        with pytest.raises(Conflict, match="other flags"):
+            resumed_revision(tmp_path, above, with_users=with_users)

@@ -1,0 +1,161 @@
+"""The gateway's copy of the users, and its requests about them.
+
+Nodes check each read and write against their own table. The copy only names callers, and decides
+what no node sees: watches, which share subscriptions, and waiting. It follows the node's status, so
+it may lag a moment; `catch_up` comes before every refusal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable
+from contextlib import suppress
+from functools import lru_cache
+from typing import NoReturn, TypeVar
+
+from zraft import clock
+from zraft.client.aio.client import AsyncClient
+from zraft.client.engine.sessions import ClientSession
+from zraft.errors import ZraftError
+from zraft.etcd.rpc import errors
+from zraft.etcd.rpc.call import REQUEST_TIMEOUT_MS, Call
+from zraft.etcd.rpc.errors import RpcError, translate
+from zraft.etcd.store.monitor import LEADERLESS_MS, NodeMonitor
+from zraft.machine.levels import WITH_USERS
+from zraft.machine.rights import messages
+from zraft.machine.rights.messages import ROOT, AuthState, User, UserInfo, decode_answer
+from zraft.machine.rights.needs import Needs, permits
+from zraft.machine.rights.ranges import ADMIN, Rights
+from zraft.protocol.client import ANONYMOUS, Consistency, Flag, as_user
+from zraft.protocol.entries import pack
+
+RETRY_S = 0.05
+
+T = TypeVar("T")
+
+
+@lru_cache(maxsize=4096)  # each operation on a Flag is slow
+def flags_of(user: int, flags: Flag = Flag.NONE) -> Flag:
+    """Return the flags of a user's request."""
+    return flags | as_user(user)
+
+
+class _KnownRights:
+    """A user's rights at a version of the table. Its calls share one read."""
+
+    def __init__(self) -> None:
+        self.rights, self.version, self.reading = Rights(()), -1, asyncio.Lock()
+
+
+class Users:
+    """Who exists, without hashes; the rights of those who watch or wait; and their sessions."""
+
+    def __init__(self, client: AsyncClient, monitor: NodeMonitor) -> None:
+        self.state = AuthState(0, is_enabled=False, secret=b"", users=0, roles=0)
+        self.by_name: dict[str, User] = {}
+        self.by_id: dict[int, User] = {}
+        """By both of their ids."""
+        self.on_change: Callable[[], None] = lambda: None
+        self._client = client
+        self._monitor = monitor
+        self._rights: dict[int, _KnownRights] = defaultdict(_KnownRights)
+        self._sessions: dict[int, ClientSession] = {}
+        self._reading = asyncio.Lock()  # so that all who wait share a read
+
+    async def run(self) -> NoReturn:
+        """Follow the node, until cancelled."""
+        while True:
+            await self._monitor.users_changed.wait()
+            self._monitor.users_changed.clear()
+            while self._monitor.users_version > self.state.version:
+                with suppress(RpcError):
+                    await self.refresh()
+                await asyncio.sleep(RETRY_S)
+
+    async def refresh(self) -> None:
+        """Take what the node had at its last status; RpcError."""
+        if self._monitor.users_version > self.state.version:
+            await self._adopt(await self.ask(messages.GetAuth(), AuthState))
+
+    async def catch_up(self, call: Call) -> None:
+        """Take every change that was answered. Without a leader, the node's own table will do."""
+        monitor, ends_ms = self._monitor, clock.now_ms() + 1000 * call.timeout_s
+        while not monitor.has_replayed and (await monitor.status()).staleness_ms is None:
+            if monitor.leader_lost.is_set() or clock.now_ms() >= ends_ms:
+                raise RpcError(*errors.NO_LEADER)
+            await asyncio.sleep(RETRY_S)
+        if monitor.level < WITH_USERS and (await monitor.status()).level < WITH_USERS:
+            return
+        while not monitor.leader_lost.is_set():
+            timeout_s, fresh = call.within_deadline_s(LEADERLESS_MS), Consistency.LINEARIZABLE
+            try:
+                state = await self.ask(messages.GetAuth(), AuthState, fresh, timeout_s=timeout_s)
+            except RpcError as error:
+                if error.status != errors.NO_LEADER or clock.now_ms() >= ends_ms:
+                    raise
+            else:
+                await self._adopt(state)
+                return
+        await self.refresh()
+
+    async def _adopt(self, state: AuthState) -> None:
+        async with self._reading:
+            if state.version <= self.state.version:
+                return
+            users = await self.ask(messages.ListUsers(), list[User])
+            self.state = state
+            self.by_name = {user.name: user for user in users}
+            self.by_id = {one: user for user in users for one in (user.id, user.password_id) if one}
+            for kept in self._sessions, self._rights:
+                for ended in kept.keys() - self.by_id.keys():
+                    del kept[ended]
+            self.on_change()
+
+    async def rights_of(self, user: int) -> Rights:
+        """Return a caller's rights, as of the copy or later; RpcError if it is no longer one."""
+        if user == ANONYMOUS and self.state.is_enabled:
+            raise RpcError(*errors.USER_EMPTY)
+        if user <= ANONYMOUS:
+            return ADMIN
+        known = self._rights[user]
+        async with known.reading:
+            while known.version < self.state.version:
+                info = await self.ask(messages.GetUser(id=user), UserInfo, user=user)
+                known.rights = Rights(info.rights, is_admin=ROOT in info.user.roles)
+                known.version = info.version
+            return known.rights
+
+    async def current_rights(self, call: Call) -> Rights:
+        """Return a call's rights after every change that was answered."""
+        if call.user and self.state.version:
+            await self.catch_up(call)
+        return await self.rights_of(call.user)
+
+    async def require(self, call: Call, needs: Needs) -> None:
+        """Raise RpcError unless a call's current rights suffice."""
+        if not permits(await self.current_rights(call), needs):
+            raise RpcError(*errors.PERMISSION_DENIED)
+
+    def session_of(self, user: int) -> ClientSession | None:
+        """Return a user's session, in which no other may write. None: the gateway's own."""
+        if user > ANONYMOUS and user not in self._sessions:
+            self._sessions[user] = ClientSession(is_managed=True)
+        return self._sessions.get(user)
+
+    async def ask(
+        self,
+        query: messages.Query,
+        kind: type[T],
+        consistency: Consistency = Consistency.STALE,
+        *,
+        user: int = 0,
+        timeout_s: float = REQUEST_TIMEOUT_MS / 1000,
+    ) -> T:
+        """Return the node's answer to a query of its table; RpcError."""
+        body, flags = pack(query), flags_of(user, Flag.USERS)
+        try:
+            answer = await self._client.call(body, consistency, flags=flags, timeout=timeout_s)
+            return decode_answer(answer.body, kind)
+        except ZraftError as error:
+            raise translate(error) from error
