@@ -1,0 +1,139 @@
+"""The parts `database` and `tables`: a `zraft.Database` on three nodes, with rows of 1 KB."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Iterable
+from itertools import count
+from pathlib import Path
+
+import zraft
+from tests.bench.compare.contenders import repeat_for
+from tests.bench.compare.rounds import Plan, Result, in_turns
+from tests.bench.compare.rows import InMemory, OnDisk
+from tests.bench.compare.shell import usage
+from tests.bench.memory import resident_mb
+from tests.bench.place import cpu_seconds
+from zraft.bench.latency import median
+from zraft.local import LocalCluster
+
+ROWS = 2_000_000
+VALUE = random.Random(1).randbytes(1_000)
+IN_FLIGHT = 64
+BATCH_ROWS = 50
+RESTARTS = 5
+UPDATE_PAUSE_S = 0.005
+TIMEOUT_S = 600
+
+
+def database(plan: Plan) -> Result:
+    """Commands that insert a row, against the same class in memory."""
+    result = Result()
+    for _, (name, kind) in in_turns(plan, [("Database", OnDisk), ("in memory", InMemory)]):
+        with _cluster(plan, kind) as cluster:
+            cluster.proxy(kind).put(-1, VALUE)
+            pids = [*_pids(cluster).values()]
+            began_s, cpu_s = time.monotonic(), cpu_seconds(pids)
+            done = asyncio.run(_put(cluster, kind, repeat_for(plan.duration_ms)))
+            result.add(
+                f"commands/s, {IN_FLIGHT} in flight", name, done / (time.monotonic() - began_s)
+            )
+            each_us = 1e6 * (cpu_seconds(pids) - cpu_s) / len(pids) / done
+            result.add("CPU of a node per command, µs", name, each_us)
+    return result
+
+
+def tables(plan: Plan) -> Result:
+    """A fill, restarts, and then a backup and a new member while random rows are updated."""
+    rows = BATCH_ROWS * plan.scaled(ROWS // BATCH_ROWS)
+    result, full = Result(), f"{rows * len(VALUE) / 1e6:,.0f} MB of rows"
+    for _ in range(plan.rounds):
+        with _cluster(plan, OnDisk) as cluster:
+            _note_memory(result, "empty", cluster)
+            _note_restarts(result, "empty", cluster)
+            term = _term(cluster)
+            began_s = time.monotonic()
+            asyncio.run(_fill(cluster, rows))
+            result.add("the fill, s", full, time.monotonic() - began_s)
+            _note_restarts(result, full, cluster)
+            backup = plan.place.make("backup") / "rows.zbak"
+            for title, words in (
+                ("`backup save`, s", ["backup", "save", str(backup)]),
+                ("`node add`, s", ["node", "add", f"--timeout={TIMEOUT_S}s"]),
+            ):
+                began_s = time.monotonic()
+                asyncio.run(_update_during(plan, cluster, rows, words))
+                result.add(title, full, time.monotonic() - began_s)
+            backup.unlink()
+            assert cluster.proxy(OnDisk).last(at="n4", timeout=TIMEOUT_S) == rows - 1
+            _note_memory(result, full, cluster)
+            result.add("elections in all that time", full, _term(cluster) - term)
+    return result
+
+
+def _cluster(plan: Plan, kind: type) -> LocalCluster:
+    directory: Path = plan.place.make("cluster")
+    return zraft.start(objects=[kind], directory=directory, environ=plan.place.environ())
+
+
+def _pids(cluster: LocalCluster) -> dict[str, int]:
+    return {name: row.pid for name, row in cluster.up().table().items()}
+
+
+def _term(cluster: LocalCluster) -> int:
+    return max(one.term for one in cluster.up().statuses(timeout_ms=10_000).values())
+
+
+def _note_memory(result: Result, column: str, cluster: LocalCluster) -> None:
+    peak_mb = max(resident_mb(pid)[1] for pid in _pids(cluster).values())
+    result.add("highest peak memory of a node, MB", column, peak_mb)
+
+
+def _note_restarts(result: Result, column: str, cluster: LocalCluster) -> None:
+    """From the start of a killed follower until it has answered a linearizable query."""
+    times_s, cpus_s = [], []
+    for _ in range(RESTARTS):
+        cluster.wait("converged")
+        (node,) = cluster.kill("follower")
+        began_s = time.monotonic()
+        cluster.up().act("start", [node])
+        with cluster.client(timeout=TIMEOUT_S) as client:
+            client.proxy(OnDisk).last(at=node)
+        times_s.append(time.monotonic() - began_s)
+        cpus_s.append(cpu_seconds([_pids(cluster)[node]]))
+    result.add("a restart, s", column, median(times_s))
+    result.add("its CPU, s", column, median(cpus_s))
+
+
+async def _put(cluster: LocalCluster, kind: type, turns: Iterable[object]) -> int:
+    async def work() -> None:
+        for _ in turns:
+            await proxy.put(next(keys), VALUE)
+
+    async with cluster.async_client(timeout=TIMEOUT_S) as client:
+        proxy, keys = client.proxy(kind), count()
+        await asyncio.gather(*(work() for _ in range(IN_FLIGHT)))
+    return next(keys)
+
+
+async def _fill(cluster: LocalCluster, rows: int) -> None:
+    async def work() -> None:
+        for first in firsts:
+            await proxy.put_all(first, BATCH_ROWS * [VALUE])
+
+    async with cluster.async_client(timeout=TIMEOUT_S) as client:
+        proxy, firsts = client.proxy(OnDisk), iter(range(0, rows, BATCH_ROWS))
+        await asyncio.gather(*(work() for _ in range(8)))
+
+
+async def _update_during(plan: Plan, cluster: LocalCluster, rows: int, words: list[str]) -> None:
+    draws, words = random.Random(1), [*words, "-C", cluster.name]
+    async with cluster.async_client(timeout=TIMEOUT_S) as client:
+        proxy = client.proxy(OnDisk)
+        command = asyncio.create_task(asyncio.to_thread(usage, plan.place, words))
+        while not command.done():
+            await proxy.put(draws.randrange(rows), draws.randbytes(len(VALUE)))
+            await asyncio.sleep(UPDATE_PAUSE_S)
+        await command
