@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import re
 import sqlite3
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import islice
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
 from zraft.machine.database.rules import OWN, QUERY, Rules
 
@@ -99,15 +100,29 @@ class Connection:
         ):
             rules.refusal = f"used {words[0]}, which cannot be replicated"  # no authorizer is asked
         self._check()
+        handled = sys.exception()
         try:
             cursor = run(rules.mode + sql, parameters)
             if cursor.description is None or "RETURNING" in words:
                 # A write checks its foreign keys after its last row, which the method may not read.
                 return Cursor(cursor, iter(cursor.fetchall()))
         except (sqlite3.Error, MemoryError) as error:
-            rules.on_error(error)
+            self._on_error(error, handled)
         self._unread.add(cursor)
         return Cursor(cursor, self._rows(cursor))
+
+    def _on_error(
+        self, error: sqlite3.Error | MemoryError, handled: BaseException | None
+    ) -> NoReturn:
+        if self._rules.mode != QUERY and not self._sqlite.in_transaction:
+            while self._unread:  # they would go on in the last commit, which differs between nodes
+                self._unread.pop().close()
+        # If sqlite3 cannot bind a value, it raises the code of the connection's previous statement
+        # on top of the true error. That code differs between nodes, and may look like a failure.
+        hidden = None if error.__context__ is handled or error.__cause__ else error.__context__
+        if hidden is not None and not isinstance(hidden, MemoryError):
+            raise hidden from None
+        self._rules.on_error(hidden or error)
 
     def _rows(self, cursor: sqlite3.Cursor) -> Iterator[Row]:
         try:

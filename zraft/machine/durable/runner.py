@@ -31,6 +31,7 @@ import msgspec
 from zraft.errors import (
     EXIT_DATA,
     DecodeError,
+    MachineError,
     StateFilesError,
     StorageError,
     UnusableStateError,
@@ -348,10 +349,10 @@ class DurableRunner:
             raise
 
     def _stop_if_local(self, error: BaseException) -> None:
-        """Raise if an exception, or its cause, is about this node's disk and not the command."""
-        for one in (error, error.__cause__):
-            if isinstance(one, StorageError) or (isinstance(one, OSError) and one.errno):
-                self._stop(one)
+        """Raise if an exception is about this node's disk, and not about the command."""
+        cause = error.__cause__ if isinstance(error, MachineError) else error
+        if isinstance(cause, StorageError) or (isinstance(cause, OSError) and cause.errno):
+            self._stop(cause)
 
     def _stop(self, error: Exception) -> NoReturn:
         if isinstance(error, StateFilesError):

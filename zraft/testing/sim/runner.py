@@ -31,6 +31,7 @@ from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.rng import RandomStream
 from zraft.testing.sim.checks.linearizability import check_linearizable, check_store_history
 from zraft.testing.sim.checks.store import StoreChecks
+from zraft.testing.sim.checks.user_machine import UserMachineChecks
 from zraft.testing.sim.clients import progress
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.faults.operators import is_settled
@@ -129,6 +130,7 @@ class Simulation:
             if not isinstance(error, Violation):
                 frames = _frames(error)
         finally:
+            self._close_files()
             if collected:
                 gc.enable()
         outcome.elapsed_ms = clock.monotonic_ms() - started_ms
@@ -145,6 +147,14 @@ class Simulation:
             outcome.faults["change"] = world.operators.begun
         outcome.marks = dict(self._scene.marks.counts)
         return outcome
+
+    def _close_files(self) -> None:
+        """Close the real files of a user's durable machine, without waiting for a collection."""
+        if isinstance(self.world.history, UserMachineChecks):
+            self.world.history.close()
+            for node in self.world.nodes.values():
+                if node.server is not None:
+                    node.server.replica.close()
 
     def _phases(self) -> None:
         world, outcome = self.world, self.outcome

@@ -98,6 +98,44 @@ def test_an_endless_query_is_interrupted_and_the_open_group_stays(node, monkeypa
     node.check()
 
 
+def test_a_value_that_cannot_be_bound_has_one_error_whatever_ran_before(tmp_path):
+    class Binds(Sql):
+        @zraft.command
+        def bind(self, before: str, value: int | list[int]) -> None:
+            self.db.execute("SELECT ?", (1,)).fetchall()
+            self.run_all([before], catch=True)
+            self.db.execute("SELECT ?", (value,))
+
+    node = OnDisk(Binds, tmp_path)
+    node.proxy.run("INSERT INTO t (id) VALUES (1), (2), (3)")
+    for before in ("SELECT * FROM t", "INSERT INTO t (id) VALUES (1)", "DELETE FROM t"):
+        for value, kind in ((2**63, OverflowError), ([1], sqlite3.ProgrammingError)):
+            with pytest.raises(kind):
+                node.proxy.bind(before, value)
+
+
+def test_a_cursor_cannot_look_behind_a_rollback(tmp_path):
+    class Peeks(Sql):
+        @zraft.command
+        def peek(self) -> None:
+            rows = self.db.execute("SELECT id FROM t")
+            self.run_all(["INSERT OR ROLLBACK INTO t (id) VALUES (1)"], catch=True)
+            raise ValueError(rows.fetchall())
+
+    node = OnDisk(Peeks, tmp_path)
+    node.proxy.run("INSERT INTO t (id) VALUES (1), (2), (3)")
+    with pytest.raises(sqlite3.ProgrammingError):
+        node.proxy.peek()
+    node.check()
+
+
+def test_a_value_beyond_the_limit_is_refused(node):
+    assert node.proxy.run(f"SELECT length(zeroblob({64 << 20}))") == [(64 << 20,)]
+    for size in ((64 << 20) + 1, 1 << 40):
+        with pytest.raises(sqlite3.DataError, match="SQLITE_TOOBIG"):
+            node.proxy.add("a", size)
+
+
 def test_a_command_has_no_budget_of_steps(node):
     assert node.proxy.run(ENDLESS.replace("FROM n)", "FROM n LIMIT 100000)")) == [(100_000,)]
 

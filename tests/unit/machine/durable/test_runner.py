@@ -8,6 +8,7 @@ import pytest
 from tests.support.durable_logs import OnDisk
 from tests.support.ledger import Ledger, MemoryLedger
 from tests.support.objects import Logged
+from zraft import CommandError
 from zraft.core.model import Command, EntryType
 from zraft.errors import StateFilesError, StorageError, UnusableStateError
 from zraft.machine.durable.runner import DurableRunner
@@ -170,6 +171,14 @@ def test_an_exception_that_only_borrows_a_class_of_the_system_is_a_result(node, 
 
     monkeypatch.setattr(Ledger, "apply", refuse)
     assert node.append(Command(b"1")).result == b"the state machine raised PermissionError"
+
+
+def test_a_refusal_stops_no_node_whatever_its_cause(node, monkeypatch):
+    def refuse(*_):
+        raise CommandError("no such key") from FileNotFoundError(errno.ENOENT, "a key's file")
+
+    monkeypatch.setattr(Ledger, "query", refuse)
+    assert node.replica.query(b"") == (Code.INVALID, b"no such key")
 
 
 def test_groups_are_committed_without_a_sync(node, monkeypatch):
