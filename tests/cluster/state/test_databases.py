@@ -225,6 +225,7 @@ def test_a_backup_can_be_read_and_restored_and_damage_in_it_is_found(tmp_path):
         site.cluster.restart("n1")
         site.run("backup", "save", tmp_path / "bad.zbak")
         assert "a row is damaged" in site.run("backup", "verify", tmp_path / "bad.zbak", expect=65)
+        site.run("backup", "verify", tmp_path / "bad.zbak", "--skip-hash-check")
 
 
 @pytest.mark.slow
@@ -309,7 +310,16 @@ def test_power_cuts_that_tear_sqlites_files_lose_and_double_nothing():
     assert torn
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
+def test_the_program_of_the_guide_runs(tmp_path):
+    guide = (ROOT / "docs/guide/databases.md").read_text()
+    (tmp_path / "app.py").write_text(guide.partition("```python")[2].partition("```")[0])
+    with home() as place:
+        said = subprocess.check_output([sys.executable, tmp_path / "app.py"], env=place.environ)
+    assert said == b"1\n"
+
+
+@pytest.mark.thorough
 def test_the_example_runs():
     with home() as place:
         words = [sys.executable, "-m", "examples.orders"]

@@ -46,7 +46,6 @@ from zraft.storage.backups import (
     read_sections,
     write_backup,
 )
-from zraft.storage.backups import damaged as damaged_backup
 from zraft.storage.directory import Member, open_member
 from zraft.storage.files import DiskStep
 from zraft.storage.inspection import LogSummary, inspect_log
@@ -140,10 +139,13 @@ def _for_level(note: BackupOrigin, level: Level) -> BackupOrigin:
     return note._replace(settings=None) if level.number < WITH_BACKUP_SETTINGS else note
 
 
-def verify_backup(path: Path, progress: Progress = _silent, extract: Path | None = None) -> Backup:
+def verify_backup(
+    path: Path, progress: Progress = _silent, extract: Path | None = None, *, scans: bool = True
+) -> Backup:
     """Read and load a whole backup; return its metadata.
 
     The files of durable machines go to the new directory `extract`, or else to a temporary one.
+    Without `scans`, they are not searched for damage that they had before the backup.
 
     Raises:
         CorruptLogError: it is damaged, or its content does not match its digest (exit 65).
@@ -159,9 +161,17 @@ def verify_backup(path: Path, progress: Progress = _silent, extract: Path | None
     try:
         with as_backup_error(path):
             _restore(replica, meta, _counted(read_sections(backup), "read", progress), path)
-        _verify_files(replica, progress)
+        if scans:
+            _verify_files(replica, progress)
     except UnusableStateError as error:
-        raise damaged_backup("the state's files are damaged", path, error.why) from error
+        raise UnusableStateError(
+            f"the state's files in {path} are damaged",
+            why=error.why,
+            try_=(
+                "another backup, perhaps with another leader",
+                "--skip-hash-check    takes them as they are",
+            )[: 1 + scans],
+        ) from error
     finally:
         replica.close()
     if directories is not None and extract is not None:

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from zraft.cluster.health.objects import object_states
+from zraft.cluster.health.objects import database_warnings, object_states
 
 
 def node(fingerprint, **loaded):
@@ -13,6 +13,20 @@ def node(fingerprint, **loaded):
 
 def texts(**statuses):
     return [state.text for state in object_states(statuses)]
+
+
+def test_mixed_versions_of_sqlite_are_named():
+    def warnings(**versions):
+        return database_warnings(
+            [
+                SimpleNamespace(name=name, sqlite_version=version, failed_migrations=[])
+                for name, version in versions.items()
+            ]
+        )
+
+    assert warnings(n1="3.40.1", n2="3.40.1", n3="") == []
+    (warning,) = warnings(n1="3.40.1", n2="3.46.0")
+    assert warning.endswith("n1 has 3.40.1, n2 has 3.46.0")
 
 
 def test_a_class_names_the_nodes_that_keep_it_out_of_the_log():

@@ -281,6 +281,7 @@ MIXED = """
 VALUES = "1 2 3 4 1 2 NULL 2.0 -0.0 1.5 '3' 'x' x'00' CAST(x'ff'AS/**/TEXT) 1e30 9007199254740993"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_the_sum_follows_random_statements_that_fail_replace_and_cascade(tmp_path, seed):
     def statement():

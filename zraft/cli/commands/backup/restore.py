@@ -94,7 +94,7 @@ def read_backup(
     check_kind(path)
     with run.out.working("reading"):
         if not is_database(path):
-            return verify_backup(path, run.out.progress, extract), None
+            return verify_backup(path, run.out.progress, extract, scans=not skip_hash_check), None
         if extract is not None:
             raise ControlError(f"{path} has no files to extract", why="it is a snapshot of etcd")
         # This state is only checked. The supervisor draws the secret of the real one.

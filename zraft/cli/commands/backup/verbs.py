@@ -39,7 +39,8 @@ File = Annotated[Path, typer.Argument(metavar="FILE", help="The backup file.")]
 SkipHashCheck = Annotated[
     bool,
     typer.Option(
-        "--skip-hash-check", help="Accept a database of etcd that has no hash: member/snap/db."
+        "--skip-hash-check",
+        help="Accept etcd's member/snap/db, which has no hash, or a Database with damaged rows.",
     ),
 ]
 

@@ -1,0 +1,87 @@
+"""When a node with a durable machine commits, and which of its snapshots are full ones."""
+
+import pytest
+
+from tests.support.ledger import Ledger, MemoryLedger
+from tests.support.server_bench import ServerBench
+from zraft.core.model import Settings
+from zraft.node.server import checkpoints
+from zraft.node.server.ports import Limits, SnapshotLimits
+
+
+@pytest.fixture
+def bench(monkeypatch):
+    def snapshot(ledger):
+        bench.copies += 1
+        return MemoryLedger.snapshot(ledger)
+
+    monkeypatch.setattr(Ledger, "snapshot", snapshot)
+    monkeypatch.setattr(checkpoints, "KEEP_MS", 1000)
+    settings = Settings(trailing_entries=0, trailing_bytes=0, held_bytes=0)
+    bench = ServerBench(
+        3, Limits(snapshots=SnapshotLimits(8000)), settings=settings, machine=Ledger
+    )
+    bench.copies = 0
+    bench.run_for(500)
+    bench.first = bench.servers[bench.leader()]
+    yield bench
+    for server in bench.servers.values():
+        server.replica.close()
+
+
+def write(bench, size_bytes=1000):
+    bench.request(bench.leader(), b"7".ljust(size_bytes))
+    bench.run_for(100)
+
+
+def is_full(server):
+    return not server.snapshots.counters()["snapshot.lacks_files"]
+
+
+def test_a_lone_command_is_committed_soon(bench):
+    write(bench, 1)
+    assert bench.first.replica.machine.stored_index == bench.first.applied_index
+
+
+def test_checkpoints_cut_the_log_and_the_notes_and_copy_nothing(bench):
+    for _ in range(3):
+        write(bench)
+    assert (bench.first.snapshots.taken, bench.copies) == (3, 0)
+    assert bench.first.raft.first_index >= bench.first.applied_index
+    assert len(bench.first.replica.machine._machine.commits) == 1
+
+
+def test_a_follower_gets_a_full_snapshot_in_place_of_the_checkpoint_at_its_index(bench):
+    behind = bench.follower()
+    bench.cut.add(behind)
+    write(bench)
+    write(bench)
+    assert bench.copies == 0
+    bench.cut.clear()
+    bench.run_for(500)
+    assert (bench.servers[behind].replica.digest(), bench.copies) == (
+        bench.first.replica.digest(),
+        1,
+    )
+
+
+def test_after_an_operators_request_snapshots_are_full_for_a_while(bench):
+    write(bench)
+    bench.first.snapshots.request()
+    bench.run_for(100)
+    assert (is_full(bench.first), bench.copies) == (True, 1)
+    write(bench, 8000)
+    write(bench, 1)
+    assert (is_full(bench.first), bench.copies) == (True, 2)
+    bench.run_for(1000)
+    assert (is_full(bench.first), bench.copies) == (False, 2)
+
+
+def test_checkpoints_go_on_after_a_full_snapshot_has_failed(bench, monkeypatch):
+    write(bench)
+    monkeypatch.setattr(Ledger, "snapshot", lambda _: 1 / 0)
+    bench.first.snapshots.request()
+    bench.run_for(100)
+    assert "ZeroDivisionError" in bench.first.snapshots.failure
+    write(bench)
+    assert (bench.first.snapshots.failure, bench.first.snapshots.taken) == ("", 2)
