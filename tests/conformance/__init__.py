@@ -19,4 +19,5 @@ check_patroni      switchover, failover, and a primary that survives faults
 check_kubernetes   what Kubernetes needs from its storage
 check_kubernetes_size   kube-apiserver restarts on a large store
 check_kubernetes_move   from etcd to zraft and back
+check_kubernetes_tenants   two kube-apiservers, each with the rights on its own keys
 """

@@ -38,6 +38,7 @@ SUITES = {
     "patroni": Suite((f"{CHECKS}patroni.py",), (programs.patroni, programs.postgresql)),
     "kubernetes": Suite((f"{CHECKS}kubernetes.py",), (programs.kubernetes,)),
     "size": Suite((f"{CHECKS}kubernetes_size.py",), (programs.kubernetes,)),
+    "tenants": Suite((f"{CHECKS}kubernetes_tenants.py",), (programs.kubernetes, programs.etcdctl)),
     "move": Suite(
         (f"{CHECKS}kubernetes_move.py",), (programs.kubernetes, programs.etcd, programs.etcdctl)
     ),
@@ -129,7 +130,12 @@ def main() -> int:
     )
     add = parser.add_argument
     add("suites", nargs="*", type=_suite, metavar="SUITE", help=f"{', '.join(SUITES)} (all)")
-    add("--on", choices=[*SERVERS, "both"], default="zraft", help="the server (zraft)")
+    add(
+        "--on",
+        choices=[*SERVERS, "both"],
+        default="zraft",
+        help="the server (zraft); restored: zraft, from an empty snapshot of etcd",
+    )
     add("-k", metavar="EXPRESSION", default="", help="only the checks that match, as in pytest")
     add("--scale", type=positive, default=1, help="a factor for the objects of the suite size (1)")
     options = parser.parse_args()

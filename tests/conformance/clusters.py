@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 import zraft
 from tests.conformance.processes import Background, attempt, background, eventually, output_of
+from tests.support.etcd_files import database, with_hash
 from tests.support.etcd_server import Etcd, Refused, answers, restore
 from tests.support.ports import reserved_ports
 from zraft.local import LocalCluster
@@ -84,6 +85,19 @@ class Cluster(ABC):
                 votes.append(status.get("leader"))
         return next((node for node in ids if 2 * votes.count(ids[node]) > len(NODES)), None)
 
+    def require_certificates(self, files: Path) -> None:
+        """Restart with TLS, given server.pem, server.key and ca.pem. Only `crash` works then."""
+        self.urls = {node: url.replace("http:", "https:") for node, url in self.urls.items()}
+        self._use_tls(files)
+
+    def crash(self, node: str) -> None:
+        """SIGKILL a node, and start it again."""
+        self._kill(node)
+        self._start(node)
+
+    @abstractmethod
+    def _use_tls(self, files: Path) -> None: ...
+
     @abstractmethod
     def _kill(self, node: str) -> None: ...
 
@@ -109,6 +123,12 @@ class ZraftCluster(Cluster):
             zraft.start(etcd=True, directory=directory / "zraft", environ=environ)
         )
         self.urls = dict(zip(NODES, self._cluster.etcd_urls, strict=True))
+        self._environ = environ
+
+    def _use_tls(self, files: Path) -> None:
+        command = [sys.executable, "-m", "zraft", "cluster", "up", "-C", self._cluster.name]
+        command += [f"--etcd-cert={files}/server.pem", f"--etcd-key={files}/server.key"]
+        output_of([*command, f"--etcd-ca={files}/ca.pem"], env=self._environ)
 
     def _kill(self, node: str) -> None:
         self._cluster.kill(node)
@@ -133,6 +153,16 @@ def _restore_zraft(snapshot: Path, directory: Path, environ: dict[str, str]) -> 
         attempt([*program, "cluster", "down"], env=environ)
 
 
+class RestoredCluster(ZraftCluster):
+    """It always begins with a snapshot, so its revisions and log indices are large."""
+
+    def __init__(self, stack: contextlib.ExitStack, directory: Path, snapshot: Path | None) -> None:
+        if snapshot is None:
+            snapshot = directory / "empty.db"
+            snapshot.write_bytes(with_hash(database()))
+        super().__init__(stack, directory, snapshot)
+
+
 class EtcdCluster(Cluster):
     is_zraft = False
 
@@ -148,6 +178,7 @@ class EtcdCluster(Cluster):
             background(relay, directory / "relay.log", stdin=subprocess.PIPE, bufsize=0)
         )
         self._heal()  # returns when the relay listens
+        self._tls: list[str] = []
         self._members: dict[str, Background] = {}
         for node in NODES:
             if snapshot is not None:
@@ -156,6 +187,12 @@ class EtcdCluster(Cluster):
 
     def _kill(self, node: str) -> None:
         self._members[node].kill()
+
+    def _use_tls(self, files: Path) -> None:
+        self._tls = [f"--cert-file={files}/server.pem", f"--key-file={files}/server.key"]
+        self._tls += [f"--trusted-ca-file={files}/ca.pem", "--client-cert-auth"]
+        for node in NODES:
+            self.crash(node)
 
     def _identity(self, node: str) -> list[str]:
         """Return the flags that a start and a restore have in common."""
@@ -170,7 +207,7 @@ class EtcdCluster(Cluster):
     def _start(self, node: str) -> None:
         command = ["etcd", *self._identity(node), "--pre-vote"]  # the default since 3.5
         command += [f"--{kind}-client-urls={self.urls[node]}" for kind in ("listen", "advertise")]
-        command += [f"--listen-peer-urls={_url(self._actual[node])}"]
+        command += [f"--listen-peer-urls={_url(self._actual[node])}", *self._tls]
         log = self._directory / f"{node}.log"
         self._members[node] = self._stack.enter_context(background(command, log))
 
@@ -191,7 +228,7 @@ def _url(port: int) -> str:
     return f"http://127.0.0.1:{port}"
 
 
-SERVERS = {"zraft": ZraftCluster, "etcd": EtcdCluster}
+SERVERS = {"zraft": ZraftCluster, "restored": RestoredCluster, "etcd": EtcdCluster}
 
 
 @contextlib.contextmanager

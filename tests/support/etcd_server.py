@@ -128,9 +128,10 @@ class Etcd:
         """Watch it, over another connection."""
         return EtcdWatch(self._port)
 
-    def call(self, path: str, body: Answer) -> Answer:
+    def call(self, path: str, body: Answer, token: str = "") -> Answer:
         """Send a request; Refused with etcd's reason."""
-        self._connection.request("POST", f"/v3/{path}", json.dumps(body))
+        headers = {"Authorization": token} if token else {}
+        self._connection.request("POST", f"/v3/{path}", json.dumps(body), headers)
         response = self._connection.getresponse()
         answer: Answer = json.loads(response.read())
         if response.status != 200:

@@ -7,7 +7,8 @@ page         tables and charts
 The parts:
 rates        zraft's own client against peers and other commits, and how it scales
 gateway      the etcd gateway against etcd: rates and memory
-kubernetes   kube-apiserver on both
+users        a limited user against root, at the gateway
+kubernetes   kube-apiserver on zraft and etcd
 restore      a snapshot of etcd, restored by both
 large        a large store in both: snapshots, scans, backups, restarts
 threads      threads that share a client

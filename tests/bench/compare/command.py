@@ -26,6 +26,7 @@ from tests.bench.compare import (
     startup,
     threads,
     tools,
+    users,
 )
 from tests.bench.compare.contenders import ROOT, git
 from tests.bench.compare.rounds import Plan, Result, Timed, untimed
@@ -52,6 +53,7 @@ class Part(NamedTuple):
 PARTS = {
     "peers": Part(rates.peers),
     "gateway": Part(gateway.gateway),
+    "users": Part(users.users),
     "sessions": Part(rates.sessions),
     "tcp": Part(rates.tcp),
     "long": Part(rates.long),

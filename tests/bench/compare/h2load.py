@@ -41,8 +41,9 @@ def measure(place: Place, servers: Servers, load: Load) -> Sample:
     body.write_bytes(grpc_message(load.key(0), *value))
     command = ["h2load", "-c1", f"-m{load.outstanding}", f"-D{load.duration_ms}ms", f"-d{body}"]
     command += ["-Hcontent-type: application/grpc", "-Hte: trailers", f"--log-file={log}"]
+    command += [f"-Htoken: {servers.token}"] if servers.token else []
     command += [f"{url}/etcdserverpb.KV/{'Range' if load.read_share else 'Put'}"]
-    first, gateways_s = revision(url), cpu_seconds(servers.gateways)
+    first, gateways_s = revision(url, servers.token), cpu_seconds(servers.gateways)
     nodes_s, generator_s = cpu_seconds(pids), children_cpu_s()
     summary = subprocess.check_output(command, text=True)
     nodes_s, generator_s = cpu_seconds(pids) - nodes_s, children_cpu_s() - generator_s
@@ -55,7 +56,7 @@ def measure(place: Place, servers: Servers, load: Load) -> Sample:
     if load.read_share:
         done = int(re.findall(r"\((\d+)\) data", summary)[0]) // load.size_bytes
     else:
-        done = revision(url) - first
+        done = revision(url, servers.token) - first
     if not 0 < len(latencies) <= done:
         raise Unavailable(f"{url} carried out {done} of {len(latencies)} requests", why=summary)
     return sample(latencies, load.duration_ms / 1000, nodes_s, generator_s, gateways_s)

@@ -20,7 +20,7 @@ AXES = {"nodes": "nodes", "sizes": "bytes per value", "keys": "keys"}
 
 BASELINES = {"before": "before", "cost": "release", "nodes": "3", "sizes": "256"}
 """The contender that a part's others are compared with. The default is etcd, else the first."""
-RELATIVE = {"sessions", "tcp", "long", *AXES}
+RELATIVE = {"users", "sessions", "tcp", "long", *AXES}
 """These parts repeat loads of `peers` at another time, so only their ratios tell something new."""
 HEADINGS = {
     "per_s": "per second",

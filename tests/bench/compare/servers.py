@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,6 +27,7 @@ class Servers(NamedTuple):
     nodes: Sequence[int]
     gateways: Sequence[int] = ()
     is_taking_snapshot: Callable[[], bool] = lambda: False  # etcd's database is its snapshot
+    token: str = ""  # of the caller, if authentication is enabled
 
     def settle(self) -> None:
         """Wait for the snapshots that earlier loads have begun, which would slow the next one."""
@@ -33,7 +35,8 @@ class Servers(NamedTuple):
 
     def leader(self) -> str:
         """Wait for a leader, and return its URL. This does not speak TLS."""
-        return eventually("there is a leader", lambda: next(filter(_leads, self.urls), None))
+        leads = partial(_leads, token=self.token)
+        return eventually("there is a leader", lambda: next(filter(leads, self.urls), None))
 
     def measure(self, load: Callable[[], Histogram], generators: Sequence[int] = ()) -> Sample:
         """Run a load. Its generators are this process and the given ones."""
@@ -102,19 +105,19 @@ def start_etcd(
 STARTS: dict[str, Start] = {"zraft": start_zraft, "etcd": start_etcd}
 
 
-def revision(url: str) -> int:
+def revision(url: str, token: str = "") -> int:
     """Return the revision that a member has applied."""
-    return int(_status(url)["header"]["revision"])
+    return int(_status(url, token)["header"]["revision"])
 
 
-def _status(url: str) -> Answer:
+def _status(url: str, token: str) -> Answer:
     with contextlib.closing(Etcd(int(url.rpartition(":")[2]))) as member:
-        return member.call("maintenance/status", {})
+        return member.call("maintenance/status", {}, token)
 
 
-def _leads(url: str) -> bool:
+def _leads(url: str, token: str) -> bool:
     try:
-        found = _status(url)
+        found = _status(url, token)
     except (OSError, Refused):
         return False
     return bool(found.get("leader") == found["header"]["member_id"])
