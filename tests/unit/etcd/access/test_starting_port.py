@@ -11,8 +11,9 @@ from zraft.cluster.provision.etcd_credentials import certificate_key
 from zraft.config import MIB
 from zraft.etcd.methods import Access
 from zraft.etcd.rpc.call import Call
-from zraft.etcd.rpc.errors import TOO_MANY_REQUESTS
+from zraft.etcd.rpc.errors import TOO_MANY_REQUESTS, RpcError
 from zraft.etcd.rpc.messages import pb
+from zraft.etcd.services.users import AuthService
 from zraft.etcd.store.monitor import Health
 
 
@@ -46,5 +47,18 @@ def test_calls_that_wait_for_the_key_table_give_way_to_a_probe(tmp_path, count, 
             ends = [*user.ends.values()]
             assert {*ends} == {(0, ""), TOO_MANY_REQUESTS}
             assert (await user.call(put)).header.revision == before + ends.count((0, "")) + 1
+
+    asyncio.run(run())
+
+
+def test_below_level_7_there_are_no_users(tmp_path):
+    async def run():
+        async with open_port(tmp_path) as port:
+            status = SimpleNamespace(level=6, leader="n1", told_commit=1, applied=1)
+            port.backend.monitor.status = partial(asyncio.sleep, 0, status)
+            service, request = AuthService(port.backend), pb.AuthRoleAddRequest(name="r")
+            for method in service.change, service.list_users:
+                with pytest.raises(RpcError, match="not capable"):
+                    await method(Call(port.budget, timeout_ms=1), request)
 
     asyncio.run(run())

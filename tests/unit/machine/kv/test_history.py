@@ -48,6 +48,7 @@ from zraft.machine.kv.results import (
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import LEAP, NEWEST, WITH_HISTORY, encode_level
 from zraft.machine.replica import MARK, Replica
+from zraft.node.server.lessor import Lessor
 from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Consistency, Reply
 from zraft.protocol.entries import EntryCodec
@@ -214,6 +215,14 @@ def test_a_later_restore_of_one_backup_begins_above_the_earlier_one(monkeypatch)
         assert len({server.replica.digest() for server in bench.servers.values()}) == 1
     assert LEAP < firsts[0] < firsts[1] - 60 * 50_000
     assert firsts[1] < 2**53, "exact in JSON"
+
+
+def test_a_store_whose_own_writes_reach_a_leap_is_not_advanced():
+    replica = Replica(restored_store().kv)
+    lessor = Lessor(None, replica, Bounds(), lambda: 10**18)
+    for entries, commands in (5, 1), (100_000, 0):
+        replica.applied = replica.applied._replace(index=LEAP + entries)
+        assert len(lessor._due_commands(replica.machine, 0)) == commands
 
 
 def test_revisions_are_skipped_once_and_watchers_miss_nothing():
