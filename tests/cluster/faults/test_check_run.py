@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from tests.cluster.harness import wait_until
 from tests.support.processes import with_variable
-from zraft.errors import EXIT_CHECK_FAILED, ControlError
+from zraft.errors import ControlError
 from zraft.testing.checker.history import Operation, read_history
 from zraft.testing.checker.linearizability import check_history
 from zraft.testing.checker.store import check_store
@@ -240,6 +240,6 @@ def test_the_workload_of_threads_notices_a_client_that_stalls(place: Path, bug: 
     document = json.loads(done.stdout)
     assert document["check"]["verdict"] == "linearizable"
     stalls = "; ".join(document["stalls"])
-    assert bool(stalls) == (done.returncode == EXIT_CHECK_FAILED) == bool(bug), stalls
+    assert bool(stalls) == (done.returncode == 8) == bool(bug), stalls
     assert not bug or "succeeded within" in stalls
     assert bug != "slow-result-dropped" or "was lost" in stalls

@@ -59,6 +59,7 @@ class _Verdict(msgspec.Struct):
 
     crashes: list[str]
     not_linearizable: list[str]
+    stalls: list[str] = []
 
 
 class _Entries(msgspec.Struct, tag_field="schema", tag=ENTRIES_SCHEMA):
@@ -171,6 +172,7 @@ def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Fail
         if op.is_write and {"index", "term"} <= op.note.keys()
     ]
     failures = [Failure(ended_ns, text) for text in verdict.crashes if CRASHED not in text]
+    failures += [Failure(ended_ns, text) for text in verdict.stalls]
     if verdict.not_linearizable:
         for example in check_history(history.operations).counterexamples:
             op = example.operation
