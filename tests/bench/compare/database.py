@@ -61,12 +61,16 @@ def tables(plan: Plan) -> Result:
             backup = plan.place.make("backup") / "rows.zbak"
             for title, words in (
                 ("`backup save`, s", ["backup", "save", str(backup)]),
-                ("`node add`, s", ["node", "add", f"--timeout={TIMEOUT_S}s"]),
+                ("`node add`, s", ["node", "add"]),
             ):
                 began_s = time.monotonic()
                 asyncio.run(_update_during(plan, cluster, rows, words))
                 result.add(title, full, time.monotonic() - began_s)
             backup.unlink()
+            cluster.wait("up=4", "converged")
+            result.add(
+                "the same, until it has restored the rows, s", full, time.monotonic() - began_s
+            )
             assert cluster.proxy(OnDisk).last(at="n4", timeout=TIMEOUT_S) == rows - 1
             _note_memory(result, full, cluster)
             result.add("elections in all that time", full, _term(cluster) - term)
