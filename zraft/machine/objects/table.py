@@ -117,7 +117,8 @@ class ObjectTable:
             return False, str(refusal).encode()
         if fence.key and not 0 < fence.token == created(fence.key):
             return False, FENCED.encode()
-        outcome = apply_safely(machine, ctx, call, self._on_error, guarded=True)
+        guarded = name not in self._durable  # a runner guards the call itself
+        outcome = apply_safely(machine, ctx, call, self._on_error, guarded=guarded)
         self._note(name, ctx.index)
         return outcome
 
