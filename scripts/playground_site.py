@@ -29,6 +29,8 @@ from typing import NoReturn
 import msgspec
 from markdown_it import MarkdownIt
 
+from zraft.lab.exercises.browser import exercises
+from zraft.lab.exercises.wording import TEXTS
 from zraft.lab.playground import Playground
 from zraft.lab.steps import course
 from zraft.web.export import one_script
@@ -59,6 +61,8 @@ from zraft.lab.calls import answer
 answer("playground.start", '{"nodes": 3, "seed": 1}', print)
 answer("lesson.open", '{"name": "machines"}', print)  # it brings its own state machine
 answer("lesson.next", "{}", print)
+wrong = {"name": "vote", "text": "grant_vote = lambda *_: True", "language": "en"}
+answer("exercise.check", json.dumps(wrong), len)
 print(json.dumps([getattr(module, "__file__", None) for module in [*sys.modules.values()]]))
 """
 """Some modules are imported only when the core runs."""
@@ -160,7 +164,7 @@ def fail(what: str, why: str, try_: str) -> NoReturn:
 
 
 def index() -> str:
-    """Return the page with the opening and the names of all lessons in it."""
+    """Return the page with the opening, the names of all lessons, and the exercises."""
     policy = f'<meta http-equiv="Content-Security-Policy" content="{POLICY}">\n'
     page = (PAGE / "index.html").read_text()
     parts = {
@@ -169,7 +173,8 @@ def index() -> str:
         'src="app.js"': 'src="page.js"',
         '<link rel="stylesheet" href="style.css">\n': '<link rel="stylesheet" href="style.css">\n'
         '<link rel="stylesheet" href="lesson.css">\n',
-        "</body>": f"{data('opening', record())}{data('course', course())}</body>",
+        "</body>": f"{data('opening', record())}{data('course', course())}"
+        f"{data('tasks', exercises())}</body>",
     }
     for old, new in parts.items():
         assert page.count(old) == 1, old
@@ -221,11 +226,11 @@ def record() -> dict[str, object]:
 
 
 def core() -> Iterable[Path]:
-    """Return the files of zraft that are imported when the core runs, and the lessons."""
+    """Return the files of zraft that are imported when the core runs, and their texts."""
     files = json.loads(run(sys.executable, "-c", USE_IT))
     paths = sorted({Path(file) for file in files if file})
     imported = [path for path in paths if path.is_relative_to(ROOT / "zraft")]
-    return [*imported, *sorted(LESSONS.iterdir())]
+    return [*imported, *sorted(LESSONS.iterdir()), *sorted(TEXTS.iterdir())]
 
 
 def add_wheel(archive: zipfile.ZipFile, wheel: Path) -> None:

@@ -21,6 +21,10 @@ from tests.cluster.harness import wait_until
 from tests.conftest import processes_left
 from tests.page.browser import PATIENCE_MS, open_page
 from tests.page.story import two_leaders
+from tests.unit.cli.commands.run.test_run_calls import lost_ticket
+from tests.unit.cli.shared.test_recordings import write_logs
+from zraft.cli.shared.recordings import of_check
+from zraft.testing.live.run.calls import select_calls
 from zraft.web.export import one_file
 
 pytestmark = [pytest.mark.thorough, pytest.mark.needs("chromium")]
@@ -154,3 +158,24 @@ def test_a_file_keeps_the_language_that_it_was_written_in(page: Page, tmp_path: 
     page.goto(file.as_uri())
     page.wait_for_selector("#stage .node", state="attached")
     expect(page.locator("html")).to_have_attribute("lang", "zh-Hans")
+
+
+def test_a_failed_run_has_a_lane_for_each_process_and_opens_at_the_lost_lock(page, tmp_path):
+    write_logs(tmp_path / "logs")
+    kept = select_calls(calls := lost_ticket(), len(calls))
+    kept.exit = 1
+    kept.save(tmp_path)
+    (file := tmp_path / "run.html").write_text(one_file(of_check(tmp_path, None)))
+    page.goto(file.as_uri())
+    expect(page.locator("#sentence")).to_contain_text('pid 21147 lost the lock "ticket"')
+    expect(page.locator("#rows .now")).to_contain_text("expire")
+    expect(page.locator("#found button")).to_have_count(1)
+    expect(page.locator(".process")).to_have_text(["pid 21147", "pid 7"])
+    box = page.locator("#calls").bounding_box()
+    assert box["width"] * box["height"] > 1280 * 800 / 2
+    page.click("#lanes svg", position={"x": 300, "y": 10})
+    expect(page.locator("#rows .now")).to_contain_text('txn the lock "ticket"')
+    page.click("#found button")
+    expect(page.locator("#rows .now")).to_contain_text("expire")
+    page.click("#view")
+    expect(page.locator("#logs")).to_be_visible()

@@ -12,6 +12,9 @@ from playwright.sync_api import expect
 
 from tests.cluster.harness import wait_until
 from tests.page.browser import open_page
+from tests.unit.lab.answers import RIGHT
+from zraft.lab.exercises.catalog import EXERCISES
+from zraft.lab.exercises.judge import judge
 from zraft.lab.lesson import names
 
 SCRIPTS = Path(__file__).parents[2] / "scripts"
@@ -145,3 +148,36 @@ def test_every_lesson_comes_to_its_end(url: str) -> None:
             wait_until(name, lambda: page.evaluate(go_on) or None, timeout_ms=LOAD_MS)
             finished = page.locator("#lesson .bar span")
             expect(finished).to_have_text(f"已完成 {number}/{len(names())}")
+
+
+@pytest.mark.needs("chromium", "npm")
+def test_a_learner_solves_an_exercise_after_a_wrong_and_an_endless_answer(url: str) -> None:
+    with open_page() as page:
+        editor, result = page.locator("textarea"), page.locator("#result")
+
+        def check(words: str) -> None:
+            editor.press("Control+Enter")
+            expect(result).to_contain_text(words, timeout=LOAD_MS)
+
+        page.goto(f"{url}#exercises")
+        page.click("text=Granting a vote")
+        editor.fill("def grant_vote(voter, request):")
+        page.keyboard.type("\nreturn voter.voted_for in (None, request.candidate)")
+        wrong = editor.input_value()
+        page.reload()
+        expect(editor).to_have_value(wrong)
+        check("your rule does harm")
+        expect(result).to_contain_text(judge(EXERCISES["vote"], wrong, "vote.py").reason.en)
+        expect(page.locator("#logs .entry:has(.marked)")).to_have_text(["2/1", "2/1"])
+        page.click("text=1. n1 runs for election.")
+        expect(page.locator("#logs .entry")).to_have_text(["1/1"] * 3)
+        expect(page.locator(".step[open]")).to_contain_text("at n2, it returned True")
+
+        editor.fill("def grant_vote(voter, request):\n    while True: pass")
+        check("endless loop")
+        editor.fill("def grant_vote(voter, request):\n    return voter.trem")
+        check("line 2: return voter.trem")
+        editor.fill(RIGHT["vote"][0])
+        check("your rule works")
+        page.click("#lesson .back")
+        expect(page.locator("#lesson .done")).to_contain_text("Granting a vote")

@@ -2,12 +2,13 @@
 
 `zraft/web/page/worker.js` calls `answer` for each `core.call(name, arguments)` of the page. To let
 the page call something new, add a row to `CALLS`. A generator streams each value to the page as it
-is yielded; its return value is the result.
+is yielded; its return value is the result. The judge of exercises streams its time limits instead.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -38,13 +39,20 @@ def answer(name: str, arguments: str, push: Callable[[str], object]) -> str:
         push: takes each value that the function yields, as JSON.
     """
     try:
-        value = CALLS[name](**msgspec.json.decode(arguments))
+        calls = {**CALLS, "exercise.check": partial(_check, push)}
+        value = calls[name](**msgspec.json.decode(arguments))
         if isinstance(value, Generator):
             value = _finish(value, push)
     except ZraftError as error:
         refusal = {"what": error.what, "why": error.why, "code": error.code}
         return _json({"error": refusal})
     return _json({"value": value})
+
+
+def _check(push: Callable[[str], object], **arguments: str) -> object:
+    from zraft.lab.exercises.browser import check  # most visitors never need the explorer
+
+    return check(**arguments, limit=lambda seconds: push(_json(seconds)))
 
 
 def _finish(parts: Generator[Any, None, Any], push: Callable[[str], object]) -> Any:

@@ -14,7 +14,7 @@ import msgspec
 PAGE = files("zraft.web") / "page"
 FIRST = "app.js"
 _IMPORT = re.compile(r'^import (\{[^}]*\}) from "\./([a-z]+\.js)";$', re.MULTILINE)
-_COMMENT = re.compile(r"^ *//.*\n", re.MULTILINE)  # for readers of the source
+_COMMENT = re.compile(r"^ *//.*\n|^ +", re.MULTILINE)  # and indentation: for readers of the source
 _RECORDING = re.compile(r'id="recording">([^<]*)<')
 _EXPORT = re.compile(r"^export ((?:async )?(?:function|class|const) ([\w$]+))", re.MULTILINE)
 

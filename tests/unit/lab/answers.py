@@ -20,6 +20,14 @@ def grant_vote(me, them):
         me.voted_for = them.candidate
     return me.voted_for == them.candidate
 """,
+        """
+def grant_vote(voter, request):
+    is_free = voter.voted_for is None or voter.voted_for == request.candidate
+    is_newer = request.last_log_term > voter.last_log_term
+    is_as_new = request.last_log_term == voter.last_log_term
+    is_as_long = request.last_log_index >= voter.last_log_index
+    return request.term >= voter.term and is_free and (is_newer or is_as_new and is_as_long)
+""",
     ),
     "append": (
         """
@@ -42,6 +50,20 @@ def accept_append(follower, request):
         if set(request.entries[-1:]) <= set(follower.log):
             return follower.log
         return follower.log[: request.prev_log_index] + request.entries
+""",
+        # The steps of the paper's Figure 2.
+        """
+def accept_append(follower, request):
+    terms = dict(enumerate([0] + [one.term for one in follower.log]))
+    if request.term < follower.term or terms.get(request.prev_log_index) != request.prev_log_term:
+        return None
+    log = follower.log
+    for entry in request.entries:
+        if entry.index <= len(log) and log[entry.index - 1].term != entry.term:
+            del log[entry.index - 1 :]
+        if entry.index > len(log):
+            log.append(entry)
+    return log
 """,
     ),
     "commit": (

@@ -108,8 +108,4 @@ class JudgementReport(NamedTuple):
             yield from self._arguments(calls[0])
 
     def _arguments(self, call: Call) -> Iterator[str]:
-        for name, argument in zip(self.exercise.parameters, call.arguments, strict=True):
-            fields = msgspec.structs.asdict(argument).items()
-            yield f"    {name}: {', '.join(f'{key}={value!r}' for key, value in fields)}"
-        for line in call.outcome.printed.splitlines():
-            yield f"    {self._say('printed', text=printable(line))}"
+        return (f"    {line}" for line in self.exercise.describe(call, self.language))

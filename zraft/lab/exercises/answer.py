@@ -6,7 +6,8 @@ import contextlib
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -48,9 +49,9 @@ def read_answer(path: str) -> str:
 class Answer:
     """The learner's function. Its results are remembered, so a run can always be repeated."""
 
-    def __init__(self, process: subprocess.Popen[bytes], source: Source) -> None:
+    def __init__(self, exchange: Callable[[bytes], Outcome], source: Source) -> None:
         self.calls: list[Call] = []
-        self._process = process
+        self._exchange = exchange
         self._result_type = RESULTS[source.returns]
         self._known: dict[bytes, Outcome] = {}
         loaded = self._exchange(msgspec.json.encode(source))
@@ -70,20 +71,20 @@ class Answer:
         self.calls.append(Call(member, arguments, outcome))
         return outcome.value
 
-    def _exchange(self, request: bytes) -> Outcome:
-        process = self._process
-        assert process.stdin is not None
-        assert process.stdout is not None
-        with contextlib.suppress(BrokenPipeError):  # its exit code says why
-            process.stdin.write(request + b"\n")
-            process.stdin.flush()
-        reply = process.stdout.readline()
-        if reply.startswith(b"{"):
-            return msgspec.json.decode(reply, type=Outcome)
-        place = _STACK_LINE.search(process.stdout.read())
-        if -process.wait() in worker.TIMER_SIGNALS:
-            return Outcome(error="endless", line=None if place is None else int(place[1]))
-        return Outcome(error="exit", detail=str(process.returncode))
+
+def _exchange(process: subprocess.Popen[bytes], request: bytes) -> Outcome:
+    assert process.stdin is not None
+    assert process.stdout is not None
+    with contextlib.suppress(BrokenPipeError):  # its exit code says why
+        process.stdin.write(request + b"\n")
+        process.stdin.flush()
+    reply = process.stdout.readline()
+    if reply.startswith(b"{"):
+        return msgspec.json.decode(reply, type=Outcome)
+    place = _STACK_LINE.search(process.stdout.read())
+    if -process.wait() in worker.TIMER_SIGNALS:
+        return Outcome(error="endless", line=None if place is None else int(place[1]))
+    return Outcome(error="exit", detail=str(process.returncode))
 
 
 @contextlib.contextmanager
@@ -93,7 +94,19 @@ def running(source: Source) -> Iterator[Answer]:
     command, pipe = [sys.executable, "-P", "-m", worker.__name__], subprocess.PIPE
     process = subprocess.Popen(command, stdin=pipe, stdout=pipe, process_group=0)
     try:
-        yield Answer(process, source)
+        yield Answer(partial(_exchange, process), source)
     finally:
         process.kill()
         process.communicate()
+
+
+@contextlib.contextmanager
+def running_here(
+    source: Source, limit: Callable[[int], object] = lambda _: None
+) -> Iterator[Answer]:
+    """Load it in this process, as a browser must. Only `limit` can end it; see `Runner`."""
+    runner, path = worker.Runner(limit), sys.path[:]
+    try:
+        yield Answer(lambda line: msgspec.json.decode(runner.reply(line), type=Outcome), source)
+    finally:
+        sys.path[:] = path

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+import msgspec
+
 from zraft.core.model import Settings
+from zraft.inputs.text import printable
 from zraft.lab.exercises import rules
-from zraft.lab.exercises.answer import Answer
+from zraft.lab.exercises.answer import Answer, Call
 from zraft.lab.exercises.wording import Text, load_texts, say
 from zraft.testing.explore.profiles import PLAIN, SINGLE_ENTRIES, Profile, budget
 from zraft.testing.zoo.patches import Patch
@@ -38,8 +41,20 @@ class Exercise(NamedTuple):
         """Return the file that a learner starts from."""
         text = f"{self.task(language)}\n{say('how', file=self.file).pick(language)}"
         comment = "".join(f"# {line}".rstrip() + "\n" for line in text.splitlines())
+        return f"{comment}\n\n{self.stub(language)}"
+
+    def stub(self, language: str) -> str:
+        """Return the empty function."""
         head = f"def {self.function}({', '.join(self.parameters)}):"
-        return f"{comment}\n\n{head}\n    return ...  # {say('here').pick(language)}\n"
+        return f"{head}\n    return ...  # {say('here').pick(language)}\n"
+
+    def describe(self, call: Call, language: str) -> Iterator[str]:
+        """Yield the arguments of a call, and what it printed."""
+        for name, argument in zip(self.parameters, call.arguments, strict=True):
+            fields = msgspec.structs.asdict(argument).items()
+            yield f"{name}: {', '.join(f'{key}={value!r}' for key, value in fields)}"
+        for line in call.outcome.printed.splitlines():
+            yield say("printed", text=printable(line)).pick(language)
 
     def is_answered_in(self, text: str) -> bool:
         """Return whether a file is about this exercise, even one that is not valid Python."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -35,11 +37,16 @@ class Judgement(NamedTuple):
     prevented: Call | None = None  # a last decision that the states of the run do not show
 
 
-def judge(exercise: Exercise, text: str, path: str) -> Judgement:
+def judge(
+    exercise: Exercise,
+    text: str,
+    path: str,
+    run: Callable[[Source], AbstractContextManager[Answer]] = running,
+) -> Judgement:
     """Judge the text of a learner's file. Meanwhile, no other core may run in this process."""
     source = Source(printable(path), text, exercise.function, exercise.returns)
     try:
-        with running(source) as answer, patched(exercise.patches(answer)):
+        with run(source) as answer, patched(exercise.patches(answer)):
             return _try_out(exercise, answer)
     except AnswerFailed as failure:
         return Judgement(Verdict.ERROR, _error_text(exercise, failure.outcome), failure=failure)

@@ -109,13 +109,25 @@ def _replace_log(
 
 def commit(answer: Answer) -> list[Patch]:
     """Let the answer decide how far a leader commits. It may get there in several steps."""
+    begin = CoreCluster.begin_ready
 
     def maybe_commit(st: RaftState) -> None:
         while (index := answer.ask(st.me, _leader(st))) > st.commit_index:
             assert index <= st.log.last_index, f"{st.me} commits index {index} beyond its log"
+            # The core sends and syncs an entry in one step, so no follower has it either.
+            assert index <= st.log.persisted_index, (
+                f"{st.me} commits {log_of(st)[index - 1]} before its sync"
+            )
             replication.advance_commit(st, index)
 
+    def begin_ready(cluster: CoreCluster, me: MemberId) -> Ready | None:
+        st = cluster.raft(me).state
+        if st.leadership is not None and st.log.persisted_index < st.log.last_index:
+            maybe_commit(st)
+        return begin(cluster, me)
+
     return [
+        Patch(CoreCluster, "begin_ready", begin_ready),
         Patch(replication, "maybe_commit", maybe_commit),
         Patch(replication, "on_persisted", lambda st, _: maybe_commit(st)),
     ]

@@ -6,11 +6,12 @@ something that the cluster must have achieved once a step's messages have arrive
 
 from __future__ import annotations
 
+import sys
 from typing import NamedTuple
 
 import msgspec
 
-from zraft.core.messages import Message
+from zraft.core.messages import AppendEntries, Message
 from zraft.core.model import MemberId
 from zraft.core.ready import Ready
 from zraft.lab.exercises.answer import Answer, Call
@@ -20,7 +21,7 @@ from zraft.lab.exercises.wording import Text, load_texts, move_text, say
 from zraft.testing.bare.core_cluster import CoreCluster, Member
 from zraft.testing.bare.interaction import parse_script
 from zraft.testing.bare.playing import Player
-from zraft.testing.bare.recorder import ScriptRecorder
+from zraft.testing.bare.recorder import STEP_NS, ScriptRecorder
 from zraft.testing.explore.counterexample import Counterexample
 from zraft.testing.log_lines import name_of
 
@@ -31,6 +32,7 @@ class Step(Text, frozen=True):
     """Commands of the interaction language, separated by `;`, and the goals after them."""
 
     do: str
+    resend: tuple[MemberId, int, int] | None = None  # before `do`: to whom, from and to which index
     leads: MemberId | None = None
     applied: tuple[MemberId, ...] = ()  # these have applied the leader's whole log
     reads: int = 0  # so many were answered since the start
@@ -60,6 +62,7 @@ class PlayedStep(NamedTuple):
     text: Text
     calls: list[Call]
     nodes: list[NodeState]
+    ended_ns: int
 
 
 class Trace(ScriptRecorder):
@@ -72,6 +75,12 @@ class Trace(ScriptRecorder):
         self.missed: Text | None = None
         self.reads = 0
         self._messages = 0
+
+    def end_step(self, text: Text, calls: list[Call], nodes: list[NodeState]) -> None:
+        """Keep a step. The next begins at a later moment, so that a page can stop between them."""
+        self.steps.append(PlayedStep(text, calls, nodes, self._now_ns))
+        if self.violation is None:
+            self._now_ns += STEP_NS
 
     def on_ready(self, member: Member, ready: Ready) -> None:
         """Count the reads that are answered."""
@@ -106,17 +115,27 @@ def play(scenario: Scenario, answer: Answer) -> Trace:
     cluster = player.interaction.cluster
     for step in scenario.steps:
         answer.calls = []
+        if step.resend is not None:
+            _resend(cluster, *step.resend)
         for command in step.do.split(";"):
             if player.violation is None:
                 player.run(command)
-        trace.steps.append(PlayedStep(step, answer.calls, _states(cluster)))
         trace.violation = player.violation
+        trace.end_step(step, answer.calls, _states(cluster))
         if trace.violation is not None:
             break
         trace.missed = _missed_goal(step, cluster, trace.reads)
         if trace.missed is not None:
             break
     return trace
+
+
+def _resend(cluster: CoreCluster, follower: MemberId, first: int, last: int) -> None:
+    """Send any part of the leader's log, as Raft allows. zraft's leader finds a better part."""
+    st = cluster.raft(cluster.leader()).state
+    prev = [Entry(0, 0), *log_of(st)][first - 1]
+    entries = st.log.slice(first, last, sys.maxsize, last)
+    cluster._send([AppendEntries(st.me, follower, st.term, prev.index, prev.term, 0, 0, entries)])
 
 
 def _states(cluster: CoreCluster) -> list[NodeState]:

@@ -42,6 +42,7 @@ class Harm(Text, frozen=True):
     exercise: str | None = None  # the only one that these words fit
     is_unsafe: bool = True  # it breaks safety rather than progress
     is_prevented: bool = False  # the run stops before the last decision is carried out
+    lost: str = ""  # the entry that the picture marks: `2/1`, or only its index
 
 
 def load_texts(name: str, kind: type[T]) -> T:
@@ -64,7 +65,8 @@ def harm_of(violation: str, exercise: str) -> Harm:
     for harm in load_texts("harms", dict[str, Harm]).values():
         if harm.exercise in (None, exercise) and (found := re.search(harm.pattern, violation)):
             text = harm.format(*map(_with_names, found.groups()))
-            return msgspec.structs.replace(harm, en=text.en, zh=text.zh)
+            lost = harm.lost.format(*found.groups())
+            return msgspec.structs.replace(harm, en=text.en, zh=text.zh, lost=lost)
     text = say("other_harm", violation=violation)
     return Harm(text.en, text.zh, pattern="")
 

@@ -61,19 +61,37 @@ def main() -> None:
         signal.signal(number, signal.SIG_DFL)
         faulthandler.register(number, replies, all_threads=False, chain=True)
 
-    def reply(outcome: Outcome) -> None:
-        replies.write(msgspec.json.encode(outcome) + b"\n")
+    runner = Runner(_set_timers)
+    for line in requests:
+        replies.write(runner.reply(line) + b"\n")
         replies.flush()
 
-    source = msgspec.json.decode(requests.readline(), type=Source)
-    module = sys.modules["answer"] = ModuleType("answer")  # dataclasses look it up
-    reply(_guarded(partial(_load, source, module), LOAD_CPU_S))
-    for line in requests:
-        call = partial(_call, getattr(module, source.function), line, source.returns)
-        first, second = _guarded(call, CALL_CPU_S), _guarded(call, CALL_CPU_S)
+
+def _set_timers(cpu_s: int) -> None:
+    signal.setitimer(signal.ITIMER_PROF, cpu_s)
+    signal.alarm(WAIT_S if cpu_s else 0)
+
+
+class Runner:
+    """Loads a learner's file, and calls its function."""
+
+    def __init__(self, limit: Callable[[int], object]) -> None:
+        """`limit` gets the seconds that the learner's code may take from now on, and 0 after it."""
+        self._limit = limit
+        self._source: Source | None = None
+        self._module = sys.modules["answer"] = ModuleType("answer")  # dataclasses look it up
+
+    def reply(self, request: bytes) -> bytes:
+        """Return the `Outcome` of a `Source`, and from then on of arguments. All are JSON."""
+        source, module, limit = self._source, self._module, self._limit
+        if source is None:
+            source = self._source = msgspec.json.decode(request, type=Source)
+            return msgspec.json.encode(_guarded(partial(_load, source, module), limit, LOAD_CPU_S))
+        call = partial(_call, getattr(module, source.function), request, source.returns)
+        first, second = _guarded(call, limit, CALL_CPU_S), _guarded(call, limit, CALL_CPU_S)
         if first.error is None and (second.error or first.value != second.value):
             first.error = "impure"
-        reply(first)
+        return msgspec.json.encode(first)
 
 
 def _load(source: Source, module: ModuleType) -> Outcome:
@@ -95,11 +113,10 @@ def _call(function: Callable[..., object], arguments: bytes, returns: str) -> Ou
         return Outcome(error="type", detail=_short(reprlib.repr(value)))
 
 
-def _guarded(action: Callable[[], Outcome], cpu_s: int) -> Outcome:
-    """Run the learner's code under the timers, and keep what it prints or raises."""
+def _guarded(action: Callable[[], Outcome], limit: Callable[[int], object], cpu_s: int) -> Outcome:
+    """Run the learner's code under a limit, and keep what it prints or raises."""
     printed = io.StringIO()
-    signal.setitimer(signal.ITIMER_PROF, cpu_s)
-    signal.alarm(WAIT_S)
+    limit(cpu_s)
     try:
         with contextlib.redirect_stdout(printed), contextlib.redirect_stderr(printed):
             outcome = action()
@@ -108,8 +125,7 @@ def _guarded(action: Callable[[], Outcome], cpu_s: int) -> Outcome:
         line = next((one.lineno for one in reversed(frames) if one.filename == FILENAME), None)
         detail = _short(traceback.format_exception_only(error)[-1].strip())
         outcome = Outcome(error="exception", detail=detail, line=line)
-    signal.setitimer(signal.ITIMER_PROF, 0)
-    signal.alarm(0)
+    limit(0)
     outcome.printed = _short(printed.getvalue())
     return outcome
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,6 +22,9 @@ class EndlessLoop(AssertionError):
 @contextmanager
 def watchdog() -> Iterator[None]:
     """Raise `EndlessLoop` inside a call into the core that two looks in a row find running."""
+    if sys.platform == "emscripten":  # in a browser, no timer interrupts Python
+        yield
+        return
     seen: FrameType | None = None
 
     def look(_signal: int, frame: FrameType | None) -> None:

@@ -13,8 +13,6 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
-import psutil
-
 from zraft import clock
 from zraft.testing.bare.playing import require_asserts
 from zraft.testing.bare.watchdog import watchdog
@@ -111,7 +109,6 @@ class _Runner:
         self._limits = limits
         self._on_progress = on_progress
         self._started_ms = self._looked_ms = clock.monotonic_ms()
-        self._process = psutil.Process()
 
     def run(self) -> None:
         """Deepen the searches until each is complete or cannot help, or a limit is reached."""
@@ -150,8 +147,14 @@ class _Runner:
         self._looked_ms = clock.monotonic_ms()
         if time_ms is not None and self._looked_ms - self._started_ms >= time_ms:
             self._report.limit = "time"
-        elif memory_bytes is not None and self._process.memory_info().rss >= memory_bytes:
+        elif memory_bytes is not None and _resident_bytes() >= memory_bytes:
             self._report.limit = "memory"
+
+
+def _resident_bytes() -> int:
+    import psutil  # the playground has none, and sets no limit
+
+    return psutil.Process().memory_info().rss
 
 
 def _urgency(search: Search) -> int:

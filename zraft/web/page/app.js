@@ -63,7 +63,9 @@ export async function start(source) {
 
 function begin() {
   const moment = link.get("t") ?? source.at;
+  const cause = source.at !== undefined && history.events.find(event => event.rank === 1);
   if (source.from !== undefined) player.at = history.time.toShown(source.from);
+  else if (cause && !link.has("t")) player.show(cause);
   else if (moment !== undefined) player.seek(history.time.toShown(Number(moment)) + 0.01);
   else if (player.live) player.now();
   else player.at = Math.max(0, (history.turns[0]?.at ?? 0) - 900);
@@ -131,7 +133,8 @@ const KEYS = [
 
 function onKey(event) {
   const row = KEYS.find(([keys]) => keys.includes(event.key));
-  const isButtons = event.key === " " && event.target.closest("button, [role=button]");
+  const isButtons = event.key === " " && event.target.closest("button, summary, [role=button]");
+  if (event.target.closest("textarea")) return;
   if (!row || isButtons || event.ctrlKey || event.metaKey || event.altKey || $("keys").open) return;
   event.preventDefault();
   row[3](event);

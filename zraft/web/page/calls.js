@@ -1,8 +1,11 @@
-// The calls of the program under `zraft run`: a table that follows the playhead.
+// The calls of the program under `zraft run`: a lane for each process, a table that follows the playhead,
+// and what the faults did.
 
+import { LANE, Lanes } from "./lanes.js";
 import { pick } from "./language.js";
+import { paint } from "./paint.js";
 import { search } from "./time.js";
-import { faultName } from "./words.js";
+import { faultName, say } from "./words.js";
 
 const AROUND = 60; // rows before and after the current one
 const A_HAIR = 0.01; // just after a call, so that it is included
@@ -18,7 +21,7 @@ const OUTCOMES = {
 export function cells(call) {
   const outcome = pick(OUTCOMES[call.outcome] ?? [call.outcome, call.outcome]);
   const applied = call.applied && call.outcome !== "ok" ? pick([", applied", "，已生效"]) : "";
-  const what = [call.call, call.key].filter(Boolean).join(" ");
+  const what = [call.call, call.subject ?? call.key].filter(Boolean).join(" ");
   return [call.client, what, outcome + applied, call.revision || "", call.fault ? faultName(call.fault) : ""];
 }
 
@@ -30,12 +33,45 @@ export function heading(kept, total) {
 
 export class Calls {
   // The second argument has the functions of screen.js, which imports this module.
-  constructor({ source, history, player }, { $, element, clock }) {
+  constructor({ source, history, player }, { $, element, clock, forget }) {
     Object.assign(this, { source, history, player, $, element, clock });
-    $("calls").hidden = false;
+    $("view").hidden = false;
+    $("view").onclick = () => {
+      const isShown = document.body.classList.toggle("program");
+      $("view").textContent = pick(isShown ? ["Cluster", "集群"] : ["Calls", "调用"]);
+      this.drawn = undefined;
+      forget();
+    };
+    $("view").click();
     $("counted").textContent = heading(source.calls?.length ?? 0, source.total_calls);
     $("touched").onclick = () => this.filter(this.rows === source.calls);
     this.filter(false);
+  }
+
+  // The history is empty until the first drawing.
+  begin() {
+    const { $, element, history, player, source } = this;
+    this.lanes = new Lanes(source.calls ?? [], history.events.filter(event => event.for_ms));
+    this.chart = $("lanes").firstChild;
+    this.chart.setAttribute("height", this.lanes.calls.size * LANE);
+    this.chart.onclick = ({ clientX, clientY }) => {
+      const { left, top } = this.chart.getBoundingClientRect();
+      const call = this.lanes.nearest(clientX - left, clientY - top, this.width);
+      if (call) this.choose(call);
+    };
+    const found = history.events.filter(event => event.rank).sort((a, b) => a.rank - b.rank);
+    for (const event of found) {
+      const more = event.similar ? pick([` And ${event.similar} like it.`, `另有 ${event.similar} 次。`]) : "";
+      $("found").append(element("button", { text: say(event) + more, onclick: () => player.show(event) }));
+    }
+    if (!found.length) $("found").append(pick(["No fault touched a call.", "没有故障影响到调用。"]));
+  }
+
+  drawLanes(t) {
+    const { lanes, chart } = this;
+    if (this.width !== chart.clientWidth) this.shapes = lanes.shapes((this.width = chart.clientWidth));
+    const d = `M${lanes.x(t, this.width)} 0v${lanes.calls.size * LANE}`;
+    paint(chart, [...this.shapes, { tag: "path", class: "needle", d }]);
   }
 
   filter(onlyTouched) {
@@ -63,6 +99,9 @@ export class Calls {
   }
 
   draw(t) {
+    if (!document.body.classList.contains("program")) return;
+    if (!this.lanes) this.begin();
+    this.drawLanes(t);
     const current = this.current(t);
     if (current === this.drawn) return;
     this.drawn = current;
@@ -73,13 +112,15 @@ export class Calls {
     const now = body.querySelector(".now");
     const box = body.closest("div");
     box.scrollTop = now ? now.offsetTop - box.clientHeight / 2 : 0;
+    const lane = [...this.lanes.calls.keys()].indexOf(this.rows[current]?.client);
+    this.$("lanes").scrollTop = lane * LANE - this.$("lanes").clientHeight / 2;
     if (hadFocus) now?.querySelector("button").focus({ preventScroll: true });
   }
 
   row(call, index, current) {
     const { element } = this;
     const isAfterGap = this.rows === this.source.calls && call.follows_gap;
-    const classes = { now: index === current, later: index > current, hit: call.fault, gap: isAfterGap };
+    const classes = { now: index === current, later: index > current, hit: call.fault && !call.absorbed, gap: isAfterGap };
     const properties = {
       className: Object.keys(classes).filter(name => classes[name]).join(" "),
       title: [`#${call.number}`, call.node, call.key, call.error, call.effect].filter(Boolean).join(" · "),

@@ -1,7 +1,9 @@
-// Lessons in the playground. The URL selects the view: #lesson=NAME, #lessons for the list, or neither.
+// Lessons and exercises in the playground. The URL selects the view: #lesson=NAME, #exercise=NAME, #lessons or
+// #exercises for their lists, or none.
 
 import { show } from "./app.js";
 import { Course } from "./course.js";
+import { Exercises } from "./exercises.js";
 import { figure } from "./figure.js";
 import { Lesson } from "./lesson.js";
 import { logs } from "./logs.js";
@@ -12,19 +14,28 @@ import { pick } from "./language.js";
 
 const LOOK = 2400; // ms for which something is highlighted
 
-// `core`: see core.js · `lessons`: all of them, in their order · `home()`: shows the playground · `fail(error)`
-export function openClassroom(core, lessons, home, fail) {
+// `core`: see core.js · `lessons`, `tasks`: in their order · `home()`: shows the playground · `fail(error)`
+export function openClassroom(core, lessons, tasks, home, fail) {
   const picture = new Picture();
   const panel = new Panel(new Course(lessons, browserStorage()), picture);
   const lesson = new Lesson(core, picture, panel);
+  const exercises = new Exercises(tasks, browserStorage(), panel, picture);
   let isHome = false;
 
   function follow() {
     const link = new URLSearchParams(location.hash.slice(1));
     const name = link.get("lesson");
     const about = lessons.find(one => one.name === name);
+    const task = tasks.find(one => one.name === link.get("exercise"));
     lesson.stop();
-    document.body.classList.toggle("teaching", Boolean(about) || link.has("lessons"));
+    exercises.stop();
+    document.body.classList.toggle("teaching", Boolean(about ?? task) || link.has("lessons") || link.has("exercises"));
+    document.body.classList.toggle("solving", Boolean(task));
+    if (task) {
+      isHome = false;
+      exercises.open(task);
+      return;
+    }
     if (about) {
       isHome = false;
       panel.open(about);
@@ -38,6 +49,7 @@ export function openClassroom(core, lessons, home, fail) {
       return;
     }
     if (link.has("lessons")) panel.list();
+    if (link.has("exercises")) exercises.list();
     if (isHome) return;
     isHome = true;
     document.body.classList.remove("measuring");
@@ -47,6 +59,7 @@ export function openClassroom(core, lessons, home, fail) {
   document.querySelector("aside").prepend(panel.place);
   $("help").before(
     element("a", { className: "tolessons", href: "#lessons", text: pick(["Lessons", "课程"]) }),
+    element("a", { className: "tolessons", href: "#exercises", text: pick(["Exercises", "练习"]) }),
   );
   addEventListener("hashchange", follow);
   follow();
@@ -75,13 +88,32 @@ class Picture {
   }
 
   // A cluster with these nodes; or Figure 16, whose axis of time has these marks.
-  begin(names, marks = []) {
+  begin(names, marks = [], more = {}) {
     const label = pick(["the production core, in this page", "真正的核心代码，就在此页面中"]);
-    Object.assign(this, show({ names, label, short: pick(["lesson", "课程"]), can: {} }));
+    Object.assign(this, show({ names, label, short: pick(["lesson", "课程"]), can: {}, ...more }));
     document.body.classList.toggle("measuring", marks.length > 0);
     this.marks = marks;
     this.curves = new Map();
     this.draw();
+  }
+
+  // Three nodes that have done nothing yet.
+  wait(greeting) {
+    const names = ["n1", "n2", "n3"];
+    this.begin(names, [], { greeting, short: pick(["exercise", "练习"]) });
+    const state = { role: "follower", term: 0, commit: 0, applied: 0, last: 0 };
+    this.history.add(names.map(node => ({ t: 0, event: "node.waiting", node, ...state })));
+  }
+
+  // The run of a wrong answer, at its end.
+  replay({ names, events, marked, at }) {
+    this.begin(names, [], { marked, short: pick(["exercise", "练习"]) });
+    this.history.add(events);
+    this.seek(at);
+  }
+
+  seek(t) {
+    this.player.seek(this.history.time.toShown(t) + 0.01);
   }
 
   // Advance the picture to the latest event.

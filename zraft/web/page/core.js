@@ -9,15 +9,27 @@
 
 export class Core {
   constructor() {
-    this.worker = new Worker("worker.js", { type: "module" });
     this.open = new Map(); // number → a call without an answer yet
     this.calls = 0;
+  }
+
+  load() {
+    if (this.worker) return;
+    this.worker = new Worker("worker.js", { type: "module" });
     this.worker.onmessage = ({ data }) => this.receive(data);
     this.worker.onerror = ({ message }) => this.fail(new Error(message || "Python did not load"));
   }
 
+  // End Python, whatever it is doing. The next call loads it again.
+  stop(why) {
+    this.worker?.terminate();
+    this.fail(new Error(why));
+    this.worker = this.failure = undefined;
+  }
+
   call(name, args = {}, push = () => {}) {
     if (this.failure) return Promise.reject(this.failure);
+    this.load();
     const id = ++this.calls;
     this.worker.postMessage({ id, name, args: JSON.stringify(args) });
     return new Promise((resolve, reject) => this.open.set(id, { resolve, reject, push }));

@@ -1,12 +1,11 @@
 // The list of lessons, and which of them are finished (kept in the browser's storage, if available).
 
-const PLACE = "zraft lessons";
-
 export class Course {
-  constructor(lessons, storage) {
+  constructor(lessons, storage, place = "zraft lessons") {
+    this.place = place;
     this.lessons = lessons;
     this.storage = storage;
-    this.done = new Set(read(storage));
+    this.done = new Set(read(storage, place));
   }
 
   get finished() {
@@ -20,13 +19,13 @@ export class Course {
 
   finish(name) {
     this.done.add(name);
-    this.storage?.setItem(PLACE, JSON.stringify([...this.done]));
+    this.storage?.setItem(this.place, JSON.stringify([...this.done]));
   }
 }
 
-function read(storage) {
+function read(storage, place) {
   try {
-    const names = JSON.parse(storage?.getItem(PLACE) ?? "[]");
+    const names = JSON.parse(storage?.getItem(place) ?? "[]");
     return Array.isArray(names) ? names : [];
   } catch {
     return []; // not written by us

@@ -11,8 +11,9 @@ const SHORT = 24;
 const WIDE = 50;
 const GAP = 4;
 
-// `view`: state, texts (index → term → text), lost: entries that were just truncated.
-export function logs({ state, texts, lost }, { width, compact }) {
+// `view`: state, texts (index → term → text), lost: entries that were just truncated,
+// marked: the entry that a wrong answer loses, as index/term or index.
+export function logs({ state, texts, lost, marked }, { width, compact }) {
   const nodes = Object.values(state.nodes).sort((a, b) => byName(a.name, b.name));
   const leader = leaderOf(nodes);
   const row = nodes.length > 6 ? 23 : compact ? 28 : 34;
@@ -38,7 +39,7 @@ export function logs({ state, texts, lost }, { width, compact }) {
       transform: `translate(0 ${y})`,
       kids: [
         { tag: "text", key: "name", class: "who", y: (row - 11) / 2 + 5, text: node.name },
-        ...cells.map(cell => entry(node, cell, left, row - 11, texts, lost)).filter(Boolean),
+        ...cells.map(cell => entry(node, cell, left, row - 11, texts, lost, marked)).filter(Boolean),
         ...progress(node, leader, cells, at, left, row - 11),
       ],
     });
@@ -48,6 +49,10 @@ export function logs({ state, texts, lost }, { width, compact }) {
   sentences.forEach((text, i) =>
     shapes.push({ tag: "text", key: `machine ${i}`, class: "machine", x: 0, y: below + i * 18, text }),
   );
+  if (marked) {
+    const text = pick([`▢ the entry at stake: ${marked}`, `▢ 受损的条目：${marked}`]);
+    shapes.push({ tag: "text", key: "marked", class: "flag bad", x: width, y: below, "text-anchor": "end", text });
+  }
   return { shapes, height: below + 18 + 6 };
 }
 
@@ -74,7 +79,7 @@ function columns(nodes, texts, lost, room) {
   return found;
 }
 
-function entry(node, { index, x, width, agreed }, left, height, texts, lost) {
+function entry(node, { index, x, width, agreed }, left, height, texts, lost, marked) {
   const gone = lost.find(one => one.name === node.name && index >= one.first && index <= one.last);
   const isSafe = !gone && index <= node.commit;
   const term = (gone ? termAt(gone, index) : termAt(node, index)) || (isSafe ? agreed : 0);
@@ -83,6 +88,9 @@ function entry(node, { index, x, width, agreed }, left, height, texts, lost) {
   const text = short(textOf(texts, index, term));
   const kids = [{ tag: "rect", key: "box", width: width - GAP, height, rx: 4 }];
   if (text) kids.push({ tag: "text", key: "text", x: (width - GAP) / 2, y: height / 2 + 4, text });
+  if ([`${index}`, `${index}/${term}`].includes(marked)) {
+    kids.push({ tag: "path", key: "mark", class: "marked", d: `M-2 -2h${width}v${height + 4}H-2z` });
+  }
   if (gone) kids.push({ tag: "path", key: "stroke", d: `M2 ${height - 2}L${width - GAP - 2} 2` });
   return {
     tag: "g",

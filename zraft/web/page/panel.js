@@ -168,7 +168,7 @@ export class Panel {
   press(event) {
     if (event.ctrlKey || event.metaKey || event.altKey || !this.place.offsetParent) return;
     if (this.question?.keys.includes(event.key)) this.question.decide(event.key);
-    else if (event.key === "Enter" && !event.target.closest("button, a, summary")) {
+    else if (event.key === "Enter" && !event.target.closest("button, a, summary, textarea")) {
       this.bar.querySelector("button, a")?.click();
     }
   }

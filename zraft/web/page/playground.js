@@ -70,4 +70,4 @@ function fail(error) {
   ]);
 }
 
-openClassroom(core, told("course"), home, fail);
+openClassroom(core, told("course"), told("tasks"), home, fail);

@@ -35,7 +35,7 @@ export class Screen {
     this.pulse = 0;
     this.spoken = -SPEAK; // when a sentence was spoken, and the screen time of its event
     this.heard = -1;
-    if (source.total_calls) this.calls = new Calls(this, { $, element, clock: t => this.clock(t) });
+    if (source.total_calls) this.calls = new Calls(this, { $, element, clock: t => this.clock(t), forget: () => this.forget() });
   }
 
   // Redraw everything in the next frame.
@@ -125,7 +125,7 @@ export class Screen {
   drawLogs(state, lost) {
     const width = $("logs").parentElement.clientWidth - 32;
     const { shapes, height } = logs(
-      { state, texts: this.history.texts, lost },
+      { state, texts: this.history.texts, lost, marked: this.source.marked },
       { width, compact: innerWidth <= 900 },
     );
     $("logs").setAttribute("height", height);

@@ -41,6 +41,7 @@ const CALL_FAULTS = {
   "compact-watch": "历史被压缩",
   "cut-watch": "监视被切断",
   outage: "服务中断",
+  "pause-holder": "持有者被暂停，租约结束",
 };
 
 export const faultName = kind => pick([kind, CALL_FAULTS[kind] ?? kind]);
@@ -48,8 +49,8 @@ export const faultName = kind => pick([kind, CALL_FAULTS[kind] ?? kind]);
 const strikesCalls = ({ rule }) => Object.hasOwn(CALL_FAULTS, rule?.split(" ")[0]);
 
 const SENTENCES = {
-  "call.touched": ({ client, call, key, effect, fault }) => [
-    `${client}: ${call}${key ? ` on “${key}”` : ""} ${effect}.`,
+  "call.touched": ({ client, call, key, effect, fault, text }) => [
+    text ? `${text}.` : `${client}: ${call}${key ? ` on “${key}”` : ""} ${effect}.`,
     `${client} 的 ${call}${key ? `“${key}”` : ""}：${CALL_FAULTS[fault] ?? fault}。`,
   ],
   "program.paused": e => [`A fault in the program: ${e.text}.`, `程序被暂停：${e.text}。`],

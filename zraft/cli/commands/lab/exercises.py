@@ -126,11 +126,11 @@ def _write_page(
     """Write the run of a wrong answer as a page, and return its name."""
     if judgement.trace is None:
         return None
-    from zraft.cli.shared.recordings import of_script
+    from zraft.lab.exercises.picture import picture_of
     from zraft.web.export import one_file
 
-    recording = of_script(exercise.name, judgement.trace, judgement.reason.pick(language))
-    recording.repeat = f"zraft lab check {quoted(path)}"
+    recording = picture_of(exercise.name, judgement, language)
+    recording["repeat"] = f"zraft lab check {quoted(path)}"
     stem = Path(path).stem if path.endswith(".py") else exercise.name
     page = f"{stem}.run.html" if stem == exercise.name else f"{stem}.{exercise.name}.run.html"
     try:
