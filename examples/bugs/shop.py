@@ -29,8 +29,7 @@ BUGS = ("job", "watch", "lock", "leader")
 WORKERS = 2
 ORDERS = PRICES = 8
 TICKETS = INVOICES = 12
-WORK_S = 0.1
-BILLING_S = 0.25
+WORK_S = 0.25
 TABLES = (
     "CREATE TABLE charge(number)",
     "CREATE TABLE ticket(number)",
@@ -72,20 +71,20 @@ class Worker:
         """Take turns at a lock."""
         while self.count("ticket") < TICKETS:
             with suppress(LockLost), self.client.lock("ticket", keep_waiting=True) as lock:
-                self.append("ticket", 0 if self.bug == "lock" else lock.token, WORK_S)
+                self.append("ticket", 0 if self.bug == "lock" else lock.token)
 
     def write_invoices(self) -> None:
         """Lead for as long as possible, without any call but the renewals."""
         while self.count("invoice") < INVOICES:
             with suppress(LockLost), self.client.election("biller", keep_waiting=True) as leader:
                 while not leader.lost.is_set() and self.count("invoice") < INVOICES:
-                    self.append("invoice", 0 if self.bug == "leader" else leader.token, BILLING_S)
+                    self.append("invoice", 0 if self.bug == "leader" else leader.token)
 
-    def append(self, book: str, token: int, work_s: float) -> None:
+    def append(self, book: str, token: int) -> None:
         """Add the next number. A holder leaves its token first, to shut out earlier ones."""
         execute(self.path, "INSERT INTO fence VALUES (?, ?)", book, token)
         number = self.count(book) + 1
-        time.sleep(work_s)
+        time.sleep(WORK_S)
         is_newest = "? = (SELECT max(token) FROM fence WHERE book = ?)"
         execute(self.path, f"INSERT INTO {book} SELECT ? WHERE {is_newest}", number, token, book)
 

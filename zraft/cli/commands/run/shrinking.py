@@ -11,6 +11,7 @@ from zraft.calls.strikes import Strike
 from zraft.cli.output import plural
 from zraft.cli.render.runs import Result, Shrunk
 from zraft.system.interrupts import exit_on_signals, interrupt_later
+from zraft.testing.live.run.findings import Narrator, Weight
 from zraft.testing.live.run.replay import Replay
 from zraft.testing.live.run.shrink import Shrinker
 
@@ -55,7 +56,9 @@ class Shrinking:
     def _search(self) -> None:
         if not self.best.struck or any(self._fails([]) for _ in range(WITHOUT_FAULTS)):
             return
-        shrinker = Shrinker(self.best.struck)
+        found = Narrator(self.best.calls).findings()
+        suspected = {one.kind for one in found if one.weight is Weight.HAZARD}
+        shrinker = Shrinker(self.best.struck, suspected)
         while faults := shrinker.propose():
             if self._fails(faults):
                 shrinker.on_failed(self.best.struck)

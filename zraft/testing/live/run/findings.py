@@ -115,6 +115,8 @@ class Narrator:
             self.subject(call).kind not in {"key", "method"}
             or call.call in {"grant", "revoke", "keepalive"}
         )
+        if is_recipe and call.call == "put" and AT_THE_GRANT in call.effect:
+            return Weight.ABSORBED  # a waiter reads the queue next, and lines up again
         if call.ended is not None or call.fault == "expire":
             return Weight.HAZARD
         if call.fault == "compact-watch":

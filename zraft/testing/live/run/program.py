@@ -39,17 +39,18 @@ class ProgramFaults:
         self._directory = directory
         self._records = cluster.faults.record_calls()
         self._faults = cluster.faults
-        of_calls = [kind for kind in CALL_FAULTS if kind in plan.kinds]
+        kinds = plan.kinds if plan.only is None else [strike.kind for strike in plan.only]
+        of_calls = [kind for kind in CALL_FAULTS if kind in kinds]
         if plan.only is not None:
             restrict(self._records, plan.only)
         planned = cluster.faults.plan_calls(of_calls, plan.seed, owner=RUN_OWNER)
         self._ids = [one.id for one in planned]
         self._pauser = pauser = Pauser(reaper.note_pause)
         self._pauses: list[HolderPauses | ProgramPauses] = []
-        if PAUSE_HOLDER in plan.kinds:
+        if PAUSE_HOLDER in kinds:
             leases = QuickLeases(cluster)
             self._pauses.append(HolderPauses(plan.seed, self._records, leases, pauser, plan.only))
-        if PAUSE_PROGRAM in plan.kinds:
+        if PAUSE_PROGRAM in kinds:
             count = partial(count_calls, self._records)
             self._pauses.append(ProgramPauses(plan.seed, count, pauser, plan.only))
         target = TargetCluster(cluster, random.Random(plan.seed))

@@ -9,22 +9,29 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from zraft.calls.strikes import Strike
 
 RECURS = 0.7  # how often a failure is assumed to come, if all that it needs is there
 CERTAIN = 0.95
-LEFT_OUT = 0.7  # how many needed faults a run is expected to leave out
+SUSPECT = 10  # how much more likely a suspected kind is than another
+LEFT_OUT = 0.6  # how many needed faults a run is expected to leave out
 
 
 class Shrinker:
     """Proposes sets of faults, and learns from their runs. `best` is the smallest that failed."""
 
-    def __init__(self, struck: Sequence[Strike]) -> None:
+    def __init__(self, struck: Sequence[Strike], suspected: Collection[str] = ()) -> None:
         """The command has failed under these faults, and passed without any."""
-        counts = Counter(strike.kind for strike in struck)  # a rare kind is as likely as any other
-        self._needed = {strike: 1 / counts[strike.kind] / len(counts) for strike in struck}
+        # Faults of one kind on one subject share their probability: a rare one is not drowned out.
+        counts = Counter((one.kind, one.subject) for one in struck)
+        weights = {
+            one: (SUSPECT if one.kind in suspected else 1) / counts[one.kind, one.subject]
+            for one in struck
+        }
+        total = sum(weights.values())
+        self._needed = {strike: weight / total for strike, weight in weights.items()}
 
     @property
     def best(self) -> list[Strike]:
