@@ -57,6 +57,7 @@ OPENING_MS = 1500
 
 USE_IT = """
 import json, sys
+sys.modules.update(zmq=None, psutil=None)  # a browser has neither
 from zraft.lab.calls import answer
 answer("playground.start", '{"nodes": 3, "seed": 1}', print)
 answer("lesson.open", '{"name": "machines"}', print)  # it brings its own state machine

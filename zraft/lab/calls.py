@@ -39,8 +39,8 @@ def answer(name: str, arguments: str, push: Callable[[str], object]) -> str:
         push: takes each value that the function yields, as JSON.
     """
     try:
-        calls = {**CALLS, "exercise.check": partial(_check, push)}
-        value = calls[name](**msgspec.json.decode(arguments))
+        function = partial(_check, push) if name == "exercise.check" else CALLS[name]
+        value = function(**msgspec.json.decode(arguments))
         if isinstance(value, Generator):
             value = _finish(value, push)
     except ZraftError as error:

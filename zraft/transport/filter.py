@@ -23,14 +23,16 @@ member's real directory lacks nothing.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.protocol.entries import MAX_FRAME_BYTES
 from zraft.protocol.wire import PeerHeader, decode_header, is_provisional, process_of
 from zraft.topology.keys import Role
-from zraft.transport.gate import Access
+
+if TYPE_CHECKING:  # the playground imports this module, and has no zmq
+    from zraft.transport.gate import Access
 
 
 class DroppedFrame(NamedTuple):

@@ -17,7 +17,9 @@ def mutants(text: str) -> dict[str, str]:
         for other in _slips(node, [*operands.values()]):
             mutant = ast.unparse(copy.deepcopy(tree, {id(node): other}))
             for old, new in zip(lines, mutant.splitlines(), strict=True):
-                if old != new:
+                if new.strip() in {"if True:", "if False:"}:  # any condition can become these
+                    found[f"{new.strip()}  # {old.strip()[3:-1]}"] = mutant
+                elif old != new:
                     found[new.strip()] = mutant
     return found
 

@@ -39,8 +39,14 @@ def checked(capsys, *words):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", [0, pytest.param(1, marks=pytest.mark.thorough)])
-@pytest.mark.parametrize("name", EXERCISES)
+@pytest.mark.parametrize(
+    ("name", "number"),
+    [
+        pytest.param(name, number, marks=[pytest.mark.thorough] if number else [])
+        for name in EXERCISES
+        for number in range(len(RIGHT[name]))
+    ],
+)
 def test_a_right_answer_passes(name, number, capsys):
     Path(f"{name}.py").write_text(RIGHT[name][number])
     assert main(["lab", "check", name]) == 0
@@ -96,6 +102,8 @@ def test_a_table_from_before_the_last_decision_says_so(capsys):
     assert "n3 deletes the entry 2/1" in told
     assert "from just before n3 acts on your last result, [1/1]." in told
     assert "earlier calls, not shown: 2" in told
+    page = json.loads(packed_in(Path("mine.append.run.html").read_text()))
+    assert (page["marked"], page["events"][0]["entries"]) == ("2/1", [[1, 1, "1/1"], [2, 1, "2/1"]])
 
 
 @pytest.mark.slow
