@@ -117,7 +117,7 @@ class Authenticator:
         0.6.0, such a cluster could list none, and its clients must keep working.
         """
         self.method = Method(
-            f"{AUTH_SERVICE}Authenticate",
+            "etcdserverpb.Auth/Authenticate",
             "auth/authenticate",
             pb.AuthenticateRequest,
             Access.PUBLIC,

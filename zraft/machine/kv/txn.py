@@ -85,7 +85,7 @@ class Plan(NamedTuple):
 def choose(keys: Keyspace, txn: Txn, level: int) -> Plan:
     """Evaluate the compares, and return the branches to run; CommandError for too many keys."""
     if level < WITH_LAZY_COMPARES:
-        _check_compares(keys, txn)
+        check_compares(keys, txn)
     return _choose(keys, txn, iter(range(MAX_COMPARED_KEYS)))
 
 
@@ -96,7 +96,7 @@ def _choose(keys: Keyspace, txn: Txn, allowance: Iterator[int]) -> Plan:
     return Plan(succeeded, steps)
 
 
-def _check_compares(keys: Keyspace, txn: Txn) -> None:
+def check_compares(keys: Keyspace, txn: Txn) -> None:
     """Refuse compares whose ranges have too many keys, whichever of them decide."""
     found = sum(keys.count(part.key, part.end) for part in _compares(txn) if part.end is not None)
     if found > MAX_COMPARED_KEYS:
