@@ -224,8 +224,8 @@ def _redirect_output(dirs: ClusterDirs) -> None:
                 path.replace(path.with_name("err.1"))
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
         fd = os.open(path, flags, PRIVATE_FILE)
-    sys.stdout.flush()
-    sys.stderr.flush()
+    for stream in filter(None, (sys.stdout, sys.stderr)):  # None: it was closed at the start
+        stream.flush()
     os.dup2(fd, 1)
     os.dup2(fd, 2)
     os.close(fd)

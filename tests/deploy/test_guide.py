@@ -127,7 +127,24 @@ def test_a_member_may_move_to_the_address_of_a_lost_one():
         assert site.hosts[0].json("cluster", "status")["address_warnings"] == []
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
+def test_a_larger_store():
+    with platform(1) as site:
+        site.start(0)
+        site.zraft(0, "cluster up")
+        site.stop(0)
+        site.hosts[0].environ["ZRAFT_STORE_MAX_BYTES"] = "4GiB"
+        site.start(0)
+        assert site.events(0)[0]["event"] == "host.warned"
+        paragraph = GUIDE.partition("**A larger store.**")[2].partition("\n\n")[0]
+        for command in re.findall("`zraft (.*?)`", paragraph):
+            site.zraft(0, command)
+        settings = read_cluster_file(site.hosts[0].home / "default").settings
+        assert settings["store"]["max_bytes"] == 4 << 30
+        assert site.running[0].poll() is None, "the container stays"
+
+
+@pytest.mark.thorough
 def test_a_members_ports_are_taken_under_any_name(port):
     with machines(3, in_process=True) as (a, b, c):
         code = a.json("cluster", "up", "--host", a.address, "--http", "off")["join"]

@@ -176,7 +176,7 @@ def test_three_nodes_warn_while_keys_can_be_deleted_and_the_named_quota_is_safe(
 
 
 @pytest.mark.cluster
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_node_that_its_rlimit_ends_comes_back_as_advised():
     with machines(1, in_process=True) as (host,):
         host.environ["ZRAFT_SUPERVISOR_CRASH_LIMIT"] = "1"

@@ -124,12 +124,14 @@ def test_a_service_tells_of_starts_elections_exits_and_its_own_failure():
 
 @pytest.mark.cluster
 @pytest.mark.slow
-def test_a_full_stderr_blocks_neither_start_nor_work_nor_exit():
+@pytest.mark.parametrize("redirection", ["", "2>&-"])
+def test_a_full_or_closed_stderr_stops_neither_start_nor_work_nor_exit(redirection):
     with machines(1, in_process=True) as (host,), ends_of(os.pipe) as (_, fd):
         os.set_blocking(fd, False)
         os.write(fd, bytes(4 << 20))
         os.set_blocking(fd, True)
-        with subprocess.Popen([PROGRAM, "host", "run"], env=host.environ, stderr=fd) as service:
+        words = ["sh", "-c", f'exec "$0" host run {redirection}', PROGRAM]
+        with subprocess.Popen(words, env=host.environ, stderr=fd) as service:
             try:
                 directory = host.home / "default"
                 wait_until("it serves", lambda: find_supervisor(directory), timeout_ms=WAIT_MS)
