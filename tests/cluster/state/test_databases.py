@@ -23,9 +23,12 @@ import zraft
 from tests.cluster import harness
 from tests.cluster.harness import STEADY
 from tests.cluster.in_process import run_in_process
+from tests.cluster.machines import machines
 from tests.cluster.supervised import home
 from tests.support.databases import Sql
 from tests.support.shop import Jobs
+from zraft.faults.crashpoints import POINTS
+from zraft.protocol.node import CrashAt
 
 pytestmark = pytest.mark.cluster
 
@@ -56,11 +59,12 @@ class Site:
     def status(self, node):
         return self.cluster.up().statuses(timeout_ms=5000)[node]
 
-    def fill(self):
-        """Write until all running nodes have taken another snapshot."""
+    def fill(self, *nodes):
+        """Write until these nodes, or all that run, have taken another snapshot."""
 
         def statuses():
-            return [one for one in self.cluster.up().statuses().values() if one]
+            found = filter(None, self.cluster.up().statuses().values())
+            return [one for one in found if one.name in nodes or not nodes]
 
         last = max(one.commit for one in statuses())
         while min(one.snapshot_index for one in statuses()) <= last + 5:
@@ -128,6 +132,57 @@ def test_a_follower_that_missed_the_log_gets_the_files_and_keeps_only_a_checkpoi
         wait_until(
             "a checkpoint", lambda: site.status(behind).counters["snapshot.lacks_files"] or None
         )
+
+
+@pytest.mark.thorough
+def test_it_is_added_to_a_running_store_and_obeys_rights():
+    with machines(2, in_process=True) as (host, laptop):
+        for line in (
+            f"cluster up -n 1 --host {host.address} --http off",
+            "kv put key value",
+            "snapshot take all",
+            "cluster up --object tests.support.databases:Sql",
+            "user add reader",
+            "role add reader",
+            "role grant reader read --key zraft/object/Sql",
+            "user grant reader reader",
+            "node restart n1",
+        ):
+            host.zraft(*line.split())
+        access = host.zraft("key", "add", "reader", "--user", "reader")
+        (host.home.parent / "reader.zraft").write_text(access)
+        laptop.zraft("cluster", "use", "reader.zraft")
+        with (
+            zraft.Client(environ=host.environ, timeout=60) as owner,
+            zraft.Client("reader", environ=laptop.environ, timeout=60) as reader,
+        ):
+            owner.proxy(Sql).add("a")
+            with pytest.raises(zraft.PermissionDenied):
+                reader.proxy(Sql).add("b")
+            owner.proxy(Sql).add("c")
+            host.zraft("node", "restart", "n1")
+            assert (reader.proxy(Sql).count(), owner.kv.get("key")) == (2, b"value")
+
+
+@pytest.mark.thorough
+def test_a_power_cut_at_each_step_of_a_commit_a_checkpoint_and_a_restore():
+    def has_crashed():
+        site.sql.add(f"{point} {next(numbers):2000}")
+        return f"crash point {point}" in (site.state("n3").parent / "err").read_text() or None
+
+    numbers, supervisor = count(), {"crash_limit": 100, "backoff_min_ms": 10, "backoff_max_ms": 50}
+    with site_of(3, supervisor=supervisor, **STEADY) as site:
+        site.run("fault", "track-writes", "n3")
+        for point in [point for point in POINTS if point.startswith("state.")]:
+            site.cluster.wait("up=3", "converged")
+            site.cluster.up().ask("n3", CrashAt(point))
+            if point in {"state.discarded", "state.staged"}:
+                cut = site.cluster.faults.partition([["n3"]])
+                site.fill("n1", "n2")
+                site.run("fault", "heal", cut.id)
+            wait_until(point, has_crashed)
+        site.check_equal()
+        assert site.cluster.events("node.failed") == []
 
 
 @pytest.mark.thorough

@@ -309,6 +309,13 @@ def test_the_sum_follows_random_statements_that_fail_replace_and_cascade(tmp_pat
     node.check()
 
 
+def test_the_digest_is_the_same_with_every_version_of_zraft_python_and_sqlite(node):
+    rows = ", ".join(f"({value})" for value in [*VALUES.split(), "random()", "datetime()"])
+    node.proxy.run(f"INSERT INTO t (data) VALUES {rows}")
+    node.proxy.add("a\0ä", 10)
+    assert node.runner.digest() == 682249170562175653
+
+
 def test_a_local_object_has_its_own_tables_and_the_same_rules():
     orders, sql = Orders(), Sql()
     assert (orders.restock("apple", 2), Orders().in_stock("apple")) == (2, 0)
