@@ -9,6 +9,8 @@ rates        zraft's own client against peers and other commits, and how it scal
 gateway      the etcd gateway against etcd: rates and memory
 users        a limited user against root, at the gateway
 kubernetes   kube-apiserver on zraft and etcd
+database     a class whose state is SQLite
+rows         that class, and the same in memory
 restore      a snapshot of etcd, restored by both
 large        a large store in both: snapshots, scans, backups, restarts
 threads      threads that share a client

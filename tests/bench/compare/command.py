@@ -16,6 +16,7 @@ import zmq
 
 from tests.bench.command import EXIT_CHECK_FAILED, natural, positive, write
 from tests.bench.compare import (
+    database,
     gateway,
     kubernetes,
     large,
@@ -69,6 +70,8 @@ PARTS = {
     "restore": Part(restore.restore, rounds=1),
     "large": Part(large.large, rounds=3),
     "tenfold": Part(large.tenfold, rounds=1),
+    "database": Part(database.database),
+    "tables": Part(database.tables, rounds=1),
     "memory": Part(gateway.memory, rounds=1),
     "kubernetes": Part(kubernetes.kubernetes, rounds=2),
     "before": Part(rates.before, is_on_page=False),
