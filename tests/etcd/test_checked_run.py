@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from zraft.cli.main import main
 from zraft.testing.live.runner import RunSpec, run_check
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -14,6 +15,26 @@ if "zraft.etcd" in sys.orig_argv:
     from zraft.etcd.server.short_calls import _ShortCall
     _ShortCall._succeed = lambda *_: 1 / 0
 """
+REFUSES_GRPC = """
+import sys
+if "zraft.etcd" in sys.orig_argv:
+    from zraft.etcd.intercept.intercepting import TIMED_OUT, Interceptor, RpcError
+    from zraft.etcd.wire.grpc import GrpcStream
+    async def refuse(_):
+        raise RpcError(*TIMED_OUT)
+    Interceptor.reread, GrpcStream.receive = lambda _: True, refuse  # no call is a short one
+"""
+
+
+def test_a_run_without_a_successful_grpc_call_says_so_last(tmp_path, monkeypatch, capsys):
+    (tmp_path / "sitecustomize.py").write_text(REFUSES_GRPC)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    words = "check run --etcd --nodes 3 --nemesis none --time 4s --clients 8 --out".split()
+    assert main([*words, str(tmp_path)]) == 9
+    last = capsys.readouterr().out.splitlines()[-1]
+    assert "not one call succeeded" in last
+    assert "get by gRPC clients" in last
+    assert "JSON" not in last
 
 
 def test_an_exception_in_a_gateway_fails_the_run_and_is_kept(tmp_path):

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import random
+import re
 import shutil
 import tempfile
 from collections import Counter
@@ -53,6 +54,7 @@ RECONNECT_MS = 10_000
 RECOVERY_MS = 30_000
 REPORT_EVERY_MS = 2_000
 ENOUGH_EVERY_MS = 6_000  # at least one fault per this time, shared among the kinds
+ENOUGH_ATTEMPTS = 20  # of a kind of call: faults alone do not make all of them fail
 CRASHED = " crashed: "
 
 
@@ -122,6 +124,8 @@ def run_check(
         spec, check, run.counts, run.faults, len(run.terms) - 1, run.shortfalls(), run.crashes
     )
     result.stalls = run.stalls
+    if spec.etcd:
+        result.shortfalls += _never_served(directory / HISTORY)
     (directory / "run.json").write_bytes(msgspec.json.encode(_summary(result)))
     if check.verdict in {"linearizable", "consistent"} and not (result.crashes or result.stalls):
         for trace in (directory / "logs").glob("*/trace.jsonl*"):
@@ -143,6 +147,23 @@ def _merge_history(directory: Path) -> int:
     for path in parts:
         path.unlink()
     return len(lines)
+
+
+class _Attempt(msgspec.Struct):
+    op: str
+    process: str = ""
+    status: str = "ok"
+
+
+def _never_served(history: Path) -> list[str]:
+    """Name the kinds of etcd calls that always failed. The others' successes would hide them."""
+    outcomes: dict[str, list[str]] = {}
+    for one in msgspec.json.Decoder(_Attempt).decode_lines(history.read_bytes()):
+        if client := re.match(r"c(\d+)\.", one.process):
+            kind = f"{one.op} by {'gRPC' if int(client[1]) % 2 else 'JSON'} clients"
+            outcomes.setdefault(kind, []).append(one.status)
+    kinds = [k for k, seen in outcomes.items() if len(seen) >= ENOUGH_ATTEMPTS and "ok" not in seen]
+    return [f"not one call succeeded of: {', '.join(sorted(kinds))}"] if kinds else []
 
 
 def _summary(result: RunResult) -> dict[str, Any]:

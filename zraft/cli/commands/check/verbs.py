@@ -424,8 +424,8 @@ def _write_run(out: Output, result: RunResult, directory: Path) -> None:
     write_verdict(out, result.check)
     if result.spec.breaks_clocks and result.spec.workload not in {"register", "threads"}:
         out.line("clock faults end leases early, so locks and jobs were judged by their tokens")
-    for shortfall in result.shortfalls:
-        out.line(f"proves too little {out.paint('?', 'yellow')}  {shortfall}")
     out.line(f"run saved  {printable(str(directory))}")
     if _exit_code(result) == EXIT_CHECK_FAILED:
         out.line(f"see it     zraft dashboard export failed.html --from {quoted(directory)}")
+    for shortfall in result.shortfalls:
+        out.line(f"proves too little {out.paint('?', 'yellow')}  {shortfall}")
