@@ -1,7 +1,6 @@
 """A tenant with the access file of a user, on real nodes: commands, recipes and revocations."""
 
 import re
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -101,14 +100,14 @@ def test_only_a_host_names_a_user_and_only_admins_manage(site):
 
 
 def test_a_revocation_ends_a_watch_a_waiting_lock_and_a_held_one(site):
-    with ThreadPoolExecutor() as pool, site.tenant("c") as client:
+    with site.tenant("c") as client:
         owner = zraft.Client(environ=site.host.environ, timeout=20)
         with owner, owner.lock("c-taken"):
             revision = client.kv.put("c/k", "").revision
             events = iter(client.kv.watch("c/k", from_revision=revision))
             next(events)
             held = client.lock("c-held", ttl=3).__enter__()
-            waiting = pool.submit(client.lock("c-taken", ttl=60).__enter__)
+            waiting = site.laptop.start("lock", "-C", "c", "c-taken", "--", "true")
             queue = "zraft/lock/c-taken/"
             wait_until(
                 "it waits", lambda: len(owner.kv.scan(queue)) == 2 or None, timeout_ms=20_000
@@ -116,7 +115,7 @@ def test_a_revocation_ends_a_watch_a_waiting_lock_and_a_held_one(site):
             site.owner("user revoke c c")
             with pytest.raises(zraft.PermissionDenied):
                 next(events)
-            assert isinstance(waiting.exception(20), zraft.PermissionDenied)
+            assert b"permission denied" in waiting.communicate(timeout=20)[1]
             assert held.lost.wait(20)
             with owner.lock("c-held", timeout=20):
                 pass
