@@ -27,8 +27,8 @@ from zraft.errors import Compacted, LockLost, TimedOut
 
 BUGS = ("job", "watch", "lock", "leader")
 WORKERS = 2
-ORDERS = PRICES = 8
-TICKETS = INVOICES = 12
+ORDERS = TICKETS = INVOICES = 12
+PRICES = 8
 WORK_S = 0.25
 TABLES = (
     "CREATE TABLE charge(number)",

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 from zraft.calls.strikes import Strike
 from zraft.cli.output import plural
 from zraft.cli.render.runs import Result, Shrunk
+from zraft.errors import ZraftError
+from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 from zraft.testing.live.run.findings import Narrator, Weight
 from zraft.testing.live.run.replay import Replay
@@ -49,6 +51,9 @@ class Shrinking:
         except _OutOfRuns:
             self._shrunk.ended = "budget"
         except (KeyboardInterrupt, SystemExit):
+            self._shrunk.ended = "interrupted"
+        except ZraftError as error:  # the result so far has cost many runs
+            self._tell(f"shrinking cannot go on: {printable(error.what)}")
             self._shrunk.ended = "interrupted"
         self._shrunk.after = len(self.best.struck)
         return self._shrunk

@@ -105,6 +105,8 @@ class Narrator:
         else:
             lost = subject_of_key(call.ended.key, call.ended.lease)
             held = f"{lost} while {_WHILE.get(lost.kind, 'inside it')}" if lost.name else "a lock"
+            if weight is Weight.ABSORBED:
+                held = f"its place in line for {lost}"
             text = f"{call.ended.client or 'a client'} lost {held}: its lease {_ending(call)}"
             topic = lost.topic
         return Finding(weight, call.mono_ns, text, call.fault, topic, call.number)

@@ -13,6 +13,7 @@ from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.commands.run import run
 from zraft.cli.main import main
 from zraft.cli.render.runs import Result
+from zraft.errors import SupervisorError
 from zraft.testing.live.directory import make_directory
 from zraft.testing.live.run.calls import select_calls
 from zraft.testing.live.run.replay import read_replay
@@ -76,11 +77,13 @@ def test_a_program_that_fails_without_faults_is_run_no_further(program, capsys):
     assert program.runs == [FAULTS, []]
 
 
-@pytest.mark.parametrize("how", ["budget", "during the command", "between commands"])
+@pytest.mark.parametrize("how", ["budget", "during the command", "between commands", "no cluster"])
 def test_an_early_end_keeps_the_best_result(program, capsys, how):
     def code(faults):
         if how == "between commands" and len(program.runs) == 5:
             raise KeyboardInterrupt
+        if how == "no cluster" and len(program.runs) == 5:
+            raise SupervisorError("the cluster did not start")
         return 3 * bool(faults)
 
     program.code, program.stop_at = code, 5
