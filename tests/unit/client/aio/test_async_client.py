@@ -197,7 +197,7 @@ def test_closing_ends_what_waits() -> None:
         await bench.sees(b"sent")
         queued = bench.write(b"queued")
         read = asyncio.create_task(bench.client.call(b"read", READ))
-        bench.client._pump_soon = lambda: None  # type: ignore[method-assign]  # they stay queued
+        bench.client._pump = lambda: None  # type: ignore[method-assign]  # they stay queued
         begun = asyncio.Event()
         asyncio.get_running_loop().call_soon(begun.set)
         await begun.wait()
