@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 
+import msgspec
 import pytest
 
 from tests.unit.cli.shared.test_recordings import export, line, write_logs
@@ -12,6 +13,9 @@ from zraft.calls.records import CallRecord, EndedLease
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.output import Output
 from zraft.cli.render.runs import Result, write_summary
+from zraft.machine.objects.addressed import encode_addressed
+from zraft.node.call_facts import describe_request, operation_of
+from zraft.protocol.client import Consistency, Request
 from zraft.testing.live.faults.nemesis import CLIENT_KINDS, NEMESES, parse_nemeses
 from zraft.testing.live.run.calls import FIRST_CALLS, MAX_CALLS, select_calls
 
@@ -116,6 +120,13 @@ def test_the_summary_names_a_method_and_gives_it_no_revision(tmp_path):
     assert told.endswith("sent another 10 ms later (applied)")
 
 
+def test_a_node_records_the_method_and_the_session_of_a_command():
+    body = encode_addressed("Shop", msgspec.msgpack.encode(["buy", 1, {}]))
+    request = Request(1, 0x1F, 3, 0, 1000, Consistency.WRITE, 0, body)
+    facts = describe_request(request, operation_of(request))
+    assert (facts.key, facts.method, facts.write_id) == (b"Shop", "buy", "1f-3")
+
+
 def test_a_write_that_its_session_gave_up_is_not_folded(tmp_path):
     calls = [call(1, api="zraft", write_id="1f-1", **LOST), call(2, api="zraft", write_id="1f-2")]
     assert '"balance" was applied' in summary(tmp_path, calls)[1]
@@ -199,3 +210,16 @@ def test_a_run_of_an_earlier_version_has_no_calls_and_claims_no_keys(tmp_path):
     write_logs(tmp_path / "logs")
     page = export(tmp_path, "--from", str(tmp_path))
     assert (page["names"], page["values"], "calls" in page) == (["n1", "n2"], False, False)
+
+
+def test_a_recording_of_0_6_0_opens_at_its_lost_lease(tmp_path):
+    save_run(tmp_path)
+    (tmp_path / "calls.json").write_text("""
+    {"schema": "zraft.run.calls/1", "total": 1, "total_touched": 1, "values": true, "exit": 1,
+     "calls": [{"number": 1, "at_ms": 0, "mono_ns": 50000000, "node": "n1", "api": "zraft",
+       "client": "f0bf8241", "call": "lease", "key": "zraft/lock/ticket/00000000000000a1",
+       "lease": 161, "outcome": "ok", "fault": "expire", "effect": "was ended at revision 9"}],
+     "pauses": [{"kind": "pause-program", "nodes": [], "what": "pause pid 7 (sh) for 300ms",
+       "began_ns": 90000000, "until_ms": 390, "hits": null}]}""")
+    page = export(tmp_path, "--from", str(tmp_path))
+    assert (page["at"], page["calls"][0]["subject"]) == (49, 'the lock "ticket"')

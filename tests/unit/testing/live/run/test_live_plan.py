@@ -65,3 +65,15 @@ def test_each_kind_comes_before_any_comes_twice():
 def test_an_operation_that_is_always_refused_holds_up_nothing(tmp_path, monkeypatch):
     monkeypatch.setitem(NEMESES, "snapshot", lambda: SimpleNamespace(strike=lambda _: None))
     assert len(faults_of(tmp_path, seed=1, mood=1, kinds=["snapshot", "kill"])) == 30
+
+
+def test_a_shrunk_plan_injects_only_its_faults_with_their_durations(tmp_path):
+    def struck(only):
+        schedule = PlannedSchedule(MoodyCluster(1), KINDS, tmp_path, 1, only)
+        for _ in range(30):
+            schedule.inject()
+            schedule.undo_all()
+        return [(one, fault.what.split()[-1]) for one, fault in schedule.struck.items()]
+
+    kept = struck(None)[2:7:4]
+    assert struck([one for one, _ in kept]) == kept != []
