@@ -38,12 +38,14 @@ from zraft.errors import (
     ProtocolError,
     RequestError,
     SessionExpired,
+    StateFilesError,
     StorageError,
     SupervisorError,
     TimedOut,
     TooLargeError,
     Unavailable,
     Unsupported,
+    UnusableStateError,
     VersionError,
     Withdrawn,
     ZraftError,
@@ -87,6 +89,7 @@ if TYPE_CHECKING:
     from zraft.local import LocalCluster, start
     from zraft.machine.base import CommandError, Ctx, StateMachine
     from zraft.machine.database.base import Database
+    from zraft.machine.database.connection import DatabaseConnection, DatabaseCursor
     from zraft.machine.durable.contract import DurableMachine
     from zraft.machine.kv.results import (
         CasResult,
@@ -158,6 +161,8 @@ __all__ = [
     "Counter",
     "Ctx",
     "Database",
+    "DatabaseConnection",
+    "DatabaseCursor",
     "DecodeError",
     "DeleteResult",
     "Delivery",
@@ -225,6 +230,7 @@ __all__ = [
     "SessionExpired",
     "ShortenedLog",
     "Side",
+    "StateFilesError",
     "StateMachine",
     "StorageError",
     "SupervisorError",
@@ -234,6 +240,7 @@ __all__ = [
     "TxnResult",
     "Unavailable",
     "Unsupported",
+    "UnusableStateError",
     "UpFailed",
     "VersionError",
     "Withdrawn",
@@ -286,6 +293,7 @@ _NAMES = {
     "zraft.protocol.supervisor": "FlippedBit RotReply ShortenedLog",
     "zraft.machine.base": "CommandError Ctx StateMachine",
     "zraft.machine.database.base": "Database",
+    "zraft.machine.database.connection": "DatabaseConnection DatabaseCursor",
     "zraft.machine.durable.contract": "DurableMachine",
     "zraft.machine.kv.results": (
         "CasResult ChangesResult CompactResult DeleteResult Event GetResult IncrResult KeyValue"

@@ -16,7 +16,7 @@ from sqlite3 import (  # noqa: F401
 )
 from typing import ClassVar
 
-from zraft.machine.database.connection import Connection
+from zraft.machine.database.connection import DatabaseConnection
 from zraft.machine.database.machine import DatabaseMachine, tables_in_memory
 from zraft.machine.objects.classes import Replicated
 
@@ -41,7 +41,7 @@ class Database(Replicated):
     _zraft_durable: ClassVar[type] = DatabaseMachine
 
     @cached_property
-    def db(self) -> Connection:
+    def db(self) -> DatabaseConnection:
         """The tables. It has `execute` and `executemany`, as a connection of `sqlite3` has."""
         tables = tables_in_memory(type(self))  # on a node, a subclass hides this property
         tables.begin_command(self._zraft_call.ctx)  # type: ignore[attr-defined]  # a slot

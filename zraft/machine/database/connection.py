@@ -31,7 +31,7 @@ def words_of(sql: str) -> tuple[str, ...]:
     return (*re.findall(r"\w+", code.upper()),)
 
 
-class Cursor(Iterator[Row]):
+class DatabaseCursor(Iterator[Row]):
     """The result of a statement. Its rows are tuples, and can be read until the call ends."""
 
     def __init__(self, cursor: sqlite3.Cursor, rows: Iterator[Row]) -> None:
@@ -59,7 +59,7 @@ class Cursor(Iterator[Row]):
         return [*self._rows]
 
 
-class Connection:
+class DatabaseConnection:
     """The tables of a `Database`, during one call."""
 
     def __init__(
@@ -70,11 +70,11 @@ class Connection:
         self._rules = rules
         self._unread = unread
 
-    def execute(self, sql: str, parameters: Parameters = (), /) -> Cursor:
+    def execute(self, sql: str, parameters: Parameters = (), /) -> DatabaseCursor:
         """Run one statement, with values for its `?` or `:name`."""
         return self._run(self._sqlite.execute, sql, parameters)
 
-    def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Cursor:
+    def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> DatabaseCursor:
         """Run one statement for each set of values."""
         return self._run(self._sqlite.executemany, sql, self._each(parameters))
 
@@ -91,7 +91,9 @@ class Connection:
             rules.refuse(ROLLED_BACK)  # SQLite would commit the statement by itself
         rules.check()
 
-    def _run(self, run: Callable[[str, Any], sqlite3.Cursor], sql: str, parameters: Any) -> Cursor:
+    def _run(
+        self, run: Callable[[str, Any], sqlite3.Cursor], sql: str, parameters: Any
+    ) -> DatabaseCursor:
         rules, words = self._rules, words_of(sql)
         if (
             words
@@ -105,11 +107,11 @@ class Connection:
             cursor = run(rules.mode + sql, parameters)
             if cursor.description is None or "RETURNING" in words:
                 # A write checks its foreign keys after its last row, which the method may not read.
-                return Cursor(cursor, iter(cursor.fetchall()))
+                return DatabaseCursor(cursor, iter(cursor.fetchall()))
         except (sqlite3.Error, MemoryError) as error:
             self._on_error(error, handled)
         self._unread.add(cursor)
-        return Cursor(cursor, self._rows(cursor))
+        return DatabaseCursor(cursor, self._rows(cursor))
 
     def _on_error(
         self, error: sqlite3.Error | MemoryError, handled: BaseException | None

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from zraft.errors import UnusableStateError
 from zraft.machine.base import Ctx
-from zraft.machine.database.connection import Connection
+from zraft.machine.database.connection import DatabaseConnection
 from zraft.machine.database.functions import Functions
 from zraft.machine.database.row_sums import MASK, RowSums
 from zraft.machine.database.rules import COMMAND, OWN, QUERY, Rules
@@ -68,7 +68,7 @@ class Tables:
             sqlite.set_authorizer(rules.authorize)
             # Python handles signals, such as that of the queries' timer, only in its own code.
             sqlite.set_progress_handler(lambda: 0, SIGNAL_STEPS)
-            self.connection = Connection(sqlite, rules, self._unread)
+            self.connection = DatabaseConnection(sqlite, rules, self._unread)
             self.close = weakref.finalize(self.connection, opened.pop_all().close)
             """Close the database, and drop the open group."""
 
