@@ -22,8 +22,8 @@ LEASE = 7
 class Node(ServerBench):
     """A single server behind a socket. It holds the key `k` and the lease `LEASE`."""
 
-    def __init__(self):
-        super().__init__(1, settings=Settings(level=LEVEL))
+    def __init__(self, level=LEVEL):
+        super().__init__(1, settings=Settings(level=level))
         self.store = self.servers[1].replica.machine
         self.after_write = lambda reply: reply
         self.after_read = lambda: None
@@ -33,8 +33,8 @@ class Node(ServerBench):
         self.write(encode_put(b"k", b"old"))
         self.write(encode_grant(60_000, LEASE))
 
-    def write(self, command):
-        write = self.request(1, command)
+    def write(self, command, flags=Flag.NONE):
+        write = self.request(1, command, flags=flags)
         self.settle()
         assert self.only_answer(write).code == Code.OK
 

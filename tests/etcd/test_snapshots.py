@@ -247,3 +247,15 @@ def test_a_follower_saves_acknowledged_writes_also_without_a_leader_and_its_expo
         wait_until(
             "the export ends", lambda: all(map(has_ended, children)) or None, timeout_ms=WAIT_MS
         )
+
+
+@pytest.mark.thorough
+def test_a_node_that_has_started_without_a_quorum_saves_what_it_has():
+    with etcd_cluster(2) as (live, urls):
+        with GrpcClient(urls["n1"]) as client:
+            client.call(pb.PutRequest(key=b"the last copy"))
+            file = saved(client)
+        live.cluster.act("kill", ["n1", "n2"])
+        live.cluster.act("start", ["n1"])
+        with GrpcClient(urls["n1"]) as client:
+            assert saved(client) == file

@@ -219,6 +219,8 @@ class Authenticator:
         if caller is None:
             return bool(credential.token or credential.common_name) or not self._is_protected
         is_checked_by_node = needed < Access.ADMIN or method.name.startswith(AUTH_SERVICE)
+        if caller.user == ANONYMOUS and method.request_type is pb.SnapshotRequest:
+            is_checked_by_node = True  # by its first read, which works without a quorum too
         is_safe = is_checked_by_node and caller.access >= needed
         return caller.user != 0 and (not is_safe or self._may_be_user(caller, credential))
 

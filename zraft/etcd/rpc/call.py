@@ -13,6 +13,7 @@ from zraft.etcd.rpc.list_queue import ListQueue
 from zraft.etcd.rpc.long_response import LongResponse
 from zraft.etcd.rpc.messages import Message
 from zraft.machine.rights.ranges import Rights
+from zraft.protocol.client import ANONYMOUS
 
 REQUEST_TIMEOUT_MS = 7_000  # etcd's own, with its default timing
 MARGIN_MS = 200  # our error must reach the client before its own deadline does
@@ -59,9 +60,13 @@ class Call:
         return child
 
     def unchecked(self) -> Call:
-        """Return a fork for the gateway's own requests, whose keys the client does not get."""
+        """Return a fork for the gateway's own requests, whose keys the client does not get.
+
+        It needs no right. But an anonymous one stays so: only the node is sure to know whether
+        authentication is enabled.
+        """
         child = self.fork()
-        child.user = 0
+        child.user = ANONYMOUS if self.user == ANONYMOUS else 0
         return child
 
     def take_deadline_s(self) -> float | None:
