@@ -20,6 +20,7 @@ from zraft.protocol.watched_queries import decode_watched_query
 BELOW_LEVEL = f"users need level {WITH_USERS}: not all members run a version that knows them"
 
 _USERS, _QUERY, _KEEP_ALIVE = int(Flag.USERS), int(Flag.QUERY), int(Flag.KEEP_ALIVE)
+_SEVERAL = Rights(())  # of no user, so it counts as changed
 
 
 def is_watched_query(request: Request) -> bool:
@@ -89,7 +90,9 @@ class UserChecks:
             return b""  # it prolongs only those of its own connection
         refusal = self._guard.watch_refusal(user, query)
         if not refusal:
-            self._watchers.setdefault(user, self._guard.table.rights_of(user))
+            rights = self._guard.table.rights_of(user)
+            if self._watchers.setdefault(user, rights) is not rights:
+                self._watchers[user] = _SEVERAL  # the earlier ones may return before `revoked` runs
         return refusal
 
     @property

@@ -117,6 +117,19 @@ def test_a_revocation_ends_watches_before_their_next_event():
     assert refusals(bench, *ended, stays) == [NO_RIGHT, NO_RIGHT, ""]
 
 
+def test_a_watch_ends_if_its_user_returns_to_the_rights_of_an_earlier_watch():
+    bench, flags = started(1), OTHER | Flag.WAIT
+    earlier = bench.request(
+        1, kv.encode_watch(kv.Watch(b"b", None, 1)), consistency=READ, flags=flags
+    )
+    assert refusals(bench, earlier, bench.request(1, kv.encode_put(b"b", b""))) == ["", ""]
+    assert refusals(bench, *change(bench, m.GrantRole("other", "app"))) == [""]
+    watch = bench.request(1, WATCH, consistency=READ, flags=flags)
+    assert refusals(bench, *change(bench, m.RevokeRole("other", "app"))) == [""]  # in that turn
+    bench.request(1, PUT)
+    assert refusals(bench, watch) == [NO_RIGHT]
+
+
 def test_only_permitted_renewals_share_an_entry():
     bench = started()
     leader, renew = bench.leader(), kv.encode_renew([7])
