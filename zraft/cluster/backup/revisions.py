@@ -66,7 +66,8 @@ def choose_beginning(
     if by_clock >= least:
         return Beginning(_clear_of_leaps(by_clock))
     if least >= EXACT_IN_LUA and by_clock > 0:  # no digit is left to save
-        return Beginning(_clear_of_leaps(least + by_clock))
+        # Rounded, so that the clock also separates the restores of two backups of one cluster.
+        return Beginning(_clear_of_leaps(leap(least) + by_clock))
     # Whole leaps are added, so that the clock still separates two restores of one file.
     return Beginning(_clear_of_leaps(least + (by_clock - least) % LEAP), is_ahead=True)
 

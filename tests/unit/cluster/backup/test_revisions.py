@@ -49,6 +49,13 @@ def test_a_clock_behind_the_backup_still_gives_new_tokens_and_a_warning(number):
         saved = SavedStore(leap(saved.log_index), second.revision, 7)
 
 
+@pytest.mark.parametrize("revision", [500, 180_123_456_789_012])  # or once restored by 0.6.0
+def test_an_earlier_backup_that_is_restored_later_repeats_no_token(revision):
+    earlier, later = (NEW._replace(revision=revision + writes) for writes in (0, 5_000_000))
+    issued = choose_beginning(later, year(2027)).revision + 60 * RATE
+    assert choose_beginning(earlier, year(2027) + 60 * SECOND).revision > issued
+
+
 @pytest.mark.parametrize("above", [1, 5 * 10**13, 2 * 10**14, 2**62])
 def test_it_goes_higher_on_request(above):
     beginning = choose_beginning(NEW, year(2027), above=above)
