@@ -34,7 +34,7 @@ from zraft.protocol.node import (
 )
 from zraft.topology.addresses import Known, KnownMember, NodeAddress, read_known
 from zraft.topology.hostnames import is_hostname, update_cached_ips
-from zraft.topology.keys import KeyPair, Role, read_key_pair
+from zraft.topology.keys import KeyPair, Role, read_key_pair, user_in
 from zraft.topology.resolver import FIRST_MS, look_up
 from zraft.transport.control import ControlSockets
 
@@ -205,7 +205,7 @@ def _access_with(name: str, keys: KeyPair, known: Known) -> AccessFile:
         cluster=name,
         cluster_id=known.cluster_id,
         label=row.label,
-        role=Role(row.role),
+        role=Role.CLIENT if user_in(row.role) else Role(row.role),  # as in `add_key`
         secret=keys.secret.hex(),
         index=known.index,
         members=known.members,

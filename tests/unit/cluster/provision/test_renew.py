@@ -10,10 +10,11 @@ import pytest
 from tests.unit.cluster.access.test_credentials import ACCESS, MEMBERS
 from zraft.client.net.tracking import _Members
 from zraft.cluster.access.contexts import store_known, update_known, use_access
-from zraft.cluster.provision.renew import HostCode, _check_replaces
+from zraft.cluster.provision.renew import HostCode, _access_with, _check_replaces
 from zraft.errors import Conflict, ControlError
 from zraft.protocol.node import KnownReply
-from zraft.topology.addresses import Known, NodeAddress
+from zraft.topology.addresses import Known, KnownKey, NodeAddress
+from zraft.topology.keys import user_role
 from zraft.topology.paths import read_cluster
 
 OURS = Known(cluster_id=ACCESS.cluster_id, index=ACCESS.index, members=MEMBERS)
@@ -50,6 +51,12 @@ def test_the_members_of_a_restored_cluster_are_not_taken_unasked(tmp_path):
     directory = use_access("prod", ACCESS, {"ZRAFT_HOME": str(tmp_path), "XDG_RUNTIME_DIR": "/r"})
     update_known(directory, [KnownReply(ours(cluster_id="11" * 8, index=10**12))])
     assert read_cluster(directory).elsewhere == MEMBERS
+
+
+@pytest.mark.parametrize(("stored", "named"), [("reader", "reader"), (user_role(2), "client")])
+def test_a_key_of_any_role_follows_a_restored_cluster(stored, named):
+    row = KnownKey(ACCESS.key_pair.public.hex(), stored, "laptop")
+    assert _access_with("prod", ACCESS.key_pair, ours(keys=[row])).role == named
 
 
 def test_a_running_client_follows_found_addresses_although_it_has_seen_later_entries(tmp_path):
