@@ -31,9 +31,10 @@ from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.runner import Simulation, run_seed
 from zraft.testing.sim.trace import Violation
 
-SEEDS = range(*map(int, (os.environ.get("ZRAFT_TEST_SEEDS") or "0:10").split(":")))
+SEEDS = range(*map(int, (os.environ.get("ZRAFT_TEST_SEEDS") or "0:20").split(":")))
 POINTS = [one for one in crashpoints.POINTS if one.startswith(("snapshot.", "install.", "state."))]
 DISK_STEPS = ["create", "write", "sync", "rename", "unlink", "mkdir", "rmdir"]  # in state/
+TIME_S = 2
 READER = b"reader"
 
 
@@ -48,6 +49,7 @@ class Worlds:
         patch.setattr(user_machine.UserMachineChecks, "finish", lambda _: None)
         patch.setattr(crashpoints, "reach", self._maybe_crash)
         patch.setattr("zraft.testing.sim.runner.CALM_US", 0)
+        patch.setattr(Simulation, "_rest", lambda *_: None)  # it is about elections
         for owner, name, around in (
             (SimNode, "start", self._start),
             (SimNode, "turn", self._turn),
@@ -66,13 +68,13 @@ class Worlds:
             plan,
             machine="tests.support.ledger:Ledger",
             limits=plan.limits._replace(snapshots=snapshots),
-            think_us=60_000,
-            down_us=min(plan.down_us, 200_000),
+            think_us=80_000,
+            down_us=min(plan.down_us, 120_000),
             fault_gap_us=max(plan.fault_gap_us, 500_000),
             **dict.fromkeys(["clients", "watchers", "lockers", "gateways", "upgrade_us"], 0),
         )
         self._draws, self._totals, self._struck = RandomStream(seed, "steps"), [b"0"], Counter()
-        self._simulation = Simulation(plan, time_s=4)
+        self._simulation = Simulation(plan, time_s=TIME_S)
         return self._simulation.run().violations
 
     def _directories(self, node, machines):
@@ -81,7 +83,7 @@ class Worlds:
         return StateDirectories(member_directory(node.member_id), owner, node.disk)
 
     def _strikes(self, step, chance):
-        may = self._simulation.world.scheduler.now_us < 4_000_000 and not self._struck[step]
+        may = self._simulation.world.scheduler.now_us < TIME_S * 1e6 and not self._struck[step]
         if may and not self._node.crash_trigger.steps and self._draws.chance(chance):
             self._struck[step] += 1
             self.crashes[step] += 1
@@ -182,7 +184,7 @@ def accept_stale_files(patch):
 )
 def test_a_planted_bug_is_caught(monkeypatch, plant, words):
     plant(monkeypatch)
-    found = next(filter(None, map(Worlds(monkeypatch).run, range(40))), ["nothing"])
+    found = next(filter(None, map(Worlds(monkeypatch).run, range(100))), ["nothing"])
     assert re.search(words, found[0])
 
 

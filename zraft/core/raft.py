@@ -537,6 +537,11 @@ class Raft:
         if self._thorough:
             self._check()
 
+    def on_applied_before(self, index: int) -> None:
+        """At a start, record that an earlier process applied this entry, so it is committed."""
+        replication.advance_commit(self._enter(self.state.now_ms), index)
+        self._check()
+
     def on_applied(self, index: int) -> None:
         """Record that the state machine has applied everything up to `index`."""
         st = self.state

@@ -135,6 +135,21 @@ def test_a_follower_that_missed_the_log_gets_the_files_and_keeps_only_a_checkpoi
 
 
 @pytest.mark.thorough
+def test_a_lone_node_replays_and_can_feed_the_follower_that_its_quorum_needs():
+    with site_of(3, **STEADY) as site:
+        site.sql.add("first")
+        site.cluster.kill("n3")
+        site.fill()
+        rows = site.sql.add("after the checkpoint")
+        site.cluster.wait("converged")
+        site.run("node", "stop", "n1,n2")
+        site.cluster.up().act("start", ["n1"])
+        assert site.sql.count(consistency="stale") == rows
+        site.cluster.up().act("start", ["n3"])
+        assert site.sql.add("with n3") == rows + 1
+
+
+@pytest.mark.thorough
 def test_it_is_added_to_a_running_store_and_obeys_rights():
     with machines(2, in_process=True) as (host, laptop):
         for line in (

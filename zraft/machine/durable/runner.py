@@ -237,6 +237,12 @@ class DurableRunner:
             return any((one.log_index, one.digest) == (index, digest) for one in note.records)
         return False
 
+    def check_term(self, term: int | None) -> None:
+        """Refuse files whose last entry has another term than the log has there."""
+        note, _ = next(self._notes_after(self.stored_index - 1))
+        if note.records[-1].term != term:
+            raise self.unusable(f"their entry {self.stored_index} is not that of the log")
+
     def _check_last_note(self) -> None:
         index, digest = self.stored_index, self._own_digest()
         if not (self._has_record(index, digest) if index else digest == self._digest):

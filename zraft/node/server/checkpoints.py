@@ -52,6 +52,12 @@ class Checkpointer(Snapshotter):
         if replica.is_from_checkpoint:
             self._checkpoint = self._store.newest
             self.limit_bytes = self._next_limit()
+        # The replay must not wait for a quorum: that may need a follower which needs a full
+        # snapshot, and none can be taken before the replay has ended.
+        for runner in self._durables:
+            if runner.is_replaying:
+                runner.check_term(self._raft.state.log.term(runner.stored_index))
+                self._raft.on_applied_before(runner.stored_index)
 
     # State
 

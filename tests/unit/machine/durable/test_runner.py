@@ -120,6 +120,12 @@ def test_files_that_do_not_fit_the_log_are_refused(node, tmp_path, accident, wor
     assert raised.value.exit_code == 65
 
 
+def test_the_last_entry_of_the_files_proves_a_commit_only_in_its_own_term(node):
+    node.runner.check_term(1)
+    with pytest.raises(UnusableStateError, match="entry 11 is not that of the log"):
+        node.runner.check_term(2)
+
+
 def test_a_full_snapshot_replaces_lost_files_and_leaves_newer_ones_alone(node, monkeypatch):
     node.saved = node.replica.applied, [*node.replica.snapshot()]
     add(node, 5)
