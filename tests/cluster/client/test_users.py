@@ -72,7 +72,7 @@ def test_a_tenant_has_its_keys_and_recipes_and_no_others(site):
             with pytest.raises(zraft.PermissionDenied):
                 denied()
     assert "readwrite  prefix a/\n" in site.laptop.zraft("user", "show", "-C", "a")
-    assert "a/k" in site.laptop.zraft("kv", "export", "--prefix", "a/", "-C", "a")
+    assert "a/k" in site.laptop.zraft("kv", "export", "a/", "-C", "a")
     assert "leader" in site.laptop.zraft("cluster", "status", "-C", "a")
 
 
