@@ -132,7 +132,8 @@ _STOPS_OLD = msgspec.msgpack.Ext(1, b"\0")
 Without it, 0.1.0 would skip the entry and continue with a wrong state. Later versions ignore it,
 like every extra trailing field.
 """
-_SECOND = itemgetter(1)
+type_of = itemgetter(1)
+"""Return the type of an encoded entry, which is its second byte."""
 _TYPE, _TERM = attrgetter("type"), attrgetter("term")
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 _view_entry = msgspec.msgpack.Decoder(_EntryView).decode
@@ -185,7 +186,7 @@ class EntryCodec:
 
         An entry is an array of 7 to 15 fields, so its type, a small integer, is its second byte.
         """
-        if _CONFIG not in map(_SECOND, payloads):
+        if _CONFIG not in map(type_of, payloads):
             return []
         return [
             (position, decode_configuration(decode_entry(payload).body))

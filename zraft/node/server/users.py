@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from zraft.core.model import EntryType
 from zraft.core.raft import Raft
 from zraft.errors import DecodeError
 from zraft.machine.levels import WITH_USERS
@@ -15,12 +16,14 @@ from zraft.machine.replica import Replica
 from zraft.machine.rights.ranges import Rights
 from zraft.node.server.tickets import Ticket
 from zraft.protocol.client import ANONYMOUS, Code, Consistency, Flag, Request
+from zraft.protocol.entries import type_of
 from zraft.protocol.watched_queries import decode_watched_query
 
 BELOW_LEVEL = f"users need level {WITH_USERS}: not all members run a version that knows them"
 
 _USERS, _QUERY, _KEEP_ALIVE = int(Flag.USERS), int(Flag.QUERY), int(Flag.KEEP_ALIVE)
 _SEVERAL = Rights(())  # of no user, so it counts as changed
+_CHANGE = int(EntryType.USERS)
 
 
 def is_watched_query(request: Request) -> bool:
@@ -35,7 +38,8 @@ class UserChecks:
         self._raft = raft
         self._replica = replica
         self._guard = replica.guard
-        self._changed_at = 0  # the index of the last USERS entry that this node proposed
+        self._changed_at = 0  # no later entry of this leader's log changes users
+        self._term = 0  # for which that holds
         self._watchers: dict[int, Rights | None] = {}  # what their watches were checked against
         self._version = 0  # of the table, when `revoked` last looked
 
@@ -52,19 +56,29 @@ class UserChecks:
         if user == ANONYMOUS and not self._guard.table.is_enabled and self._is_table_final():
             user = 0  # so a cluster without users pays nothing in its log
         if request.flags & _USERS:
-            self._changed_at = index
+            self._term, self._changed_at = self._raft.term, index
         return user
 
     def may_merge(self, renewal: Request) -> bool:
         """Return whether a renewal may share an entry, which names no user."""
+        if renewal.user > ANONYMOUS and self._replica.applied.term != self._raft.term:
+            return False  # an earlier leader may have given the lease other keys
         return not renewal.user or (
             self._is_table_final() and not self._guard.command_refusal(renewal.user, renewal.body)
         )
 
     def _is_table_final(self) -> bool:
         """Return whether this leader's next entry will find the table as it is now."""
-        applied = self._replica.applied
-        return applied.term == self._raft.term and applied.index >= self._changed_at
+        if self._term != self._raft.term:
+            self._term, self._changed_at = self._raft.term, self._last_change()
+        return self._replica.applied.index >= self._changed_at
+
+    def _last_change(self) -> int:
+        """Search the unapplied entries for a change. Any that is not in memory counts as one."""
+        log = self._raft.state.log
+        floor = max(self._replica.applied.index, log.released_index, log.compacted.index)
+        indices = range(log.last_index, floor, -1)
+        return next((at for at in indices if type_of(log.payload(at)) == _CHANGE), floor)
 
     # Reads and watches
 

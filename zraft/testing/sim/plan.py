@@ -170,6 +170,8 @@ def draw_plan(seed: int, *, nodes: int | None = None, progress: bool = True) -> 
         drawn_nodes = 5 if drawn_nodes > 4 and seed % 2 else 3
     elif progress and seed in PROGRESS_SEEDS:
         drawn_nodes = 5 if seed % 5 == 0 else 3
+    elif seed in RIGHTS_SEEDS:
+        drawn_nodes = 3
     count = drawn_nodes if nodes is None else nodes
     settings = _draw_settings(draws)
     clean_links = draws.chance(0.4)

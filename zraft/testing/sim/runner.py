@@ -187,6 +187,8 @@ class Simulation:
         self._await_leader(healed)
         self._await_writes(healed)
         self._await_equal(healed)
+        if self.plan.users and not self.plan.clients:
+            return  # the other phases have nothing to do with users
         self._await_watermarks(healed)
         self._await_watchers()
         outcome.phase = "rest"

@@ -57,6 +57,26 @@ def test_an_anonymous_write_keeps_its_bytes_until_authentication_may_be_on():
     assert len(unpack(bench.servers[1].raft.state.log.payload(bench.answers[before][0].index))) == 7
 
 
+@pytest.mark.parametrize("enables", [False, True])
+def test_a_new_leader_looks_for_changes_that_it_has_not_applied(enables):
+    bench = ServerBench(1, settings=Settings(level=7))
+    bench.run_for(700)
+    change(bench, *(ENABLE if enables else ()))
+    bench.settle()
+    bench.restart(1)
+    server = bench.servers[1]
+    proposed_at = []
+    propose = server.routing._users.user_in_entry
+    server.routing._users.user_in_entry = lambda *given: (
+        proposed_at.append(server.replica.applied.term) or propose(*given)
+    )
+    write = bench.request(1, PUT, flags=as_user(ANONYMOUS))
+    bench.run_for(700)
+    assert proposed_at[0] < server.raft.term
+    assert refusals(bench, write) == [NO_USER if enables else ""]
+    assert enables or len(unpack(server.raft.state.log.payload(bench.answers[write][0].index))) == 7
+
+
 @pytest.mark.parametrize("nodes", [1, 3])
 @pytest.mark.parametrize("consistency", [READ, Consistency.LEASE, Consistency.STALE])
 def test_each_kind_of_read_is_checked(nodes, consistency):
