@@ -87,6 +87,8 @@ def test_there_and_back(kubernetes, tmp_path):
         create(kubernetes, "middle")
         before_delete = version(kubernetes)
         kubernetes.call("DELETE", f"{SECRETS}/first")
+        # Of the last revision, the snapshot does have the deletions.
+        kubernetes.call("POST", CONFIG_MAPS, {"metadata": {"name": "last"}})
         held, newest = objects(kubernetes), version(kubernetes)
 
     with stay(kubernetes, last, server="etcd", after=middle):
