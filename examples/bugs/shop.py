@@ -23,7 +23,7 @@ from contextlib import closing, suppress
 from typing import Any
 
 import zraft
-from zraft.errors import Compacted, LockLost, TimedOut
+from zraft.errors import Compacted, LockLost, OutcomeUnknown, TimedOut, Unavailable
 
 BUGS = ("job", "watch", "lock", "leader")
 WORKERS = 2
@@ -63,7 +63,10 @@ class Worker:
             charge += " EXCEPT SELECT number FROM charge"
         orders = self.client.queue("orders")
         while orders.size():
-            with suppress(LockLost, TimedOut), orders.consume(timeout=1, keep_waiting=True) as job:
+            with (
+                suppress(LockLost, TimedOut, Unavailable, OutcomeUnknown),  # the job comes again
+                orders.consume(visibility=10, timeout=1) as job,
+            ):
                 time.sleep(WORK_S)
                 execute(self.path, charge, job.value)
 
