@@ -51,6 +51,8 @@ class QueryTimer:
     """Interrupts a query that computes for too long. It is off until a process enables it."""
 
     def __init__(self) -> None:
+        self.has_expired = False
+        """Whether the running query has been interrupted."""
         self._limit_s = 0.0
         self._is_running = False
 
@@ -68,11 +70,12 @@ class QueryTimer:
         try:
             return function(*arguments)
         finally:
-            self._is_running = False
+            self._is_running = self.has_expired = False
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
 
     def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
         if self._is_running:
+            self.has_expired = True
             raise QueryTimeout(f"a query may use {self._limit_s:g} s of processor time")
 
 

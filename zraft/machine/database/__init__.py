@@ -6,6 +6,7 @@ connection   `self.db` and its cursors
 tables       the open database: calls, groups of commands, notes
 migrations   the statements of a class's `schema`, and running them
 rules        which statements may run
+triggers     the rule for BEFORE triggers
 functions    SQL's time and chance, from the log
 row_sums     the digest: a sum of the rows' hashes
 file         the database as a file: SQLite's checkpoints, and copies of it

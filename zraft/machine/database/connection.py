@@ -10,9 +10,10 @@ import re
 import sqlite3
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from itertools import islice
-from typing import Any, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
 
 from zraft.machine.database.rules import OWN, QUERY, Rules
 
@@ -20,6 +21,10 @@ Parameters: TypeAlias = Sequence[Any] | Mapping[str, Any]
 Row: TypeAlias = tuple[Any, ...]
 
 ROLLED_BACK = "went on after an error that had rolled its transaction back"
+
+_STATEMENT_FRAMES = 16  # more than `words_of` and the authorizer need
+_ROW_FRAMES = 2  # for the progress handler
+_ONE_TRANSACTION = "each command is one transaction already"
 
 _NO_CODE = re.compile(r"""--[^\n]*|/\*.*?\*/|'[^']*'|"[^"]*"|`[^`]*`|\[[^]]*]""", re.DOTALL)
 
@@ -29,6 +34,12 @@ def words_of(sql: str) -> tuple[str, ...]:
     """Return the words of a statement in capitals. A text or a quoted name becomes "_"."""
     code = _NO_CODE.sub(lambda found: " " if found[0][0] in "-/" else " _ ", sql)
     return (*re.findall(r"\w+", code.upper()),)
+
+
+def _need_stack(frames: int) -> None:
+    """Raise RecursionError now, and not in code that runs or not depending on a node's caches."""
+    if frames:
+        _need_stack(frames - 1)
 
 
 class DatabaseCursor(Iterator[Row]):
@@ -72,11 +83,33 @@ class DatabaseConnection:
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> DatabaseCursor:
         """Run one statement, with values for its `?` or `:name`."""
-        return self._run(self._sqlite.execute, sql, parameters)
+        return self._run(sqlite3.Cursor.execute, sql, parameters)
 
     def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> DatabaseCursor:
         """Run one statement for each set of values."""
-        return self._run(self._sqlite.executemany, sql, self._each(parameters))
+        return self._run(sqlite3.Cursor.executemany, sql, self._each(parameters))
+
+    if not TYPE_CHECKING:  # type checkers are to refuse these habits from sqlite3 too
+
+        def __getattr__(self, name: str) -> NoReturn:
+            if name[:1] != "_" and hasattr(sqlite3.Connection, name):
+                self._refuse(f"used db.{name}; use only execute or executemany: {_ONE_TRANSACTION}")
+            raise AttributeError(f"self.db has no attribute {name}")
+
+        def __setattr__(self, name: str, value: object) -> None:
+            if name[:1] != "_":
+                self._refuse(f"set db.{name}; it has no settings, and rows are tuples")
+            super().__setattr__(name, value)
+
+        def __enter__(self, *_: object) -> None:
+            self._refuse(f"used `with self.db`; {_ONE_TRANSACTION}")
+
+        __exit__ = __enter__
+
+    def _refuse(self, why: str) -> None:
+        self._check()
+        self._rules.refusal = why
+        self._check()
 
     def _each(self, parameters: Iterable[Parameters]) -> Iterator[Parameters]:
         for one in parameters:  # a generator may run statements of its own
@@ -92,33 +125,46 @@ class DatabaseConnection:
         rules.check()
 
     def _run(
-        self, run: Callable[[str, Any], sqlite3.Cursor], sql: str, parameters: Any
+        self, run: Callable[[sqlite3.Cursor, str, Any], object], sql: str, parameters: Any
     ) -> DatabaseCursor:
+        _need_stack(_STATEMENT_FRAMES)
         rules, words = self._rules, words_of(sql)
         if (
             words
             and words[0] in {"VACUUM", "EXPLAIN"}
             and (words[0], rules.mode) != ("EXPLAIN", QUERY)
         ):
-            rules.refusal = f"used {words[0]}, which cannot be replicated"  # no authorizer is asked
+            self._refuse(f"used {words[0]}, which cannot be replicated")  # no authorizer is asked
         self._check()
-        handled = sys.exception()
-        try:
-            cursor = run(rules.mode + sql, parameters)
-            if cursor.description is None or "RETURNING" in words:
-                # A write checks its foreign keys after its last row, which the method may not read.
-                return DatabaseCursor(cursor, iter(cursor.fetchall()))
-        except (sqlite3.Error, MemoryError) as error:
-            self._on_error(error, handled)
+        rules.triggers.writes.clear()
+        handled, cursor = sys.exception(), self._sqlite.cursor()
         self._unread.add(cursor)
-        return DatabaseCursor(cursor, self._rows(cursor))
+        try:
+            run(cursor, rules.mode + sql, parameters)
+            if cursor.description is not None and "RETURNING" not in words:
+                return DatabaseCursor(cursor, self._rows(cursor))
+            # A write checks its foreign keys after its last row, which the method may not read.
+            rows = cursor.fetchall()
+        except (sqlite3.Error, MemoryError) as error:
+            self._close(cursor)
+            self._on_error(error, handled)
+        self._unread.discard(cursor)
+        return DatabaseCursor(cursor, iter(rows))
+
+    def _close(self, cursor: sqlite3.Cursor) -> None:
+        """A traceback may keep the cursor, and its open statement would fail the next commit."""
+        if cursor in self._unread:
+            cursor.close()
+            self._unread.discard(cursor)
 
     def _on_error(
         self, error: sqlite3.Error | MemoryError, handled: BaseException | None
     ) -> NoReturn:
         if self._rules.mode != QUERY and not self._sqlite.in_transaction:
-            while self._unread:  # they would go on in the last commit, which differs between nodes
-                self._unread.pop().close()
+            # They would go on in the last commit, which differs between nodes.
+            for cursor in [*self._unread]:
+                with suppress(sqlite3.ProgrammingError):  # an `executemany` waits for its generator
+                    self._close(cursor)
         # If sqlite3 cannot bind a value, it raises the code of the connection's previous statement
         # on top of the true error. That code differs between nodes, and may look like a failure.
         hidden = None if error.__context__ is handled or error.__cause__ else error.__context__
@@ -128,8 +174,14 @@ class DatabaseConnection:
 
     def _rows(self, cursor: sqlite3.Cursor) -> Iterator[Row]:
         try:
-            yield from iter(cursor.fetchone, None)
+            if self._rules.mode == QUERY:
+                yield from iter(cursor.fetchone, None)
+                return
+            _need_stack(_ROW_FRAMES)
+            for row in cursor:
+                yield row
+                _need_stack(_ROW_FRAMES)  # the reader may be deeper now
         except (sqlite3.Error, MemoryError) as error:
             self._rules.on_error(error)
         finally:
-            self._unread.discard(cursor)
+            self._close(cursor)

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from zraft.machine.database.connection import words_of
 from zraft.machine.database.rules import RESERVED, Rules
+from zraft.machine.database.triggers import Triggers
 from zraft.protocol.entries import pack
 
 MASK = (1 << 62) - 1  # SQLite's integers are signed, and must not overflow
@@ -140,9 +141,6 @@ class RowSums:
                 on = f"{when} ON main.{_quoted(table.name)}"
                 self._sqlite.execute(f"CREATE TEMP TRIGGER {name} {on} BEGIN {body}; END")
                 self._rules.own_triggers.add(name)
-        self._rules.before_triggers = {
-            name: table.lower()
-            for name, table, sql in self._defined("trigger")
-            if words_of(sql)[3:5] != ("BEFORE", "INSERT")  # after CREATE TRIGGER name
-            and words_of(sql)[3] in {"BEFORE", "UPDATE", "DELETE"}
-        }
+        defined = [(name, table, words_of(sql)) for name, table, sql in self._defined("trigger")]
+        self._rules.triggers = Triggers()
+        self._rules.triggers.load(self._sqlite, defined)

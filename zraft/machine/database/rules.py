@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from zraft.errors import StateFilesError, UnusableStateError
-from zraft.machine.limits import QueryTimeout
+from zraft.machine.database.triggers import Triggers, Write
+from zraft.machine.limits import QueryTimeout, query_timer
 from zraft.machine.objects.exact_views import CallAborted
 
 # SQLite asks the authorizer only when it prepares a statement, and Python caches statements by
@@ -26,6 +27,7 @@ RESERVED = "zraft_"
 
 PRAGMAS = frozenset({"table_info", "table_xinfo", "index_info", "foreign_key_list"})
 
+_ON = frozenset({"on", "1", "true", "yes"})
 _LOCAL_TABLES = frozenset(
     "dbstat sqlite_dbpage sqlite_stmt sqlite_temp_master bytecode tables_used".split()
 )
@@ -50,6 +52,8 @@ _OF_STATEMENT = frozenset(
 )
 """The codes that every node gets alike. Any other one is this node's problem."""
 
+_UNNAMED = {3091: "SQLITE_CONSTRAINT_DATATYPE"}  # of a STRICT table; sqlite3 calls it "unknown"
+
 
 class Rules:
     """Judges the statements of the running call, and remembers what its handlers must not hide."""
@@ -61,8 +65,7 @@ class Rules:
         self.is_local = False
         """Whether the object is a unit test's, whose one call never ends."""
         self.own_triggers: set[str] = set()
-        self.before_triggers: dict[str, str] = {}
-        """The class's triggers that run before an update or a delete, and their tables."""
+        self.triggers = Triggers()
         self.refusal = ""
         self.failure: BaseException | None = None
         self._directory = directory
@@ -76,6 +79,8 @@ class Rules:
         name, detail = (first or "").lower(), (second or "").lower()
         if (name, detail) == ("sqlite_master", "rootpage") and not self.is_defining:
             return sqlite3.SQLITE_IGNORE  # reads as NULL: each node has other pages
+        if (action, name) == (sqlite3.SQLITE_PRAGMA, "foreign_keys") and detail in _ON:
+            return sqlite3.SQLITE_IGNORE  # many schemas begin with it
         if why := self._judge(action, name, detail, db, by):
             self.refusal = self.refusal or why
             return sqlite3.SQLITE_DENY
@@ -90,7 +95,7 @@ class Rules:
             is_local = name in _LOCAL_TABLES and not (self.is_defining and db == "temp")
             return f"read {name}, which differs from node to node" if is_local else ""
         if action in _WRITES:
-            return self._judge_write(action, name, by)
+            return self._judge_write(action, name, detail, by)
         if action == sqlite3.SQLITE_PRAGMA:
             is_allowed = name in PRAGMAS or (self.is_defining and name.endswith("_check"))
             return "" if is_allowed else f"used PRAGMA {name:.100}, which is not replicated"
@@ -100,16 +105,14 @@ class Rules:
             return "" if self.mode == MIGRATION else "changed the schema; add a version to `schema`"
         return _REFUSED.get(action, "used a statement that cannot be replicated")
 
-    def _judge_write(self, action: int, table: str, by: str | None) -> str:
+    def _judge_write(self, action: int, table: str, column: str, by: str | None) -> str:
         if table in {"sqlite_master", "sqlite_temp_master"}:
             return ""  # SQLite protects them itself, and asks this at the first use of json_each
         if self.mode == QUERY:
             return f"is a query, but changed {table}"
         if table.startswith("sqlite_") and action != sqlite3.SQLITE_DELETE and not self.is_defining:
             return f"changed {table}, which belongs to SQLite"
-        if by is not None and self.before_triggers.get(by) == table:
-            return f"changed {table} in its BEFORE trigger {by}, which SQLite leaves undefined"
-        return ""
+        return "" if by is None else self.triggers.judge(by, Write(action, table, column))
 
     def refuse(self, why: str) -> NoReturn:
         """Abort the call. This also works in a function of SQL, whose exceptions are dropped."""
@@ -130,7 +133,8 @@ class Rules:
         self.check()
         code = getattr(error, "sqlite_errorcode", 0) & 0xFF
         if self.mode == QUERY:
-            if code == sqlite3.SQLITE_INTERRUPT:  # the timer's exception has ended a callback
+            # sqlite3 drops the timer's exception if it comes in a callback.
+            if code == sqlite3.SQLITE_INTERRUPT or query_timer.has_expired:
                 raise QueryTimeout("a query has used up its processor time") from None
             if code in {0, sqlite3.SQLITE_FULL, sqlite3.SQLITE_AUTH, *_OF_STATEMENT}:
                 raise error  # FULL: a large sort has no room for its temporary file
@@ -141,6 +145,7 @@ class Rules:
             raise error
         # SQLite's texts vary with its version. That of RAISE() is the class's own.
         is_own = error.sqlite_errorcode == sqlite3.SQLITE_CONSTRAINT_TRIGGER
+        error.sqlite_errorname = _UNNAMED.get(error.sqlite_errorcode, error.sqlite_errorname)
         plain = type(error)(str(error) if is_own else error.sqlite_errorname)
         vars(plain).update(vars(error))
         raise plain from error

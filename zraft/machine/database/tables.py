@@ -115,8 +115,9 @@ class Tables:
         """End the class's use of `connection`; raise a failure, even one that it has caught."""
         rules = self.rules
         rules.mode, rules.refusal = OWN, ""
-        while self._unread:
-            self._unread.pop().close()
+        for cursor in [*self._unread]:
+            cursor.close()
+        self._unread.clear()  # only now: the queries' timer may interrupt the loop
         if rules.failure is not None:
             raise rules.failure
 
