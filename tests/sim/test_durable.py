@@ -144,6 +144,7 @@ def test_crashes_at_every_step_leave_the_digests_of_a_twin_in_memory(monkeypatch
 
 def cut_the_log_before_the_sync(patch):
     patch.setattr(DurableRunner, "_sync", lambda runner: runner.commit() or ())
+    patch.setattr(Ledger, "forget", lambda *_: None)  # its rewrite would sync a moment later
 
 
 def write_the_note_outside_the_commit(patch):
