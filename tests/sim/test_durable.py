@@ -49,6 +49,8 @@ class Worlds:
         patch.setattr(user_machine.UserMachineChecks, "finish", lambda _: None)
         patch.setattr(crashpoints, "reach", self._maybe_crash)
         patch.setattr("zraft.testing.sim.runner.CALM_US", 0)
+        # In so short a run, the late upgrade of a spare could end it under the final write.
+        patch.setattr("zraft.testing.sim.env.node.SPARES_LATER_US", 0)
         patch.setattr(Simulation, "_rest", lambda *_: None)  # it is about elections
         for owner, name, around in (
             (SimNode, "start", self._start),
