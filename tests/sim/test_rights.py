@@ -13,9 +13,9 @@ from zraft.testing.zoo.catalog import planted
 TIME_S = 4
 BUGS = {
     "merged-rights-outlive-a-change": (0, "against its rights|another state"),
-    "user-ids-return-after-a-snapshot": (7, "against its rights|another state"),
+    "user-ids-return-after-a-snapshot": (12, "against its rights|another state"),
     "watch-outlives-its-right": (0, "serves a watch"),
-    "anonymous-write-overtakes-enable": (1, "serves a write of user 1"),
+    "anonymous-write-overtakes-enable": (5, "serves a write of user 1"),
 }
 """Where in `RIGHTS_SEEDS` the search for each begins, and what it finds."""
 
