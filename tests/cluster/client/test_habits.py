@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+from datetime import timedelta
 
 import pytest
 
@@ -10,6 +11,7 @@ from examples.service.shop import Shop
 from tests.cluster.client.test_shared_client import PATIENCE_S, TTL_S, Task, until
 from tests.cluster.harness import STEADY
 from zraft.client.net.threads import make_event
+from zraft.client.values.arguments import DEFAULT_TIMEOUT_S
 from zraft.machine.kv.commands import encode_incr
 from zraft.protocol.client import Consistency
 
@@ -201,6 +203,23 @@ def test_both_requests_of_a_put_into_a_queue_share_its_timeout(client, monkeypat
     monkeypatch.setattr(client, "call", slow_call)
     client.queue("timed").put("job", timeout=2)
     assert timeouts[1] < timeouts[0] == 2
+    client.timeout = DEFAULT_TIMEOUT_S
+    client.queue("timed").put(bytes(20_000))
+    assert timeouts[3] < timeouts[2]
+
+
+def test_a_queue_takes_a_subclass_of_str(client):
+    class Rendered(str):
+        __slots__ = ()
+
+    client.queue("rendered").put({"body": Rendered("<p>")})
+    with client.queue("rendered").consume() as job:
+        assert job.value == {"body": "<p>"}
+
+
+def test_acquire_says_what_to_do_with_a_timedelta(client):
+    with pytest.raises(TypeError, match="total_seconds"):
+        client.lock("loud").acquire(timeout=timedelta(seconds=1))
 
 
 # Stopping

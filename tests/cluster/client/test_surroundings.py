@@ -24,6 +24,8 @@ from tests.cluster.client.test_shared_client import (
 from tests.cluster.harness import STEADY
 from zraft.client.net import forks
 from zraft.client.net.redirection import redirect
+from zraft.client.net.threads import make_event
+from zraft.client.sync import jobs
 
 pytestmark = pytest.mark.cluster
 
@@ -245,3 +247,27 @@ def test_what_a_test_leaves_behind_does_not_reach_the_real_cluster(cluster, defa
         lease.id = kept.lease.id  # the ids of two clusters may be equal
         lease.end()
         assert default.lock("kept").holder().token == kept.token
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("was_connected", [False, True])
+def test_a_step_that_outlasts_its_test_does_not_write_to_the_real_cluster(
+    cluster, default, monkeypatch, was_connected
+):
+    monkeypatch.setattr(jobs, "EXIT_TIMEOUT_S", 0)
+    has_begun, is_over = make_event(), make_event()
+
+    def work(leader):
+        has_begun.set()
+        is_over.wait(PATIENCE_S)
+        lazy.kv.put("late", "from a test")
+
+    with zraft.Client(lazy=True, timeout=PATIENCE_S) as lazy:
+        if was_connected:
+            lazy.noop()
+        with redirect(cluster.name):
+            job = lazy.election(f"late {was_connected}").in_background(work)
+            assert has_begun.wait(PATIENCE_S)
+        is_over.set()
+        until(lambda: not job.is_running)
+        assert lazy.kv.get("late") is None

@@ -21,7 +21,6 @@ from zraft.client.aio.caller import AsyncCaller
 from zraft.client.aio.stopping import stoppable
 from zraft.client.aio.watching import follow_changes
 from zraft.client.values.arguments import (
-    DEFAULT_TIMEOUT_S,
     ReadConsistency,
     ReadLevel,
     Text,
@@ -29,6 +28,7 @@ from zraft.client.values.arguments import (
     as_integer,
     as_natural,
     read_level,
+    rest_of,
     to_timeout_ms,
     to_ttl_ms,
 )
@@ -629,8 +629,7 @@ class AsyncKvClient:
                 left_s = max(1, ends_ms - clock.now_ms()) / 1000
                 found = await self._read(query, decode_level_result, linearizable, left_s, at)
                 if found.level >= WITH_BULK:
-                    left_s = max(1, ends_ms - clock.now_ms()) / 1000
-                    return timeout if timeout is DEFAULT_TIMEOUT_S else left_s
+                    return rest_of(timeout, start_ms)
                 if clock.now_ms() + LEVEL_POLL_MS >= gives_up_ms:
                     break
                 await self._caller.sleep(LEVEL_POLL_MS / 1000)

@@ -13,6 +13,7 @@ from zraft.client.aio.prefixes import AsyncWait
 from zraft.client.aio.waiter import AsyncWaitQueueEntry
 from zraft.client.holding.wait_queue import Participant
 from zraft.client.net.threads import Process
+from zraft.client.values.arguments import check_seconds
 from zraft.errors import LockBusy, LockLost
 from zraft.inputs.text import printable
 
@@ -133,6 +134,7 @@ def _wait_limit(blocking: bool, timeout: float | None, default: float | None) ->
         return 0
     if timeout is None:
         return default
+    check_seconds(timeout, "a timeout")
     if timeout < 0 and timeout != -1:
         raise ValueError(f"a timeout is at least 0, or -1 for no limit, not {timeout!r}")
     return None if timeout == -1 else timeout

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 from zraft import clock
 from zraft.client.engine.outcomes import too_large
-from zraft.client.values.arguments import ProxyOptions, read_level
+from zraft.client.values.arguments import ProxyOptions, read_level, rest_of
 from zraft.client.values.fences import Fencing
-from zraft.client.values.pickling import PickleGuard
+from zraft.client.values.pickling import PickleGuard, guarded
 from zraft.errors import InvalidCommand, Unsupported
 from zraft.machine.kv.commands import encode_level_query
 from zraft.machine.objects.addressed import FENCED, NO_FENCE, Fence, encode_addressed
@@ -22,8 +22,6 @@ from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 if TYPE_CHECKING:
     from zraft.client.aio.requests import AsyncRepeat
-
-MIN_TIMEOUT_S = 0.1
 
 
 class AsyncRemote:
@@ -106,8 +104,7 @@ def _caller(
         began_ms = clock.now_ms() if sender.client._has_store is None else None
         body = await request_for(sender, kind, bare, fence=fence, timeout=timeout, at=at)
         if began_ms is not None:  # the question about the store counts against the timeout
-            whole = sender.timeout if timeout is None else timeout
-            timeout = max(whole - (clock.now_ms() - began_ms) / 1000, min(whole, MIN_TIMEOUT_S))
+            timeout = rest_of(sender.timeout if timeout is None else timeout, began_ms)
         try:
             answer = await sender.call(
                 body,
@@ -123,4 +120,4 @@ def _caller(
         return decode_result(kind, method, answer.body)
 
     vars(call)["__signature__"] = method.signature.python
-    return call
+    return guarded(call)

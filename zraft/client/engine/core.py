@@ -47,7 +47,7 @@ from zraft.client.engine.pending import FinishedRequest, Inbox, Node, Pending, S
 from zraft.client.engine.sessions import ClientSession
 from zraft.client.engine.subscriptions import MIN_TIMEOUT_MS, KeepAlives, resume
 from zraft.client.engine.timers import NEVER_MS, STALL_MS, Timers, reply_due_ms
-from zraft.client.engine.transfers import LOOK_MS, Transfers, note_slow_reply
+from zraft.client.engine.transfers import IDLE_MS, LOOK_MS, Transfers, note_slow_reply
 from zraft.client.engine.witnesses import Witnesses
 from zraft.core.records import new_record
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
@@ -116,8 +116,11 @@ class ClientCore:
 
     @property
     def outstanding(self) -> int:
-        """The number of requests that have not ended."""
-        return len(self._table)
+        """The number of requests that have not ended, without openings that no write waits for."""
+        count = len(self._table)
+        for opening in [*self._openings.values()]:  # any thread may ask
+            count -= all(write.done for write in opening.writes)
+        return count
 
     @property
     def has_queued(self) -> bool:
@@ -180,7 +183,10 @@ class ClientCore:
             pending.wait_ends_ms = now_ms + pending.wait_ms
             pending.deadline_ms += pending.wait_ms
         elif self._transfers is not None and type(timeout_ms) is IdleTimeout:
-            pending.idle_ms = timeout_ms
+            pending.idle_ms = IDLE_MS
+            if timeout_ms < IDLE_MS:  # an earlier request of its call has used the rest
+                progress_ms = max(node.progress_ms for node in self.nodes.ring)
+                pending.deadline_ms = max(pending.deadline_ms, progress_ms + IDLE_MS)
         try:
             self._table[request_id] = pending
             if pending.deadline_ms < self._timers.expiry_ms:  # seldom, so spare the call
@@ -200,12 +206,14 @@ class ClientCore:
         if session is None or not pending.is_write:
             self._queue.append(pending)
         elif session.is_open(now_ms):
+            if session.unknown and session.is_managed:
+                self._open_session(session, pending)  # its successor
             pending.name = session.next_name()
             self._queue.append(pending)
         elif len(pending.body) > MAX_LARGE_REQUEST_BYTES:  # refused without waiting for a session
             self._queue.append(pending)
         else:
-            self._wait_for_session(session, pending)
+            self._open_session(session, pending).writes.append(pending)
 
     def subscribe(
         self,
@@ -253,8 +261,8 @@ class ClientCore:
         self._table[pending.request_id] = pending
         self._timers.add_deadline(pending.deadline_ms)
 
-    def _wait_for_session(self, session: ClientSession, write: Pending) -> None:
-        """Queue a write until its session is open. The open request gets the latest deadline."""
+    def _open_session(self, session: ClientSession, write: Pending) -> _Opening:
+        """Request a session, unless that is under way. The request gets the latest deadline."""
         opening = self._openings.get(session)
         if opening is None:
             request_id = self._new_id()
@@ -272,7 +280,7 @@ class ClientCore:
             self._enter(request)
             self._queue.append(request)
         opening.request.deadline_ms = max(opening.request.deadline_ms, write.deadline_ms)
-        opening.writes.append(write)
+        return opening
 
     def cancel(self, request_id: int) -> None:
         """Drop a request whose caller has stopped waiting. It may have been sent."""

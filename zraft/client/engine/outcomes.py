@@ -77,6 +77,7 @@ def refused(case: RequestContext, node: str, reply: Reply) -> ZraftError:
         # Only a session gives every attempt the same result. Programs catch the refusal's class.
         error.what = "the write was refused, but another attempt of it may have been applied"
         error.args = (error.what,)
+        vars(error)["maybe_applied"] = True  # unlike others of its class
     return error
 
 

@@ -15,7 +15,8 @@ margin.
 A *managed* session is one that the library opens, for proxies and recipes. The program never sees
 it, so its expiry must not fail a write: the client replaces it and sends the write again, unless an
 earlier attempt may have been applied. It is also replaced after an unknown outcome, because from
-then on it would keep every result.
+then on it would keep every result. It serves until its successor is open: on a slow cluster, a
+write that had to wait for two commits would end as unknown too, and so would each one after it.
 """
 
 from __future__ import annotations
@@ -53,8 +54,9 @@ class ClientSession:
         """Return whether a new write may use this session."""
         if not self.session_id:
             return False
-        idle_ms = now_ms - self.used_ms
-        if (not self.wanted and idle_ms > self.ttl_ms // 2) or (self.is_managed and self.unknown):
+        if now_ms - self.used_ms > self.ttl_ms // 2 and (
+            not self.wanted or (self.is_managed and self.unknown)
+        ):
             self.close()
         return self.session_id != 0
 

@@ -27,6 +27,7 @@ from zraft.protocol.entries import MAX_FRAME_BYTES
 from zraft.transport.pacing import LARGE_BYTES, transfer_ms
 from zraft.transport.traffic import FLOW_BYTES, Traffic
 
+IDLE_MS = 5_000  # the default timeout
 LOOK_MS = SILENCE_MS // 4
 MAX_EXTENSION_MS = transfer_ms(MAX_FRAME_BYTES)
 MAX_QUESTIONS = 64  # that are remembered

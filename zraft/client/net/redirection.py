@@ -9,8 +9,11 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextvars import ContextVar
 from typing import Protocol
 from weakref import WeakValueDictionary
+
+from zraft.errors import ControlError
 
 VARIABLE = "ZRAFT_CLUSTER"
 
@@ -32,6 +35,17 @@ class Redirectable(Protocol):
 
 _enrolled: WeakValueDictionary[int, Redirectable] = WeakValueDictionary()  # a cache has no hash
 _active: list[Redirection] = []
+job_origin: ContextVar[Redirection | None] = ContextVar("zraft_job_origin", default=None)
+"""In the thread of a job: the test that has started it."""
+
+
+def refuse_leftover_job() -> None:
+    """Raise ControlError in a job that has outlasted its test, since a thread cannot be ended."""
+    if job_origin.get() not in {None, *_active}:
+        raise ControlError(
+            "the test that started this job is over; nothing was sent",
+            try_="call job.stop() in the test, which waits for the last step",
+        )
 
 
 def enrol(one: Redirectable) -> None:

@@ -29,7 +29,7 @@ from zraft.client.engine.sessions import ClientSession
 from zraft.client.sync.requests import Result
 from zraft.client.sync.factories import Factories
 from zraft.client.sync.stopping import end_if_stopped, wait_for_news
-from zraft.client.net.redirection import Redirection, enrol
+from zraft.client.net.redirection import Redirection, enrol, refuse_leftover_job
 from zraft.client.net.threads import Event, Process, make_event
 from zraft.client.engine.timers import NEVER_MS
 from zraft.errors import ControlError
@@ -173,11 +173,13 @@ class Client(Factories):
         if driver is None or not driver.process.is_current[0]:
             if self._closed:
                 raise client_is_closed()
+            refuse_leftover_job()
             driver = self._open(self._found)
         try:
             return driver, driver.local.caller
         except AttributeError:
             pass
+        refuse_leftover_job()  # its thread is new to each driver after its test
         return driver, driver.add_caller()
 
     @property

@@ -14,6 +14,7 @@ from zraft.client.holding.job_log import JobLog
 from zraft.client.sync.leases import END_TIMEOUT_S
 from zraft.client.sync.prefixes import Blocked, Wait
 from zraft.client.sync.requests import JOB_NAME
+from zraft.client.net.redirection import job_origin
 from zraft.client.net.threads import Process, make_event
 from zraft.errors import ControlError, RequestError
 
@@ -32,6 +33,7 @@ class LeaderJob:
         self._election = election
         self._client = election._client
         self._work = work
+        self._redirection = self._client._redirection
         self._log = JobLog(election._title)
         self._process = Process.current
         self._stopping = make_event()
@@ -41,8 +43,8 @@ class LeaderJob:
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._stop_at_exit = partial(self._stop, EXIT_TIMEOUT_S)
         atexit.register(self._stop_at_exit)
-        if self._client._redirection is not None:
-            self._client._redirection.jobs.callback(self._stop_at_exit)
+        if self._redirection is not None:
+            self._redirection.jobs.callback(self._stop_at_exit)
         self._thread.start()
 
     @property
@@ -94,6 +96,7 @@ class LeaderJob:
         self.stop()
 
     def _run(self) -> None:
+        job_origin.set(self._redirection)
         while True:
             error, is_lost = self._serve_term()
             if self._process is not Process.current:  # the work has forked, or this is a greenlet

@@ -22,7 +22,6 @@ from zraft.client.sync.caller import Caller
 from zraft.client.sync.stopping import stoppable
 from zraft.client.sync.watching import follow_changes
 from zraft.client.values.arguments import (
-    DEFAULT_TIMEOUT_S,
     ReadConsistency,
     ReadLevel,
     Text,
@@ -30,6 +29,7 @@ from zraft.client.values.arguments import (
     as_integer,
     as_natural,
     read_level,
+    rest_of,
     to_timeout_ms,
     to_ttl_ms,
 )
@@ -630,8 +630,7 @@ class KvClient:
                 left_s = max(1, ends_ms - clock.now_ms()) / 1000
                 found = self._read(query, decode_level_result, linearizable, left_s, at)
                 if found.level >= WITH_BULK:
-                    left_s = max(1, ends_ms - clock.now_ms()) / 1000
-                    return timeout if timeout is DEFAULT_TIMEOUT_S else left_s
+                    return rest_of(timeout, start_ms)
                 if clock.now_ms() + LEVEL_POLL_MS >= gives_up_ms:
                     break
                 self._caller.sleep(LEVEL_POLL_MS / 1000)

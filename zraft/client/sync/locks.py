@@ -14,6 +14,7 @@ from zraft.client.sync.prefixes import Wait
 from zraft.client.sync.waiter import WaitQueueEntry
 from zraft.client.holding.wait_queue import Participant
 from zraft.client.net.threads import Process
+from zraft.client.values.arguments import check_seconds
 from zraft.errors import LockBusy, LockLost
 from zraft.inputs.text import printable
 
@@ -134,6 +135,7 @@ def _wait_limit(blocking: bool, timeout: float | None, default: float | None) ->
         return 0
     if timeout is None:
         return default
+    check_seconds(timeout, "a timeout")
     if timeout < 0 and timeout != -1:
         raise ValueError(f"a timeout is at least 0, or -1 for no limit, not {timeout!r}")
     return None if timeout == -1 else timeout

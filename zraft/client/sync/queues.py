@@ -29,7 +29,7 @@ from zraft.client.sync.prefixes import Wait, Blocked, read_all
 from zraft.client.sync.requests import BaseClient
 from zraft.client.holding.keepalive import OUTAGES
 from zraft.client.holding.wait_queue import encoded, recipe_prefix, this_process
-from zraft.client.values.arguments import DEFAULT_TIMEOUT_S
+from zraft.client.values.arguments import rest_of
 from zraft.client.values.transactions import Branch
 from zraft.errors import ControlError, DecodeError, InvalidCommand, LockLost, TimedOut
 from zraft.inputs.text import printable
@@ -37,8 +37,6 @@ from zraft.machine.kv.commands import Set
 from zraft.machine.kv.results import KeyValue
 
 MAX_PRIORITY = (1 << 31) - 1
-MIN_TIMEOUT_S = 0.1  # for the write of a `put` whose read has used up the time
-LARGE_BYTES = 16_384  # from here on, that write keeps the default timeout, which allows slow links
 CANDIDATES = 8  # how many jobs a worker tries to claim before it reads the queue again
 ATTEMPTS_BEFORE_DEMOTION = 3  # then a job goes behind the others
 
@@ -127,9 +125,7 @@ class Queue:
         data = _encoded(value)
         timeout, began_ms = self._client.timeout if timeout is None else timeout, clock.now_ms()
         revision = (self._client.kv.entry(self._prefix, timeout=timeout)).revision
-        took_ms = clock.now_ms() - began_ms
-        if timeout is not DEFAULT_TIMEOUT_S or len(data) < LARGE_BYTES:
-            timeout = max(timeout - took_ms / 1000, min(timeout, MIN_TIMEOUT_S))
+        timeout = rest_of(timeout, began_ms)
         job_id = f"{MAX_PRIORITY - priority:08x}-{revision:016x}-{secrets.token_hex(8)}"
         self._client.once().kv.put(self._jobs + job_id.encode(), data, timeout=timeout)
         return job_id
@@ -254,7 +250,7 @@ class Queue:
 
 def _encoded(value: object) -> bytes:
     """Return a job's value as it is stored; TypeError if a worker could not decode it."""
-    data = msgspec.msgpack.encode(value)
+    data = msgspec.msgpack.encode(value, enc_hook=_plain_text)
     try:
         msgspec.msgpack.decode(data)
     except _UNDECODABLE as error:
@@ -262,6 +258,13 @@ def _encoded(value: object) -> bytes:
             f"a worker could not decode this job ({error}); keys of dicts must be plain values"
         ) from error
     return data
+
+
+def _plain_text(value: object) -> str:
+    """Convert a subclass of str, such as the result of a Django template."""
+    if not isinstance(value, str):
+        raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+    return str.__str__(value)
 
 
 def _keeps_failing(job: KeyValue) -> bool:

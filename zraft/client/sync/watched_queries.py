@@ -18,7 +18,7 @@ from zraft.client.sync.watching import GRACE_MS, RETRY_MS
 from zraft.client.engine.nodes import WATCH_MS
 from zraft.client.engine.timers import NEVER_MS
 from zraft.client.values.arguments import WatchOptions, to_timeout_ms
-from zraft.client.values.pickling import PickleGuard
+from zraft.client.values.pickling import PickleGuard, guarded
 from zraft.errors import Busy, InvalidCommand, RequestError, Unavailable, Unsupported
 from zraft.machine.apply import NO_CHANGES
 from zraft.machine.kv.refusals import NOT_A_COMMAND
@@ -78,7 +78,7 @@ def _watching(
         return values(encode_call(kind, method, *args, **kwargs))
 
     vars(watch)["__signature__"] = method.signature.python
-    return watch
+    return guarded(watch)
 
 
 def follow_query(

@@ -6,6 +6,7 @@ import math
 import operator
 from typing import Literal, NamedTuple, Protocol, SupportsFloat, SupportsIndex, TypedDict
 
+from zraft import clock
 from zraft.errors import ControlError, InvalidCommand
 from zraft.protocol.client import Consistency
 from zraft.protocol.entries import MAX_U64
@@ -17,6 +18,8 @@ ReadConsistency = Literal["linearizable", "lease", "stale"]
 MAX_STALENESS_S = 86_400
 MAX_TTL_S = 10**9
 MAX_TIMEOUT_S = 10**9  # for callers who want to wait forever
+MIN_REST_S = 0.1  # for a request whose call has used up its time
+LATE_S = 0.5  # an answer so long after a deadline shows that this was postponed
 _NUMBERS = (float, int)
 
 DEFAULT_TIMEOUT_S = 5.0
@@ -55,7 +58,7 @@ def as_natural(value: int, name: str) -> int:
     return number
 
 
-def _check_seconds(value: object, name: str) -> None:
+def check_seconds(value: object, name: str) -> None:
     if type(value) not in _NUMBERS and not isinstance(value, SupportsFloat):  # the latter is slow
         hint = "; pass its total_seconds()" if hasattr(value, "total_seconds") else ""
         raise TypeError(f"{name} is a number of seconds, not {type(value).__name__}{hint}")
@@ -127,7 +130,7 @@ def read_level(name: str, max_staleness: float | None = None) -> ReadLevel:
         )
     if max_staleness is None:
         return _LEVELS[name]
-    _check_seconds(max_staleness, "max_staleness")
+    check_seconds(max_staleness, "max_staleness")
     if name != "stale" or not 0 < max_staleness <= MAX_STALENESS_S:
         raise ControlError(
             f"max_staleness={max_staleness:g} is impossible",
@@ -137,12 +140,29 @@ def read_level(name: str, max_staleness: float | None = None) -> ReadLevel:
     return ReadLevel(Consistency.STALE, max(1, round(1000 * max_staleness)))
 
 
+class _RestOfDefault(float):
+    """What a call has left of the default timeout. Progress still extends it."""
+
+
+def rest_of(timeout: float, began_ms: int) -> float:
+    """Return the timeout for the next request of a call that began at `began_ms`."""
+    whole_s = to_timeout_ms(timeout) / 1000
+    left_s = whole_s - (clock.now_ms() - began_ms) / 1000
+    if left_s < -LATE_S:  # after a pause of this process, or behind a slow transfer
+        return timeout
+    left_s = max(left_s, min(whole_s, MIN_REST_S))
+    is_default = timeout is DEFAULT_TIMEOUT_S or type(timeout) is _RestOfDefault
+    return _RestOfDefault(left_s) if is_default else left_s
+
+
 def to_timeout_ms(timeout: float) -> int:
     """Return a timeout in milliseconds; ControlError for an invalid one."""
     if timeout is DEFAULT_TIMEOUT_S:
         return _DEFAULT_TIMEOUT_MS
     if type(timeout) not in _NUMBERS:
-        _check_seconds(timeout, "a timeout")
+        if type(timeout) is _RestOfDefault:
+            return IdleTimeout(1000 * timeout)
+        check_seconds(timeout, "a timeout")
     if not 0 <= timeout <= MAX_TIMEOUT_S:
         raise ControlError(
             f"a timeout of {timeout!r} seconds is impossible",
@@ -154,7 +174,7 @@ def to_timeout_ms(timeout: float) -> int:
 
 def to_ttl_ms(ttl: float) -> int:
     """Return a ttl in milliseconds, rounded up; ControlError for 0 and other invalid ones."""
-    _check_seconds(ttl, "ttl")
+    check_seconds(ttl, "ttl")
     if not 0 < ttl <= MAX_TTL_S:
         raise ControlError(
             f"a ttl of {ttl!r} seconds is impossible; nothing was sent",

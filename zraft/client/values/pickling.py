@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from copy import deepcopy
+from functools import WRAPPER_ASSIGNMENTS, partial
 from pickle import PicklingError
+from types import FunctionType, MethodType
 from typing import Any, NoReturn
 
 
@@ -29,6 +31,37 @@ class PickleGuard:
         if not self._can_deepcopy():
             raise _refusal(f"{self._name} cannot be deep-copied")
         return PickleGuard(self._name, deepcopy(self._can_deepcopy, memo))  # a method of the copy
+
+
+class _Method(partial[Any]):
+    """A function cannot say why it is not pickled. `inspect` sees through a partial."""
+
+    def __reduce__(self) -> NoReturn:
+        raise _refusal(f"the remote method {self.func.__qualname__} cannot be pickled")
+
+    def __copy__(self) -> _Method:
+        return self
+
+    def __deepcopy__(self, memo: object) -> _Method:
+        return self
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.func, name)  # frameworks read `__code__` and `__globals__`
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        return self if instance is None else MethodType(self, instance)
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        return FunctionType  # as up to 0.6.0, for `inspect.isfunction` and `mock.create_autospec`
+
+
+def guarded(method: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a method of a proxy or watcher that acts as the function does, except in pickle."""
+    wrapper = _Method(method)
+    vars(wrapper).update({name: getattr(method, name) for name in WRAPPER_ASSIGNMENTS})
+    vars(wrapper).update(vars(method))
+    return wrapper
 
 
 def _refusal(what: str) -> NotCopyableError:

@@ -7,10 +7,11 @@ import pytest
 from tests.support.kv_store import Store
 from zraft import InvalidCommand, KvClient, TooLargeError
 from zraft.client.sync.proxies import request_for
-from zraft.client.values.arguments import DEFAULT_TIMEOUT_S
+from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, to_timeout_ms
 from zraft.client.values.results import CallResult
 from zraft.machine.kv.commands import encode_put
 from zraft.protocol.client import Consistency
+from zraft.transport.deadlines import IdleTimeout
 
 LARGE = bytes(1536 << 10)
 OLD_LIMIT = 1020 << 10
@@ -66,7 +67,7 @@ def test_a_large_write_keeps_the_default_timeout_which_progress_extends():
     caller = Caller(5)
     caller.timeout = DEFAULT_TIMEOUT_S
     KvClient(caller).put("k", LARGE)
-    assert caller.write_timeout is DEFAULT_TIMEOUT_S
+    assert type(to_timeout_ms(caller.write_timeout)) is IdleTimeout
 
 
 def test_a_large_write_waits_for_a_new_cluster_to_raise_its_level():

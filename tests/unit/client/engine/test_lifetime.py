@@ -235,7 +235,14 @@ def test_a_managed_session_is_left_alone_after_an_unknown_outcome():
     run_out(shell)
     assert isinstance(shell.result(), OutcomeUnknown)
     shell.submit(session=session)
-    assert [request.session for _, request in open_session(shell, 8)] == [8]
+    (key, opening), write = shell.turn()
+    assert (write[1].session, write[1].ack_below) == (7, 1), "it does not wait for the successor"
+    shell.answer(write)
+    assert shell.core.outstanding == 0, "or a loop around `client.wait()` would never end"
+    opened = Reply(opening.request_id, Code.OK, key, 1, 8, key, pack([60_000]))
+    shell.core.on_replies(key, CLUSTER, [opened], shell.now_ms)
+    shell.submit(session=session)
+    assert [request.session for _, request in shell.turn()] == [8]
 
 
 def test_a_restart_repeats_only_what_may_be_repeated():

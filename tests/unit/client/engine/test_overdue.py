@@ -82,7 +82,9 @@ def test_a_refused_idempotent_write_does_not_claim_that_nothing_changed():
     shell = Shell()
     shell.answer(attempts(shell, 2, idempotent=True)[1], Code.INVALID)
     assert shell.turn(2000) == []
-    assert "may have been applied" in str(shell.result())
+    error = shell.result()
+    assert "may have been applied" in str(error)
+    assert error.maybe_applied
 
 
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)])
@@ -174,3 +176,19 @@ def test_a_subscription_moves_by_its_own_timer_and_leaves_no_attempt_behind():
     ((second, _),) = shell.turn(1)
     assert second != first
     assert not shell.core.nodes[first].is_awaited
+
+
+def test_one_unknown_outcome_does_not_make_each_later_write_wait_for_two_commits():
+    shell, session, outcomes = Shell(), ClientSession(is_managed=True), []
+    commits = {}
+    for _ in range(4):
+        shell.submit(timeout_ms=5000, session=session)
+        while shell.core.outstanding:
+            sent = shell.turn(100)
+            commits[shell.now_ms + 3000] = sent
+            for key, request in commits.pop(shell.now_ms, ()):
+                reply = Reply(request.request_id, Code.OK, key, 1, shell.now_ms, 1, pack([60_000]))
+                shell.core.on_replies(key, CLUSTER, [reply], shell.now_ms)
+        outcomes.append(type(shell.result()))
+    assert outcomes == [OutcomeUnknown, Reply, Reply, Reply]
+    assert not session.unknown, "it was replaced meanwhile"

@@ -3,9 +3,10 @@
 import pytest
 
 from tests.support.client_shell import READ, STALE, Shell
+from zraft import clock
 from zraft.client.engine.nodes import SILENCE_MS
-from zraft.client.engine.transfers import LOOK_MS
-from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, to_timeout_ms
+from zraft.client.engine.transfers import IDLE_MS, LOOK_MS
+from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, rest_of, to_timeout_ms
 from zraft.errors import ZraftError
 from zraft.protocol.client import Consistency, Reply
 from zraft.transport.pacing import transfer_ms
@@ -155,3 +156,25 @@ def test_a_request_that_a_pipeline_overtakes_is_repeated_on_time():
         assert shell.turn(1) == []
         shell.answer(sent)
     assert len(shell.turn(1)) == 1
+
+
+@pytest.mark.parametrize(
+    ("link", "used_ms", "goes_on"),
+    [("stopped", 4000, False), ("advancing", 4000, True), ("advanced", 4950, True)],
+)
+def test_the_rest_of_a_default_timeout_is_extended_only_by_progress(
+    monkeypatch, link, used_ms, goes_on
+):
+    assert IDLE_MS == DEFAULT_MS
+    monkeypatch.setattr(clock, "now_ms", lambda: used_ms)
+    shell = SlowShell(acked=100 * (link == "advancing"), unsent_bytes=1)
+    shell.now_ms += 60_000
+    if link == "advanced":
+        shell.core.nodes.ring[0].progress_ms = shell.now_ms
+    shell.submit(timeout_ms=to_timeout_ms(rest_of(DEFAULT_TIMEOUT_S, 0)), body=LARGE)
+    shell.run_for(3000)
+    assert shell.core.outstanding == goes_on
+
+
+def test_a_call_that_was_paused_past_its_deadline_has_time_for_its_next_request():
+    assert rest_of(2, clock.now_ms() - 60_000) == 2

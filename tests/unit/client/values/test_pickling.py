@@ -2,6 +2,7 @@
 
 import asyncio
 import copy
+import inspect
 import pickle
 
 import pytest
@@ -39,6 +40,8 @@ def test_pickling_says_what_to_do_instead(client, caught):
         (client.kv.get, "a zraft client"),
         (client.proxy(Tally), "a proxy of Tally"),
         (client.watch(Tally), "a watcher of Tally"),
+        (client.proxy(Tally).get, "the remote method Tally.get"),
+        (client.watch(Tally).get, "the remote method Tally.get"),
     ):
         with pytest.raises(caught, match=f"{name} cannot be pickled{ADVICE}"):
             pickle.dumps(value)
@@ -64,3 +67,12 @@ def test_an_async_client_has_a_deep_copy_until_it_is_used(endpoint):
         await unused.close()
 
     asyncio.run(run())
+
+
+def test_frameworks_take_the_method_of_a_proxy_for_a_function(client):
+    method = client.proxy(Tally).get
+    assert inspect.isfunction(method)
+    assert inspect.iscoroutinefunction(method) == isinstance(client, zraft.AsyncClient)
+    assert (method.__name__, method.__module__) == ("get", __name__)
+    assert copy.copy(method) is method
+    assert not inspect.signature(method).parameters
