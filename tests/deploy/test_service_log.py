@@ -140,3 +140,14 @@ def test_a_full_or_closed_stderr_stops_neither_start_nor_work_nor_exit(redirecti
                 assert service.wait(WAIT_MS / 1000) == 0
             finally:
                 service.kill()
+
+
+def test_a_traceback_names_its_cluster_like_any_other_line(tmp_path):
+    path = tmp_path / "n1" / "err"
+    path.parent.mkdir()
+    path.touch()
+    with ends_of(os.pipe) as (reader, fd), contextlib.closing(ServiceLog(tmp_path, fd=fd)) as log:
+        log.copy()
+        path.write_text("Traceback\n")
+        (line,) = read_all(log, reader)
+    assert (line["cluster"], line["node"], line["msg"]) == (tmp_path.name, "n1", "Traceback")

@@ -373,6 +373,7 @@ class NodeProcess:
         prepare_socket_directory(Path(plan.cluster.socket_dir))  # reading the log took a while
         clients = self._make_clients(context, poller, links, garbage)
         self._book.attach(raft, peers, bulk)
+        telemetry.label = self._book.name_of
         machine = plan.machine
         server = self._make_server(durable, peers, bulk, clients)
         server.routing.witnessed.links = links

@@ -20,6 +20,7 @@ still finds it.
 This module only computes paths; the supervisor creates the directories.
 """
 
+import contextlib
 import hashlib
 import json
 import os
@@ -413,11 +414,7 @@ def read_cluster_file(directory: Path) -> ClusterFile:
     except StorageError as error:
         if not isinstance(error.__cause__, FileNotFoundError | NotADirectoryError):
             raise
-        raise NotRunning(
-            f'no cluster "{directory.name}"',
-            why=f"{path} does not exist",
-            try_=(f"zraft cluster up -n 5 -C {directory.name}", "zraft cluster list"),
-        ) from None
+        raise _no_cluster(path) from None
     try:
         fields = tomllib.loads(text)
         if isinstance(fields.get("format"), int) and fields["format"] > NEWEST_FORMAT:
@@ -439,6 +436,18 @@ def read_cluster_file(directory: Path) -> ClusterFile:
     for section, values in cluster.settings.items():
         values.update({key: joined_if_list(f"{section}.{key}", values[key]) for key in values})
     return cluster
+
+
+def _no_cluster(path: Path) -> NotRunning:
+    """Return the error for a missing cluster file. A user who named none may mean another one."""
+    name = path.parent.name
+    tries = [f"zraft cluster up -n 5 -C {name}", "zraft cluster list"]
+    if name == DEFAULT_CLUSTER:
+        with contextlib.suppress(OSError):
+            found = (file.parent.name for file in path.parent.parent.glob(f"*/{path.name}"))
+            others = sorted(filter(_NAME.fullmatch, found))[:3]
+            tries[:0] = (f"export ZRAFT_CLUSTER={one}    if you mean that one" for one in others)
+    return NotRunning(f'no cluster "{name}"', why=f"{path} does not exist", try_=tuple(tries))
 
 
 def render_cluster_file(cluster: ClusterFile) -> str:

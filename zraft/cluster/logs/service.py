@@ -97,7 +97,10 @@ class ServiceLog:
         with contextlib.suppress(OSError):  # a disk that fails must not end the supervisor
             lines.extend(self._new_lines())
         for line in sorted(lines, key=lambda line: str(line.fields.get("ts"))):
-            self._add(line.fields, line.raw)
+            raw = line.raw
+            if line.fields.get("event") == "stderr":  # plain text, which names no cluster
+                raw = msgspec.json.encode({**line.fields, "cluster": self._link.name})
+            self._add(line.fields, raw)
         if self._queue.flush() and self._has_skipped:
             self._has_skipped = False
             self.emit("host.lines_skipped")

@@ -133,7 +133,11 @@ class AddressBook:
 
     def name_of(self, member: MemberId) -> str:
         """Return a member's name, or its id in hex digits if the name is not known."""
-        return self.names.get(member) or f"{member:016x}"
+        if name := self.names.get(member):
+            return name
+        # A sole voter commits and reports a new member before `on_turn` has seen it.
+        newest = {info.member_id: info.name for info in self._raft.configuration.members}
+        return newest.get(member) or f"{member:016x}"
 
     def id_of(self, name: str) -> MemberId | None:
         """Return the member with this name in the newest configuration, otherwise in the file."""

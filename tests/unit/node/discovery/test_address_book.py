@@ -82,3 +82,13 @@ def test_nobody_connects_to_a_member_without_a_key(tmp_path: Path) -> None:
     add = ChangeSpec(kind="add", name="n9", member_id="9", address=N9.address)
     with pytest.raises(ControlError, match="not both"):
         MemberHandler(server.raft, server.replica, book).change(ChangeMembers(changes=[add]), 0)
+
+
+def test_a_new_member_has_its_name_before_the_turn_ends(tmp_path: Path) -> None:
+    bench = ServerBench(1)
+    book = AddressBook(tmp_path, CLUSTER, {}, 1)
+    raft = bench.servers[1].raft
+    book.attach(raft, cast("PeerSockets", Lanes()), cast("BulkSockets", Lanes()))
+    bench.run_for(1_000)
+    raft.change_members([MemberChange(ChangeKind.ADD_LEARNER, N9)], now_ms=bench.now_ms)
+    assert (book.name_of(9), book.name_of(8)) == ("n9", "0000000000000008")

@@ -114,3 +114,14 @@ def test_a_refused_up_leaves_no_key_of_a_hosts_file(home, capsys, flags):
     assert main(["cluster", "up", "--hosts", "hosts.toml", "--host", "127.0.0.1", *flags]) != 0
     assert flags[1] in capsys.readouterr().err
     assert os.listdir(home / "state") == []
+
+
+def test_a_command_without_a_name_points_at_the_installed_cluster(
+    home: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A new cluster on the laptop would take the writes that are meant for the real one."""
+    assert main(["kv", "get", "a"]) == 3
+    assert "try: zraft cluster up" in capsys.readouterr().err
+    assert main(["cluster", "use", "prod.zraft"]) == 0
+    assert main(["kv", "get", "a"]) == 3
+    assert "try: export ZRAFT_CLUSTER=prod " in capsys.readouterr().err
