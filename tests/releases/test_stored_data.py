@@ -110,6 +110,16 @@ class TodaysUser(User):
 
 def json_keys(user):
     _, *documents = user.documents(["cluster wait --for converged", *DOCUMENTS])
+
+    # Status lists only the hashes of one index, and an entry may have come since the wait.
+    def at_one_index(status):
+        return status if len({node.get("applied") for node in status["nodes"]}) == 1 else None
+
+    documents[0] = at_one_index(documents[0]) or wait_until(
+        "all are at one index",
+        lambda: at_one_index(user.zraft("cluster status")),
+        timeout_ms=30_000,
+    )
     pairs = zip(documents, DOCUMENTS, strict=True)
     return {path for document, line in pairs for path in key_paths(document, line)}
 
