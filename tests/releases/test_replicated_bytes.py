@@ -117,7 +117,11 @@ def test_the_logs_raise_each_exception_and_evict_a_session():
     def applied(machine):
         return replay.replay(machine, level, logs[machine])["applied"][1:]
 
-    for name in ERRORS:
+    never_results = {"StateFilesError", "UnusableStateError"}  # they stop the node
+    for name in sorted(never_results):
+        with pytest.raises(TYPES[name]):
+            applied(f"raising {name}")
+    for name in sorted({*ERRORS} - never_results):
         assert applied(f"raising {name}")[0][1].endswith((name.encode(), b"no"))
         assert name.encode() in applied(f"shop {name}")[0][1]
     assert b"NotFound" in applied("beside NotFound")[0][1]
