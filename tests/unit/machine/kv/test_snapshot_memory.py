@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 import tracemalloc
 from itertools import pairwise
@@ -19,6 +20,7 @@ KEYS = 1_000
 
 @pytest.fixture
 def used_bytes():
+    gc.collect()  # empties Python's free lists: tuples taken from them would not be counted
     tracemalloc.start()
     yield lambda: tracemalloc.get_traced_memory()[0]
     tracemalloc.stop()
@@ -76,10 +78,11 @@ def test_a_restore_adds_little_memory_if_few_keys_changed(value_bytes, share, us
     assert follower.kv._keys is not old
 
 
+@pytest.mark.slow
 def test_a_store_is_no_larger_after_a_restart(used_bytes):
     store, restarted = Store(), Store()
     empty_bytes = used_bytes()
-    write(store, range(KEYS), 10)
+    write(store, range(10 * KEYS), 10)
     state_bytes = used_bytes() - empty_bytes
     restarted.kv.restore(store.kv.snapshot())
     assert used_bytes() - empty_bytes - state_bytes < 1.05 * state_bytes
