@@ -125,13 +125,14 @@ def start(machine, level):
     return Replica(hosted), encode_class_version(NEWEST if is_0_4 else level, version)
 
 
-def replay(machine, level, log):
+def replay(machine, level, log, first=None):
     """Return the entry that raises the level, each entry's result and digest, and the snapshot.
 
-    The entries of `log` have the indices from 2 on.
+    The entries of `log` have the indices from 2 on. `first` is entry 1, if another leader wrote it.
     """
     replica, body = start(machine, level)
-    first = pack([LEVEL_ENTRY, 1, 0, 0, 0, 0, body] if level > 1 else [2, 1, 0, 0, 0, 0, b""])
+    if first is None:
+        first = pack([LEVEL_ENTRY, 1, 0, 0, 0, 0, body] if level > 1 else [2, 1, 0, 0, 0, 0, b""])
     applied = []
     for index, payload in enumerate([first, *log], 1):
         outcome = replica.apply(index, payload)

@@ -12,7 +12,7 @@ from tests.releases.programs import RELEASES, python, unpack
 from tests.support.kv_commands import draw
 from zraft.core.model import EntryType
 from zraft.machine.objects.addressed import encode_addressed
-from zraft.machine.objects.calls import encode_call
+from zraft.machine.objects.calls import RETURNED, encode_call
 from zraft.machine.objects.values import MISFITS, Codec
 from zraft.machine.session_ops import SessionLimits, encode_open
 from zraft.protocol.client import Code
@@ -33,6 +33,10 @@ RAISED = (
     "(_ for _ in ()).throw(new(E))",  # not by a `raise`, so its arguments are left out
 )
 """Expressions for what a command raises, for each exception `E` of zraft."""
+
+FAULT = zraft.FaultView(kind="drop", links=[("n1", "n2")], id="f1", age_ms=1, left_ms=None, hits=2)
+GROWN = {("0.5.0", "holder FaultView")}
+"""Types that have grown since a release: today's leader would log another schema for them."""
 
 FIELDS = ("self.stock", "self.tags", "self.queue", "self.order.tags", "self.order.sizes")
 SEEN = (
@@ -61,6 +65,11 @@ def calls(name, **arguments):
 
 def failing(codes):
     return [body for code in codes for body in calls("fail", code=code)]
+
+
+def holding(value):
+    holder = replay.holder(type(value).__name__)
+    return entry(encode_call(holder, holder.hold, value=value))
 
 
 def crowded():
@@ -93,7 +102,7 @@ def logs_at(level):
         logs["crowded NotFound"] = crowded()
     if level >= replay.WITH_SCHEMA:
         logs |= {f"holder {name}": [] for name, kind in TYPES.items() if is_data(kind)}
-        del logs["holder FaultView"]  # it grows with each kind of fault, as UPGRADING.md says
+        logs["holder FaultView"] = [holding(FAULT)]
     if level >= replay.WITH_OBJECTS:
         logs["beside NotFound"] = [entry(encode_addressed("Shop", one)) for one in failing(RAISED)]
     return logs
@@ -107,7 +116,8 @@ def test_the_same_entries_give_the_same_results_digests_and_snapshots(release, t
     assert version == release.version
     assert {name.split()[0] for name in reports} == {name.split()[0] for name in logs}
     for machine, old in reports.items():
-        assert replay.replay(machine, release.level, logs[machine]) == old, machine
+        first = old["level"] if (version, machine) in GROWN else None
+        assert replay.replay(machine, release.level, logs[machine], first) == old, machine
 
 
 def test_the_logs_raise_each_exception_and_evict_a_session():
@@ -125,4 +135,5 @@ def test_the_logs_raise_each_exception_and_evict_a_session():
         assert applied(f"raising {name}")[0][1].endswith((name.encode(), b"no"))
         assert name.encode() in applied(f"shop {name}")[0][1]
     assert b"NotFound" in applied("beside NotFound")[0][1]
+    assert applied("holder FaultView")[0][:2] == [Code.OK, pack([RETURNED, None])]
     assert Code.SESSION_EXPIRED in [code for code, _, _ in applied("crowded NotFound")]

@@ -196,8 +196,25 @@ def find_change(recorded: list[Node], own: list[Node]) -> str | None:
     return None
 
 
+def _literal(words: str) -> str:
+    return _kind(inspect.LiteralType(tuple(words.split())))
+
+
+_FIRST_FAULT_KINDS = (
+    "partition isolate one-way drop delay duplicate reorder corrupt"
+    " disk-slow disk-full disk-error disk-rot track-writes clock"
+)
+_CALL_FAULT_KINDS = "lose-reply lose-request late-reply expire compact-watch cut-watch outage"
+_GROWN_FAULT_KINDS = (
+    _literal(_FIRST_FAULT_KINDS),
+    _literal(f"{_FIRST_FAULT_KINDS} {_CALL_FAULT_KINDS}"),
+)
+"""`FaultView.kind` as 0.5.0 recorded it, and since 0.6.0. The owner of a class that stores that
+type cannot undo the change, so the new kinds are accepted as new members of an enum are."""
+
+
 def _change(old: Node, new: Node) -> str | None:
-    if old.kind != new.kind:
+    if old.kind != new.kind and (old.kind, new.kind) != _GROWN_FAULT_KINDS:
         return f"it was {old.kind}, and is now {new.kind}"
     added = [label for label in new.parts if label not in old.parts]
     for label, part in old.parts.items():
