@@ -39,10 +39,9 @@ from zraft.errors import (
     say_last_words,
 )
 from zraft.events.preload import preload_structlog
-from zraft.storage.directory import LOCK_FILE
 from zraft.storage.files import PRIVATE_FILE
 from zraft.storage.private import disk_errors
-from zraft.system.locks import lock_holder, take_flock
+from zraft.system.locks import LOCK_FILE, lock_holder, take_flock
 from zraft.system.processes import open_pidfd
 from zraft.system.signals import reset_inherited
 from zraft.transport.control import failure_of

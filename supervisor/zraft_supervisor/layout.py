@@ -25,9 +25,10 @@ from zraft.cluster.provision.container import is_own_volume
 from zraft.cluster.provision.rekey_files import remove_staged
 from zraft.cluster.supervisors.record import LockFile, supervisor_dir
 from zraft.errors import ControlError, NotRunning, StorageError, ZraftError
-from zraft.storage.directory import BOOT_FILE, LOCK_FILE, MEMBER_FILE, WAL_DIRECTORY, open_member
+from zraft.storage.directory import BOOT_FILE, MEMBER_FILE, WAL_DIRECTORY, open_member
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, write_new_file
 from zraft.storage.private import disk_errors, make_private, not_private, sync_names
+from zraft.system.locks import LOCK_FILE
 from zraft.system.procfs import volatile_kind
 from zraft.topology.addresses import ENDPOINT_KINDS, KNOWN_FILE, WEB_FILE
 from zraft.topology.hostnames import NAMES_FILE

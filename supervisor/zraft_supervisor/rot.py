@@ -21,7 +21,6 @@ from zraft.protocol.node import FaultRule
 from zraft.protocol.supervisor import FlippedBit, HeldFault, RotFile, RottingFile
 from zraft.storage.directory import SNAPSHOT_DIRECTORY, WAL_DIRECTORY, lock
 from zraft.storage.files import OS_FILES, DiskStep, replace_file
-from zraft.storage.snapshots.format import parse_snapshot_name
 
 RECORD = "rot.json"
 SECTOR_BYTES = 512
@@ -142,6 +141,8 @@ def _log_sizes(directory: Path) -> dict[Path, int]:
 
 
 def _snapshot_size(directory: Path) -> dict[Path, int]:
+    from zraft.storage.snapshots.format import parse_snapshot_name  # likewise
+
     paths = (directory / SNAPSHOT_DIRECTORY).glob("*")
     found = sorted((key, path) for path in paths if (key := parse_snapshot_name(path.name)))
     return {path: path.stat().st_size for _, path in found[-1:]}

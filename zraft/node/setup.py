@@ -10,8 +10,8 @@ import contextlib
 import os
 import stat
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -38,8 +38,7 @@ WINDOW_BYTES = 8 << 20
 """How much of the applied log stays in memory. A follower that lags more is served from disk."""
 
 
-@dataclass(frozen=True, slots=True)
-class NodePlan:
+class NodePlan(NamedTuple):
     """A node's validated start-up parameters."""
 
     name: str

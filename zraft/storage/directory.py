@@ -61,12 +61,11 @@ from zraft.storage.files import (
 from zraft.storage.mark import MARK_FILE, lost_data, read_mark
 from zraft.storage.wal import Wal
 from zraft.storage.watermarks import WATERMARK_FILE
-from zraft.system.locks import lock_holder, take_flock
+from zraft.system.locks import LOCK_FILE, lock_holder, take_flock
 
 FORMAT = 1
 MEMBER_FILE = "member.json"
 BOOT_FILE = "boot.json"
-LOCK_FILE = "lock"
 WAL_DIRECTORY = "wal"
 SNAPSHOT_DIRECTORY = "snap"
 _REMEDIES = (

@@ -12,6 +12,8 @@ from pathlib import Path
 
 from zraft.system import IS_LINUX, processes, procfs
 
+LOCK_FILE = "lock"  # in the directory of a node, a gateway or a supervisor
+
 
 def take_flock(fd: int, path: Path) -> None:
     """Lock the file that is open as `fd`, without waiting. Closing `fd` releases the lock.

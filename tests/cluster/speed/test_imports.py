@@ -46,6 +46,12 @@ def test_a_plain_command(live):
     check_imports(report, "zraft.client.sync.kv", f"{NEVER} {CLASSES} {others}")
 
 
+def test_a_command_that_starts_a_cluster(live):
+    report = Shell(live).run("cluster", "up").stderr.decode()
+    others = "psutil structlog zraft.client zraft.core.raft zraft.node zraft.storage.wal"
+    check_imports(report, "zraft.cluster.control", f"{NEVER} {CLASSES} {others}")
+
+
 def test_a_supervisor():
     words = [sys.executable, "-X", "importtime", "-c", "import zraft_supervisor.__main__"]
     report = subprocess.run(words, capture_output=True, text=True, check=True).stderr

@@ -19,9 +19,8 @@ from zraft.inputs.settings import TLS_FILES
 from zraft.inputs.text import install_hint, quoted
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import GatewayRow, ProcessState
-from zraft.storage.directory import LOCK_FILE
 from zraft.system import processes
-from zraft.system.locks import lock_holder
+from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.system.procfs import ProcessStat
 from zraft.topology.addresses import host_and_port
 from zraft.topology.hostnames import is_hostname

@@ -43,7 +43,6 @@ from zraft.protocol.supervisor import (
     MemberRequest,
     ReplaceMember,
 )
-from zraft.storage.directory import new_id
 from zraft.storage.files import OS_FILES, replace_file, sync_directory
 from zraft.topology.paths import REPLACING_PREFIX
 from zraft.transport.control import error_of
@@ -219,7 +218,7 @@ class MembershipOperation:
                 why=f"it is a {'learner' if learner else 'voter'} of cluster {file.name}",
                 try_="zraft node add    (takes the first free name)",
             )
-        member_id = known.member_id if known is not None else f"{new_id():016x}"
+        member_id = known.member_id if known is not None else _new_member_id()
         reply = self._ask(
             AddMember(member_id=member_id, name=name, timeout_ms=self._deadline.left_ms)
         )
@@ -449,7 +448,7 @@ class MembershipOperation:
     def _successor_id(self, name: str, old: str, current: str) -> str:
         """Return a new id, or the one that an interrupted call has recorded on this host."""
         if old == current or self._owner is not None:
-            return f"{new_id():016x}"
+            return _new_member_id()
         if all(former.member_id != old for former in self._cluster.file.former):
             raise Conflict(
                 f'"{name}" is now a different member; nothing was done',
@@ -647,3 +646,9 @@ def progress_text(event: MemberEvent) -> str:
     if event.last is None:
         return "holds nothing yet"
     return f"has reached index {event.match or 0} of {event.last}"
+
+
+def _new_member_id() -> str:
+    from zraft.storage.directory import new_id  # with it comes the log, which no command needs
+
+    return f"{new_id():016x}"

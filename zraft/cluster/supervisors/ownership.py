@@ -16,9 +16,8 @@ import msgspec
 from zraft.errors import ContradictedError
 from zraft.protocol.node import PowerLoss
 from zraft.protocol.supervisor import LastExit
-from zraft.storage.directory import LOCK_FILE
 from zraft.system import processes
-from zraft.system.locks import lock_holder
+from zraft.system.locks import LOCK_FILE, lock_holder
 
 T = TypeVar("T")
 

@@ -20,9 +20,8 @@ from zraft.cluster.supervisors.ownership import Owner, find_owner, last_exit_not
 from zraft.config import Config
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
 from zraft.protocol.supervisor import NodeRecord, NodeRow, ProcessState, StateFile
-from zraft.storage.directory import LOCK_FILE
 from zraft.system import processes
-from zraft.system.locks import lock_holder
+from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.system.memory import memory_limits
 from zraft.topology.paths import ClusterFile
 

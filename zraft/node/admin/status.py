@@ -6,9 +6,8 @@ reported as the host's CLOCK_MONOTONIC, which all its processes share.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
 
@@ -33,8 +32,7 @@ class CounterSource(Protocol):
     def counters(self) -> Mapping[str, int]: ...
 
 
-@dataclass(frozen=True, slots=True)
-class StatusSources:
+class StatusSources(NamedTuple):
     """The objects from which `node_status` reads."""
 
     whoami: WhoamiReply

@@ -204,10 +204,10 @@ def find_survivors(directories: Sequence[Path]) -> list[Survivor]:
     """
     from zraft.cli.commands.snapshot import newest_snapshot
     from zraft.storage.audit import audit_member, newest_whole_snapshot
-    from zraft.storage.directory import LOCK_FILE, has_stale_marks, open_member
+    from zraft.storage.directory import has_stale_marks, open_member
     from zraft.storage.survivors import Survivor
     from zraft.storage.watermarks import WatermarkFile
-    from zraft.system.locks import lock_holder
+    from zraft.system.locks import LOCK_FILE, lock_holder
 
     found: dict[int, Survivor] = {}
     paths = _member_directories(directories)

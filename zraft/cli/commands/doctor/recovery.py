@@ -34,9 +34,8 @@ from zraft.errors import Conflict, ControlError, LockedError, NotRunning, ZraftE
 from zraft.inputs.text import quoted
 from zraft.protocol.entries import decode_entry
 from zraft.storage.backups import BackupOrigin
-from zraft.storage.directory import LOCK_FILE
 from zraft.storage.survivors import Survivor, SurvivorComparison, compare
-from zraft.system.locks import lock_holder
+from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.topology.paths import (
     ClusterFile,
     check_cluster_name,
