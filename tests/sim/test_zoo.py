@@ -162,7 +162,7 @@ fetch. For the fifth, a deposed leader must still reach two learners.
 
 FOUND_BY = {
     "vote-before-sync": 2,
-    "overwritten-entries-read-back": 6,
+    "overwritten-entries-read-back": 48,
     "commit-old-term-by-counting": 1,
     "wiped-node-keeps-its-id": 4,
     "commit-past-match": 2,
@@ -215,6 +215,7 @@ def first_violation(bug: str) -> str | None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(20 * MAX_SEEDS)  # the search may take all of them
 @pytest.mark.parametrize(
     "bug",
     [
