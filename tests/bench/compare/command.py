@@ -52,6 +52,7 @@ class Part(NamedTuple):
 
 
 PARTS = {
+    "headlines": Part(rates.headlines, rounds=9),
     "peers": Part(rates.peers),
     "gateway": Part(gateway.gateway),
     "users": Part(users.users),
@@ -180,7 +181,7 @@ def pages(directory: Path) -> dict[Path, str]:
         texts[directory / DATA / f"{part}.svg"] = page.picture(part, results[part])
     if directory.samefile(ROOT / "docs"):
         readme = ROOT / "README.md"
-        table = page.headlines(results["peers"], results["gateway"], results["failover"])
+        table = page.headlines(results["headlines"].samples)
         texts[readme] = page.filled(readme.read_text("utf-8"), {"headlines": table})
     return texts
 

@@ -40,7 +40,9 @@ HEADLINES = {
 def section(part: str, result: Result) -> str:
     """Return the medians of one part, and how they were measured."""
     blocks = []
-    if result.samples:
+    if part == "headlines" and result.samples:
+        blocks.append(headlines(result.samples))
+    elif result.samples:
         blocks.append((_relative if part in RELATIVE else _absolute)(part, result.samples))
     if result.times_ms:
         blocks.append(_times(result.times_ms))
@@ -51,23 +53,16 @@ def section(part: str, result: Result) -> str:
     return "\n\n".join(blocks)
 
 
-def headlines(peers: Result, gateway: Result, failover: Result) -> str:
-    """Return the README's figures. Each rate is compared with etcd's in the same rounds."""
-
-    def cell(contenders: Mapping[str, Sequence[Sample]]) -> str:
-        rates = _values(contenders, "per_s")
-        text = figure(median(rates["zraft"]))
-        if "etcd" not in rates:
-            return text
-        return f"{text} ({median(_ratios(rates['zraft'], rates['etcd'])):.2f} × etcd)"
-
-    rows = [
-        [text, cell(peers.samples[load]), cell(gateway.samples[load])]
-        for load, text in HEADLINES.items()
-    ]
-    table = _table(["per second", "with zraft's client", "through the etcd gateway"], rows)
-    idle_ms = figure(median(failover.times_ms["idle"]))
-    return f"{table}\n\nAfter `kill -9` of an idle leader, writes resume in {idle_ms} ms (median)."
+def headlines(samples: Samples) -> str:
+    """Return the README's table: rates, each with its ratio to etcd's in the same rounds."""
+    names = [name for name in next(iter(samples.values())) if name != "etcd"]
+    rows = []
+    for load, text in HEADLINES.items():
+        rates = _values(samples[load], "per_s")
+        ratios = {name: median(_ratios(rates[name], rates["etcd"])) for name in names}
+        cells = [f"{figure(median(rates[name]))} ({ratios[name]:.2f} × etcd)" for name in names]
+        rows.append([text, *cells, figure(median(rates["etcd"]))])
+    return _table(["per second", *names, "etcd"], rows)
 
 
 def picture(part: str, result: Result) -> str:

@@ -21,7 +21,7 @@ from tests.bench.compare.contenders import (
     zraft,
 )
 from tests.bench.compare.rounds import Entrant, Plan, Result, alternate, reads, writes
-from tests.bench.compare.servers import start_etcd
+from tests.bench.compare.servers import start_etcd, start_zraft
 from tests.bench.place import Place, open_place
 from tests.cluster.harness import STEADY
 from zraft.bench.generator import Load
@@ -87,6 +87,20 @@ def _with_peers(
     ]
     tell("\n".join(notes))
     return replace(alternate(plan, entrants), notes=notes)
+
+
+def headlines(plan: Plan) -> Result:
+    """The README's figures: both ways into zraft, and etcd, in the same rounds."""
+    if not (installed := versions("etcd", "h2load")):
+        return Result(notes=[f"{h2load.MISSING}."])
+    contenders: dict[str, Contender] = {
+        "zraft's client": zraft,
+        "etcd": partial(gateway.contender, start_etcd),
+        "zraft's etcd gateway": partial(gateway.contender, start_zraft),
+    }
+    loads = writes(1, 64) | reads(1)
+    result = alternate(plan, [(name, one, loads) for name, one in contenders.items()])
+    return replace(result, notes=[f"{installed}."])
 
 
 def peers(plan: Plan) -> Result:

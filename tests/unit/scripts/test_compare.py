@@ -26,6 +26,13 @@ def test_a_ratio_compares_the_contenders_round_by_round() -> None:
     assert "| load | zraft | 2.00 (0.50–3.00) | 30 |" in table
 
 
+def test_the_headlines_compare_each_contender_with_etcd_of_the_same_round() -> None:
+    (found,) = rates(client=[20, 30, 40], etcd=[10, 10, 80], gateway=[5, 5, 5]).samples.values()
+    lines = page.headlines(dict.fromkeys(page.HEADLINES, found)).splitlines()
+    assert lines[0] == "| per second | client | gateway | etcd |"
+    assert lines[2].endswith("| 30 (2.00 × etcd) | 5 (0.50 × etcd) | 10 |")
+
+
 def test_a_variation_of_a_load_shows_only_ratios() -> None:
     table = page.section("tcp", rates(ipc=[800], tcp=[600]))
     assert table.strip().splitlines()[2:] == ["| load | tcp ÷ ipc | 0.75 | 1.00 | 1.00 |"]
