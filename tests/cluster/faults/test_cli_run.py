@@ -112,6 +112,14 @@ def test_a_leader_without_its_token_is_found_shrunk_and_named(zraft_run):
     assert re.search(r'pid \d+ lost the election "biller" .* pause', str(summary["findings"]))
 
 
+@pytest.mark.slow
+def test_shrinking_leaves_no_process_of_one_run_to_the_next(zraft_run, place):  # noqa: F811
+    server = "trap 'touch asked; exit' TERM; sleep 600 & echo >ready; wait"
+    script = f"mkfifo ready; ({server}) >/dev/null 2>&1 & read line <ready"
+    zraft_run("-n1", "--shrink", "--", "sh", "-c", script).communicate()
+    assert (place / "asked").exists()
+
+
 def test_check_run_names_the_command_for_faults_at_the_client(tmp_path, capsys):
     assert main(["check", "run", "--out", str(tmp_path), "--nemesis", "client"]) == 2
     assert "zraft run --nemesis client" in capsys.readouterr().err

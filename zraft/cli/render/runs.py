@@ -72,6 +72,9 @@ def write_summary(
             out.message(f"  {printable(line)}")
         if shrunk and struck:
             out.message(_about_shrinking(shrunk))
+        elif shrunk and shrunk.before:
+            out.message("If it usually passes, an earlier run may have left files or other state.")
+            out.message(f"the first failure: {quoted(_shortened(Path(shrunk.first_directory)))}")
         repeat = ["--repeat", "10"] if shrunk and shrunk.replays_failed < shrunk.replays else []
         words = " ".join(map(quoted, [_shortened(directory), *repeat, *flags, "--", *program]))
         out.message(f"again: zraft run --replay {words}")

@@ -13,8 +13,11 @@ from zraft.cli.shared.child import Child
 from zraft.errors import ZraftError
 from zraft.inputs.text import printable
 from zraft.system.commands import Received, receive_signal
-from zraft.system.reaper import Reaper
+from zraft.system.processes import read_stat
+from zraft.system.reaper import GRACE_S, Reaper
 from zraft.testing.live.run.program import ProgramFaults
+
+POLL_MS = 50  # for the end of leftover processes
 
 
 def run_under_faults(
@@ -23,10 +26,13 @@ def run_under_faults(
     faults: ProgramFaults,
     reaper: Reaper,
     out: Output,
+    *,
+    ends_leftovers: bool,
 ) -> tuple[ExitStatus, bool]:
     """Run the command to its end; return how it ended, and whether zraft was told to stop.
 
-    If a fault cannot be injected, the command goes on without faults.
+    If a fault cannot be injected, the command goes on without faults. With `ends_leftovers`, no
+    process that it has left in the background lives on, to keep a port or a file from the next run.
     """
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _Waiter.SIGNALS)
     try:
@@ -44,6 +50,9 @@ def run_under_faults(
                 faults.stop_pausing()
             while (ended := waiter.wait(1000)) is None:
                 pass
+            if ends_leftovers:
+                _end_leftovers(child)
+                waiter.wait(0)  # for a Ctrl-C that came meanwhile
             return ended, waiter.is_interrupted
         finally:
             child.close()
@@ -52,6 +61,18 @@ def run_under_faults(
         for number in signal.sigpending() & _Waiter.SIGNALS:
             signal.sigwait({number})  # too late for the command, and zraft is about to end
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _end_leftovers(child: Child) -> None:
+    child.send_all(signal.SIGTERM)
+    end_ms = clock.now_ms() + GRACE_S * 1000
+    while any(map(_is_running, child.processes())) and clock.now_ms() < end_ms:
+        clock.pause(POLL_MS)
+    child.kill()
+
+
+def _is_running(pid: int) -> bool:
+    return (stat := read_stat(pid)) is not None and not stat.ended
 
 
 class _Waiter:

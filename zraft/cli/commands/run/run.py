@@ -150,14 +150,16 @@ def run(
         *(["--no-values"] if no_values else []),
     ]
 
+    shrink, shrunk = shrink or shrink_runs is not None, None
+
     def run_once(plan: Replay, *, is_quiet: bool = True) -> Result:
-        return _run_once(run, program, plan, settings, out, values=not no_values, is_quiet=is_quiet)
+        options = {"values": not no_values, "is_quiet": is_quiet, "ends_leftovers": shrink}
+        return _run_once(run, program, plan, settings, out, **options)
 
     def tell(text: str) -> None:
         if run.out.mode != "json":
             run.out.message(f"zraft run: {text}")
 
-    shrink, shrunk = shrink or shrink_runs is not None, None
     if shrink and replay is not None:
         repeat = max(repeat, SHRINK_REPLAYS)
     for number in range(1, repeat + 1):
@@ -238,6 +240,7 @@ def _run_once(
     *,
     values: bool,
     is_quiet: bool,
+    ends_leftovers: bool,
 ) -> Result:
     """Run the command against a new cluster, and keep its recording in a new directory."""
     from msgspec.structs import replace
@@ -271,7 +274,9 @@ def _run_once(
             run.out.message(f"zraft run: {where}, {kinds}, seed {plan.seed}")
             if etcd and etcd_insecure:
                 run.out.message(f"zraft run: {INSECURE}")
-        ended, is_interrupted = run_under_faults(program, variables, faults, reaper, run.out)
+        ended, is_interrupted = run_under_faults(
+            program, variables, faults, reaper, run.out, ends_leftovers=ends_leftovers
+        )
         with interrupt_later():
             calls = faults.keep(ended.code, values=values)
     return Result(

@@ -69,6 +69,9 @@ class Shrinking:
                 shrinker.on_failed(self.best.struck)
             else:
                 shrinker.on_passed(faults)
+        # If a run has left broken state behind, all later ones have failed, whatever their faults.
+        if self.best is not self._first and self.best.struck:
+            self._fails([])
         for _ in range(min(REPLAYS, self._budget - self._shrunk.runs)):
             if self.best.struck:
                 self._shrunk.replays_failed += self._fails([*self.best.struck])

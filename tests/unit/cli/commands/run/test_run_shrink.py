@@ -77,6 +77,15 @@ def test_a_program_that_fails_without_faults_is_run_no_further(program, capsys):
     assert program.runs == [FAULTS, []]
 
 
+def test_no_fault_is_blamed_for_state_that_an_earlier_run_has_broken(program, capsys):
+    program.code = lambda faults: 3 * (FAULTS[70] in faults or len(program.runs) > 4)
+    assert main([*WORDS, "--", "true"]) == 3
+    told = capsys.readouterr().err
+    assert "exited 3 without any fault" in told
+    assert "an earlier run may have left files" in told
+    assert read_replay(Path(told.partition("the first failure: ")[2].split()[0])).only is None
+
+
 @pytest.mark.parametrize("how", ["budget", "during the command", "between commands", "no cluster"])
 def test_an_early_end_keeps_the_best_result(program, capsys, how):
     def code(faults):
