@@ -24,8 +24,8 @@ from typing import NamedTuple
 
 from zraft import clock
 from zraft.calls.call import FellBehind, Lost, ProgramCall
-from zraft.calls.host import ASK_MS, Work
-from zraft.calls.interceptor import Interceptor
+from zraft.calls.host import ASK_MS, Work, wait_until
+from zraft.calls.interceptor import BEHIND_MS, POLL_MS, Interceptor
 from zraft.core.model import NOBODY, MemberId
 from zraft.errors import InvalidCommand, Unavailable
 from zraft.node.call_facts import (
@@ -44,6 +44,7 @@ from zraft.system.peers import pid_over_ipc
 
 OUTAGE_PATIENCE_MS = 600  # as long as a node without a leader keeps a request, by default
 GRACE_MS = 5_000  # after a request's deadline, until its reply is no longer expected
+KEEP_ALIVE_PATIENCE_MS = 3 * BEHIND_MS  # enough for a compaction; the node must not seem silent
 SWEEP_MS = 1_000
 MAX_ENDED = 1_000
 MAX_SENDERS = 10_000
@@ -134,10 +135,12 @@ class InterceptedClients:
         for client, requests in self._sockets.receive():
             is_exempt = not self._is_armed or client.startswith(EXEMPT)
             for request in requests:
-                if is_exempt or not _is_call(request):
-                    self._release(client, request)
-                else:
+                if not is_exempt and _is_call(request):
                     self.spawn(self._serve(client, request))
+                elif not is_exempt and request.flags & Flag.KEEP_ALIVE:
+                    self.spawn(self._keep_alive(client, request))
+                else:
+                    self._release(client, request)
         batches, self._released = self._released, []
         return batches
 
@@ -258,6 +261,19 @@ class InterceptedClients:
             call.fail("unknown" if is_unknown else "unavailable")
         interceptor.finish(call)
         if reply is not None:
+            self._outgoing.append((client, reply))
+
+    async def _keep_alive(self, client: bytes, request: Request) -> None:
+        """Keep the reply behind events that a fault holds back.
+
+        It counts them as sent. So the client would ask for them again, and escape the fault.
+        """
+
+        def is_delivered() -> bool:
+            return all(receiver != client for receiver, _ in self._deliveries)
+
+        if (reply := await self._submit(client, request)) is not None:
+            await wait_until(self, is_delivered, KEEP_ALIVE_PATIENCE_MS, poll_ms=POLL_MS)
             self._outgoing.append((client, reply))
 
     async def _deliver(self, key: Key) -> None:
