@@ -16,6 +16,7 @@ from pathlib import Path
 from zraft import clock
 from zraft.calls.armed import Armed, calls_dir, read_armed
 from zraft.calls.call import Api, FellBehind, Lost, ProgramCall
+from zraft.calls.counters import Counters
 from zraft.calls.fault import CallFault
 from zraft.calls.host import Host, wait_until
 from zraft.calls.leases import EarlyExpiry
@@ -75,7 +76,7 @@ class Interceptor:
         faults = self.faults()
         call.applied = False if call.is_write else None
         for fault in _of_kind(faults, "outage"):
-            if fault.seed is None and not self._is_out(fault) and fault.strikes_at(call):
+            if fault.seed is None and not is_out(fault.counters) and fault.strikes_at(call):
                 _begin_outage(fault)
         await self.wait_out(call, patience_ms)
         for fault in _of_kind(faults, "lose-request"):
@@ -152,10 +153,8 @@ class Interceptor:
         call.touch(fault.rule, f"waited {waited_ms} ms for the end of an outage")
 
     def _outage(self) -> CallFault | None:
-        return next(filter(self._is_out, _of_kind(self.faults(), "outage")), None)
-
-    def _is_out(self, fault: CallFault) -> bool:
-        return clock.host_now_ms() < int(fault.counters.read_note("ends") or 0)
+        outages = _of_kind(self.faults(), "outage")
+        return next((fault for fault in outages if is_out(fault.counters)), None)
 
     async def _delay(self, fault: CallFault, number: int, call: ProgramCall) -> None:
         rule, seed = fault.rule, fault.seed
@@ -190,6 +189,11 @@ def _of_kind(faults: list[CallFault], kind: FaultKind) -> list[CallFault]:
 
 def _bounds_ms(rule: FaultRule) -> tuple[int, int]:
     return max(1, rule.delay_ms // LATE_RANGE), rule.delay_ms
+
+
+def is_out(counters: Counters) -> bool:
+    """Return whether the outage with these counters is under way."""
+    return clock.host_now_ms() < int(counters.read_note("ends") or 0)
 
 
 def _begin_outage(fault: CallFault) -> None:

@@ -8,7 +8,7 @@ without waiting for the ttl. Each lock has a plan of its own, in which the dista
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -53,6 +53,7 @@ class HolderPauses:
         directory: Path,
         leases: Leases,
         pauser: Pauser,
+        is_outage: Callable[[], bool],
         only: Collection[Strike] | None = None,
     ) -> None:
         """`directory` has the record of the calls. With `only`, other strikes are left out."""
@@ -60,6 +61,7 @@ class HolderPauses:
         self._seed = seed
         self._leases = leases
         self._pauser = pauser
+        self._is_outage = is_outage
         self._only = only
         self._new_keys = LeasedKeys(directory)
         self._records = RecordWriter(directory, "", "zraft")
@@ -69,8 +71,14 @@ class HolderPauses:
         self._look_ms = 0
 
     def step(self, command_pid: int) -> None:
-        """Strike, if that is due."""
-        if clock.now_ms() < self._look_ms or not self._pauser.is_free:
+        """Strike, if that is due.
+
+        During a pause or an outage, a process that cannot enter or leave its block looks like a
+        steady holder. So it first gets a moment to move on.
+        """
+        if not self._pauser.is_free or self._is_outage():
+            self._look_ms = clock.now_ms() + LOOK_MS
+        if clock.now_ms() < self._look_ms:
             return
         self._learn()
         with suppress(ZraftError):  # the cluster does not answer now

@@ -9,12 +9,14 @@ from functools import partial
 from pathlib import Path
 
 from zraft import clock
+from zraft.calls.counters import Counters
+from zraft.calls.interceptor import is_out
 from zraft.calls.records import CallRecord, count_calls, read_calls
 from zraft.calls.strikes import RUN_OWNER, Strike, read_strikes, restrict
 from zraft.cluster.control import Cluster
 from zraft.cluster.injection.expiry import QuickLeases
 from zraft.errors import ZraftError
-from zraft.protocol.node import CALL_FAULTS
+from zraft.protocol.node import CALL_FAULTS, FaultRule
 from zraft.system.reaper import Reaper
 from zraft.testing.live.faults.nemesis import NEMESES, PAUSE_HOLDER, PAUSE_PROGRAM
 from zraft.testing.live.faults.schedule import list_faults
@@ -45,11 +47,18 @@ class ProgramFaults:
             restrict(self._records, plan.only)
         planned = cluster.faults.plan_calls(of_calls, plan.seed, owner=RUN_OWNER)
         self._ids = [one.id for one in planned]
+        self._outages = [
+            Counters(self._records, FaultRule(**one.fields(), id=one.id))
+            for one in planned
+            if one.kind == "outage"
+        ]
         self._pauser = pauser = Pauser(reaper.note_pause)
         self._pauses: list[HolderPauses | ProgramPauses] = []
         if PAUSE_HOLDER in kinds:
             leases = QuickLeases(cluster)
-            self._pauses.append(HolderPauses(plan.seed, self._records, leases, pauser, plan.only))
+            self._pauses.append(
+                HolderPauses(plan.seed, self._records, leases, pauser, self._is_outage, plan.only)
+            )
         if PAUSE_PROGRAM in kinds:
             count = partial(count_calls, self._records)
             self._pauses.append(ProgramPauses(plan.seed, count, pauser, plan.only))
@@ -62,6 +71,9 @@ class ProgramFaults:
     def in_cluster(self) -> dict[Strike, str]:
         """The faults of nodes and links that had an effect, in words."""
         return {one: fault.what for one, fault in self._schedule.struck.items() if fault.hits != 0}
+
+    def _is_outage(self) -> bool:
+        return any(map(is_out, self._outages))
 
     def next_step_ms(self) -> int:
         """Return the time until `step` is due."""

@@ -148,7 +148,10 @@ class Election:
     def __init__(self, directory, world, pid, only=None):
         self.directory, self.world, self.pid, self.lease = directory, world, pid, 0x100
         self.pauser = Pauser(world.announced.append)
-        self.fault = holders.HolderPauses(1, directory, self, self.pauser, only)
+        self.is_out = False
+        self.fault = holders.HolderPauses(
+            1, directory, self, self.pauser, lambda: self.is_out, only
+        )
         self.elect()
 
     def elect(self):
@@ -195,6 +198,17 @@ def test_holders_that_take_turns_are_spared(command, world, tmp_path):
         election.run(command[0], 500)
         election.elect()
     assert world.announced == []
+
+
+def test_a_holder_that_an_outage_keeps_from_leaving_is_spared(command, world, tmp_path):
+    election = Election(tmp_path, world, command[1])
+    for is_out, duration_ms in (False, 300), (True, 8_000), (False, 100):
+        election.is_out = is_out
+        election.run(command[0], duration_ms)
+    assert world.announced == []
+    election.run(command[0], 100)
+    election.pauser.close()
+    assert "revoked" in world.announced
 
 
 def test_strikes_of_a_holder_become_rare_and_can_be_repeated_alone(command, world, tmp_path):
