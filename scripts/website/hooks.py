@@ -15,28 +15,23 @@ PLAYGROUND = "playground/index.md"
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Add the generated pages, and put all pages in order."""
-    python, command_line = api.pages(), commands.pages()
+    references = api.pages() | commands.pages()
     texts = {
         **pages.collect(),
-        **python,
-        **command_line,
+        **references,
         "settings.md": settings.page(),
         PLAYGROUND: "# Playground\n\nRaft in your browser. `scripts/site` builds it.",
         "site.css": Path(__file__).with_name("site.css").read_text("utf-8"),
     }
-    for uri, text in texts.items():
+    for uri in (*texts, pages.INDEX.name):
         if (original := files.get_file_from_path(uri)) is not None:
             files.remove(original)
+    for uri, text in texts.items():
         files.append(File.generated(config, uri, content=text))
 
-    sections = pages.sections()
-    sections["Reference"][:0] = [
-        {"Python API": [*python]},
-        {"Commands": [*command_line]},
-        "settings.md",
-    ]
+    sections = pages.sections(references)
+    sections["Start"] = [{"zraft": "index.md"}, *sections["Start"], pages.uri_of(pages.INDEX)]
     config.nav = [
-        {"Home": "index.md"},
         *({title: entries} for title, entries in sections.items()),
         PLAYGROUND,
     ]
@@ -44,7 +39,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
-    """Link definitions, keep source out of the search, and rank what repeats other pages lower."""
+    """Link definitions, keep source out of the search, and rank the pages in it."""
     uri = page.file.src_uri
     if uri.startswith("source/"):
         page.meta["search"] = {"exclude": True}
@@ -53,6 +48,6 @@ def on_page_content(html: str, page: Page, **_: object) -> str:
         html = definitions.with_links(html)
     elif uri.startswith(("adr/", "api/asyncio", "CHANGELOG")):
         page.meta["search"] = {"boost": 0.3}
-    elif uri == "index.md":
-        page.meta["hide"] = ["navigation"]  # it would have this page alone
+    elif uri == "api/index.md":  # earlier names stand only here, and some are common words
+        page.meta["search"] = {"boost": 10}
     return html

@@ -1,19 +1,21 @@
 """The Markdown files of the repository as pages of the site.
 
 They are written to be read in a clone too, so some link to source files and directories. Each of
-those gets a page, and the site needs no other host. The README's table gives the navigation.
+those gets a page, and the site needs no other host. docs/README.md gives the navigation.
 """
 
 from __future__ import annotations
 
 import posixpath
 import re
+from collections.abc import Collection
 from pathlib import Path
 
 from scripts.website import ROOT
 from scripts.website.dialect import from_github
 
 DOCS, README = ROOT / "docs", ROOT / "README.md"
+INDEX = DOCS / "README.md"
 TARGET = re.compile(r'(\]\(|\bsrc(?:set)?=")([\w./-]+)(?=[)#"])')
 LINK = re.compile(r"\[([^]]+)]\(([\w./-]+)\)")
 REFERENCES = {
@@ -47,6 +49,8 @@ def uri_of(path: Path) -> str:
     """Return where the site has a file or directory of the repository."""
     if path == README:
         return "index.md"
+    if path == INDEX:
+        return "contents.md"  # under its own name, it would be a second home page
     if path in REFERENCES:
         return REFERENCES[path]
     if path.is_dir():
@@ -79,21 +83,24 @@ def _listing(directory: Path) -> str:
     return f"# `{directory.relative_to(ROOT)}/`\n\n{items}"
 
 
-def sections() -> dict[str, list[object]]:
-    """Return the entries of each part of the navigation, in the form of MkDocs' `nav`."""
-    table = README.read_text("utf-8").partition("\n## Documentation\n")[2].partition("\n## ")[0]
+def sections(generated: Collection[str]) -> dict[str, list[object]]:
+    """Return the entries of each section of the index, in the form of MkDocs' `nav`.
+
+    A section's pages are the links in the first column of its table. `generated` has the pages of
+    the references.
+    """
     found: dict[str, list[object]] = {}
-    entries: list[object] = []
-    for section, cell in re.findall(r"^\| (?:\*\*(.+?)\*\* )?\| (.+?) \|", table, re.MULTILINE):
-        if section:
-            entries = found[section] = []
-        lead = cell.partition("[")[0]  # as in "From [kazoo](…)"
-        entries += [{lead + title: _entry(ROOT / target)} for title, target in LINK.findall(cell)]
+    for section in INDEX.read_text("utf-8").split("\n## ")[1:]:
+        heading, _, text = section.partition("\n")
+        links = LINK.findall(" ".join(re.findall(r"^\| (.+?) \|", text, re.MULTILINE)))
+        found[heading] = [{title: _entry((DOCS / to).resolve(), generated)} for title, to in links]
     return found
 
 
-def _entry(path: Path) -> str | list[str]:
-    """Return a page; for a directory of docs/ or its README, all its pages in their order."""
+def _entry(path: Path, generated: Collection[str]) -> str | list[str]:
+    """Return a page; for a directory or its index, all its pages in their order."""
+    if directory := posixpath.dirname(REFERENCES.get(path, "")):
+        return [uri for uri in generated if uri.startswith(f"{directory}/")]
     if path.is_dir():
         return [uri_of(page) for page in sorted(path.glob("*.md"))]
     if path.name == "README.md" and path.is_relative_to(DOCS):

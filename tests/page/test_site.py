@@ -10,6 +10,7 @@ import pytest
 from playwright.sync_api import expect
 
 import zraft
+from scripts.website.api import public_paths
 from scripts.website.dialect import from_github
 from tests.page.browser import open_page
 from zraft.cli.main import make_program
@@ -68,8 +69,15 @@ def test_the_text_of_the_manual_leads_to_the_references(site):
     def links(page):
         return {*re.findall(r'<a href="([^"]+)">', html_of(site, page).partition("<article")[2])}
 
-    assert {"api/index.html", "commands/index.html", "settings.html"} <= links("index.html")
+    assert {"api/index.html", "commands/index.html", "settings.html"} <= links("contents.html")
     assert "../settings.html" in links("guide/settings.html")
+
+
+@pytest.mark.slow
+def test_the_tabs_are_the_sections_of_the_index(site):
+    tabs = re.findall(r'class="md-tabs__link">\s*(.+?)\s*</a>', html_of(site, "index.html"))
+    sections = re.findall(r"(?m)^## (.+)", (ROOT / "docs/README.md").read_text("utf-8"))
+    assert tabs == [*sections, "Playground"]
 
 
 @pytest.mark.slow
@@ -122,3 +130,25 @@ def test_search_and_playground_work_without_other_hosts(url):
         page.click(".md-tabs >> text=Playground")
         page.wait_for_selector(".node.leader", state="attached")
     assert [one for one in requested if one.startswith("http") and not one.startswith(url)] == []
+
+
+@pytest.mark.thorough
+@pytest.mark.needs("chromium")
+def test_search_finds_every_public_name(url):
+    """Its entry in the reference is among the results that are there without scrolling."""
+    with open_page() as page:
+        page.goto(url)
+        field, status = page.locator(".md-search__input"), page.locator(".md-search-result__meta")
+        field.click()
+
+        def search(text, answer):
+            field.fill(text)
+            field.press("End")  # the page listens for keys
+            expect(status).to_contain_text(answer, timeout=BUSY_MS)
+
+        for path in public_paths():
+            name = path.rpartition(".")[2]
+            search("", "Type")
+            search(name, "matching")
+            entry = f"a[href$='#{path}'], a[href$='#earlier-names']:has-text('{path} is')"
+            expect(page.locator(".md-search-result").locator(entry).first).to_be_attached()

@@ -62,10 +62,11 @@ def test_cited_tests_exist() -> None:
     assert {found[1] for _, found in mentions(re.compile(r"`(test_\w+)`"))} - defined == set()
 
 
-def test_the_readme_lists_every_page() -> None:
-    linked = {ROOT / link[1] for link in LINK.finditer((ROOT / "README.md").read_text("utf-8"))}
+def test_the_index_lists_every_page() -> None:
+    index = ROOT / "docs/README.md"
+    linked = {index.parent / link[1] for link in LINK.finditer(index.read_text("utf-8"))}
     pages = {*ROOT.glob("docs/*.md"), *ROOT.glob("docs/guide/*.md")}
-    assert pages - linked == {ROOT / "docs/guide/README.md"}
+    assert pages - linked == {index, ROOT / "docs/guide/README.md"}
 
 
 def test_the_architecture_lists_every_package() -> None:

@@ -1,54 +1,73 @@
-"""The wheel is complete: installed into an environment of its own, away from the checkout."""
+"""The README works as it is written, away from the checkout: from a wheel, and from a git URL."""
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-import tempfile
-from collections.abc import Iterator
+import re
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 
+from tests.cluster.reader import Reader, new_reader
 from zraft import __version__
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(600)]
 
 ROOT = Path(__file__).parents[3]
+README = (ROOT / "README.md").read_text("utf-8")
+VOTE = """
+def grant_vote(voter, request):
+    ours, theirs = ((one.last_log_term, one.last_log_index) for one in (voter, request))
+    is_free = voter.voted_for in (None, request.candidate)
+    return request.term == voter.term and is_free and theirs >= ours
+"""
 
 
-@pytest.fixture
-def home() -> Iterator[Path]:
-    """A directory with a short path, outside the checkout."""
-    with tempfile.TemporaryDirectory(prefix="zraft-") as name:
-        yield Path(name)
+def wheel(reader: Reader) -> str:
+    reader.type(f"'{ROOT}/scripts/wheel' .")
+    (path,) = reader.directory.glob("zraft-*.whl")
+    return f"{path}[web,etcd]"
 
 
-def test_a_cluster_runs_from_the_wheel(home: Path) -> None:
+def git_url(reader: Reader) -> str:
+    """pip takes the last commit, without uncommitted changes."""
+    return re.search(r"'(zraft\S* @ git\+\S+)/path/to/clone'", README)[1] + quote(str(ROOT))
+
+
+def test_the_first_commands_show_an_election() -> None:
+    text = re.sub(r".*\$ scripts/test.*\n", "", README.partition("\n## ")[0])
+    with new_reader() as reader:
+        (reader.directory / "scripts").symlink_to(ROOT / "scripts")
+        assert "election.won" in reader.follow(text)
+
+
+@pytest.mark.needs("etcdctl")
+@pytest.mark.parametrize(
+    "source", [wheel, pytest.param(git_url, marks=pytest.mark.needs("history"))]
+)
+def test_the_four_ways_in(source) -> None:
     """Nothing that a node, a supervisor or a command needs is in the checkout only."""
-    environ = {**os.environ, "ZRAFT_HOME": str(home / "state"), "XDG_RUNTIME_DIR": str(home)}
+    section = README.partition("\n## Four ways in\n")[2].partition("\n## ")[0]
+    install, learn, build, test, etcd = section.split("\n**")
+    with new_reader() as reader:
+        here = reader.directory
+        concepts = reader.type("zraft explain --json")
+        reader.follow(install.replace("~/", "./").replace(".[web,etcd]", source(reader)))
+        assert reader.type("command -v zraft") == f"{here}/zraft-env/bin/zraft\n"
+        assert reader.type("zraft version").startswith(f"zraft {__version__}\n")
+        assert reader.type("zraft explain --json") == concepts, "docs/concepts is installed"
 
-    def run(*command: str | Path) -> str:
-        done = subprocess.run(
-            command, cwd=home, env=environ, capture_output=True, text=True, check=False
-        )
-        assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
-        return done.stdout
+        reader.follow(learn)
+        (here / "vote.py").write_text("def grant_vote(voter, request): return True")
+        assert "does harm" in reader.type("zraft lab check vote.py  # fails")
+        (here / "vote.py").write_text(VOTE)
+        reader.type("zraft lab check vote.py")
 
-    run(ROOT / "scripts" / "wheel", home)
-    (wheel,) = home.glob("zraft-*.whl")
-    run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
-    pip = [sys.executable, "-m", "pip", "--python", str(home / "venv")]
-    run(*pip, "install", "--quiet", "--no-compile", f"{wheel}[web,etcd]")
+        (here / "tickets.py").write_text(build.partition("```python")[2].partition("```")[0])
+        assert reader.type("python tickets.py") == "1\n"
 
-    zraft = home / "venv" / "bin" / "zraft"
-    assert run(zraft, "version").startswith(f"zraft {__version__}\n")
-    here = run(ROOT / "scripts" / "zraft", "explain", "--json")
-    assert run(zraft, "explain", "--json") == here, "docs/concepts is in the wheel"
-    run(zraft, "cluster", "up", "-n", "3", "--etcd", "0")
-    try:
-        run(zraft, "kv", "put", "hello", "world")
-        assert run(zraft, "kv", "get", "hello") == "world\n"
-    finally:
-        run(zraft, "cluster", "down", "--purge", "--yes")
+        assert re.search(r'incr on "n" .* reply was lost', reader.follow(test))
+        repaired = test.replace("Client()", "Client(once=True)").replace("# fails", "#")
+        assert "[1, 2, 3, 4, 5, 6, 7, 8, 9]" in reader.follow(repaired)
+
+        assert "hello\nworld\n" in reader.follow(etcd)
