@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from heapq import merge
 from itertools import chain
 
-from zraft.machine.kv.history import MOD, VERSION, Block, Change, History, change_bytes
+from zraft.machine.kv.history import MOD, VERSION, Block, History, change_bytes
 from zraft.machine.kv.items import Stored, to_item
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.keyspace import MIN_PIECEWISE_BYTES, HistoricItem, Keyspace
@@ -65,20 +65,19 @@ class Difference:
         """Take the next changes of a block; return the work that it took."""
         revisions, start, end = block.revisions, self._start, self._end
         begin = bisect_left(revisions, self.next_revision) + self._seen
-        changes = block.changes[begin : begin + SLICE]
-        if (stop := begin + len(changes)) < len(revisions):
+        keys = block.keys[begin : begin + SLICE]
+        if (stop := begin + len(keys)) < len(revisions):
             self.next_revision = revisions[stop]
             self._seen = stop - bisect_left(revisions, self.next_revision)
         else:
             self.next_revision, self._seen = revisions[-1] + 1, 0
-        inside = [one for one in changes if start <= one[0] and (not end or one[0] < end)]
-        for change in inside:
-            self._take(change)
-        return len(changes) + WORK_IN_RANGE * len(inside)
+        inside = [at for at, key in enumerate(keys) if start <= key and (not end or key < end)]
+        for at in inside:
+            self._take(keys[at], block.replaced[begin + at])
+        return len(keys) + WORK_IN_RANGE * len(inside)
 
-    def _take(self, change: Change) -> None:
+    def _take(self, key: bytes, stored: Stored | None) -> None:
         """Note a change. If the key's existence changes again, that change follows too."""
-        key, stored = change
         replaced = self._replaced.part(key)
         if stored is not None and key not in replaced:
             old = to_item(stored)

@@ -40,6 +40,9 @@ T = TypeVar("T")
 Change = tuple[bytes, Stored | None]
 """A key and the item that the change replaced; None if there was none, or it is compacted."""
 
+Columns = tuple[list[bytes], list[Stored | None]]
+"""The keys of some changes, and the items that they replaced."""
+
 MOD: Final = 2  # positions in an item
 VERSION: Final = 3
 CHANGE_BYTES = 250  # roughly what a change costs beside its key and value
@@ -51,7 +54,7 @@ JUST_RESTORED = 100_000  # revisions that clients may take before the leader's A
 PART = 16  # a block holds at most 1 / PART of each retention limit
 
 _ODD = 0xC2B2AE3D27D4EB4F  # spreads small numbers over 64 bits
-_KEY = itemgetter(0)  # of a change
+_REPLACED = itemgetter(1)  # of a change
 
 
 class Bounds(NamedTuple):
@@ -76,60 +79,61 @@ class Bounds(NamedTuple):
 class SortedRuns:
     """The index of a bulk block, in which each key changes once."""
 
-    def __init__(self, changes: list[Change], starts: list[int]) -> None:
+    def __init__(self, keys: list[bytes], replaced: list[Stored | None], starts: list[int]) -> None:
         """`starts`: the position of each run of ascending keys."""
-        self._changes = changes
-        self._runs = [*pairwise([*starts, len(changes)])]
+        self._keys = keys
+        self._replaced = replaced
+        self._runs = [*pairwise([*starts, len(keys)])]
         self._longest_first = sorted(self._runs, key=lambda run: run[0] - run[1])
         self._others: Table[Stored | None] = Table()  # the changes of runs that are not bisected
 
     @classmethod
-    def of(cls, changes: list[Change]) -> Steps[SortedRuns]:
+    def of(cls, keys: list[bytes], replaced: list[Stored | None]) -> Steps[SortedRuns]:
         """Find the runs of a block's changes, and index the keys of all but the longest."""
         starts = [0]
-        for begin in range(1, len(changes), CHANGES_PER_STEP):
-            positions = range(begin, min(begin + CHANGES_PER_STEP, len(changes)))
-            starts += [at for at in positions if changes[at][0] < changes[at - 1][0]]
+        for begin in range(1, len(keys), CHANGES_PER_STEP):
+            positions = range(begin, min(begin + CHANGES_PER_STEP, len(keys)))
+            starts += [at for at in positions if keys[at] < keys[at - 1]]
             yield
-        runs = cls(changes, starts)
+        runs = cls(keys, replaced, starts)
         others = (at for run in runs._longest_first[BISECTED_RUNS:] for at in range(*run))
         for count, at in enumerate(others, 1):
-            key, old = changes[at]
-            runs._others[key] = old
+            runs._others[keys[at]] = replaced[at]
             if count % CHANGES_PER_STEP == 0:
                 yield
         return runs
 
-    def __getitem__(self, key: bytes) -> Stored | None:
-        """Return the item that a key had before the block."""
+    def get(self, key: bytes) -> Stored | None:
+        """Return the item that one of its keys had before the block."""
         for low, high in self._longest_first[:BISECTED_RUNS]:
-            at = bisect_left(self._changes, key, low, high, key=_KEY)
-            if at < high and self._changes[at][0] == key:
-                return self._changes[at][1]
+            at = bisect_left(self._keys, key, low, high)
+            if at < high and self._keys[at] == key:
+                return self._replaced[at]
         return self._others[key]
 
     def matching(self, start: bytes, end: bytes | None, begin: int) -> Iterator[int]:
         """Yield the positions of the changes in a key range, from position `begin` on."""
-        changes, stop_key = self._changes, start + b"\0" if end is None else end
+        keys, stop_key = self._keys, start + b"\0" if end is None else end
         for low, high in self._runs:
-            first = bisect_left(changes, start, low, high, key=_KEY)
-            stop = bisect_left(changes, stop_key, low, high, key=_KEY) if stop_key else high
+            first = bisect_left(keys, start, low, high)
+            stop = bisect_left(keys, stop_key, low, high) if stop_key else high
             yield from range(max(first, begin), stop)
 
 
 Undo = dict[bytes, Stored | None] | SortedRuns
-"""For each key, the item that it had before some changes."""
+"""For each key, the item that it had before some changes. A key that had none may be left out."""
 
 
 class Block:
-    """A block of consecutive changes, and their revisions."""
+    """Consecutive changes, in three parallel lists: a tuple for each would add 56 bytes."""
 
-    __slots__ = ("before", "began_ms", "changes", "hashes", "revisions", "size_bytes")
+    __slots__ = ("before", "began_ms", "hashes", "keys", "replaced", "revisions", "size_bytes")
 
     def __init__(self, began_ms: int) -> None:
         """`began_ms`: log time."""
         self.began_ms = began_ms
-        self.changes: list[Change] = []
+        self.keys: list[bytes] = []
+        self.replaced: list[Stored | None] = []
         self.revisions: list[int] = []
         self.size_bytes = 0
         self.hashes = 0  # the sum of the hashes of the replaced items
@@ -138,7 +142,8 @@ class Block:
     def add(self, change: Change, revision: int) -> None:
         """Add a change."""
         key, old = change
-        self.changes.append(change)
+        self.keys.append(key)
+        self.replaced.append(old)
         self.revisions.append(revision)
         item = to_item(old)
         if item is None:
@@ -150,18 +155,31 @@ class Block:
     @property
     def is_bulk(self) -> bool:
         """Whether it holds one revision, with more changes than an ordinary block."""
-        return len(self.changes) > MAX_CHANGES and self.revisions[0] == self.revisions[-1]
+        return len(self.keys) > MAX_CHANGES and self.revisions[0] == self.revisions[-1]
 
     def index(self) -> Steps[None]:
         """Build `before`. No change may be added afterwards."""
-        self.before = (yield from SortedRuns.of(self.changes)) if self.is_bulk else self.undo(0)
+        if self.is_bulk:
+            self.before = yield from SortedRuns.of(self.keys, self.replaced)
+        else:
+            self.before = dict(filter(_REPLACED, self.undo_from(0).items()))
 
     def undo(self, revision: int) -> Undo:
         """Return the item that each key had before its first change after `revision` in here."""
         begin = bisect_right(self.revisions, revision)
         if begin == 0 and self.before is not None:
             return self.before
-        return dict(reversed(self.changes[begin:] if begin else self.changes))
+        return self.undo_from(begin)
+
+    def undo_from(self, begin: int) -> dict[bytes, Stored | None]:
+        """Return each key that changes from a position on, with the item that it had before."""
+        return dict(zip(reversed(self.keys[begin:]), reversed(self.replaced), strict=False))
+
+    def parts(self, count: int) -> Iterator[Columns]:
+        """Yield copies of the first changes, in parts that are each quick to free."""
+        for begin in range(0, count, MAX_CHANGES):
+            span = slice(begin, min(begin + MAX_CHANGES, count))
+            yield self.keys[span], self.replaced[span]
 
 
 class History:
@@ -172,7 +190,7 @@ class History:
         self.compacted = revision
         """The oldest revision that can be read."""
         self.blocks: list[Block] = []
-        self.dropped: deque[list[Change]] = deque()
+        self.dropped: deque[Columns] = deque()
         """Compacted changes whose tombstones `Keyspace.clean` still has to remove."""
         self.pins = Pins()
         """This node's paged reads, which outlast automatic compaction. They are not replicated."""
@@ -240,7 +258,7 @@ class History:
 
     def _is_gap_of_restore(self, position: int) -> bool:
         block, before = self.blocks[position], self._firsts[position] - 1
-        if block.changes or block is self.open or before % LEAP >= JUST_RESTORED:
+        if block.keys or block is self.open or before % LEAP >= JUST_RESTORED:
             return False
         return 0 < before // LEAP == self._firsts[0] // LEAP  # a raise keeps the earlier history
 
@@ -248,7 +266,7 @@ class History:
         """Before a command: begin a new block if the open one is full, and apply the retention."""
         block = self.open
         if (
-            len(block.changes) < MAX_CHANGES
+            len(block.keys) < MAX_CHANGES
             and revision - self._firsts[-1] < self._block_revisions
             and block.size_bytes < self._block_bytes
             and log_time_ms - block.began_ms < self._block_ms
@@ -266,10 +284,10 @@ class History:
         if log_time_ms - self.open.began_ms >= self._block_ms or self.room_bytes <= 0:
             return 0
         by_revisions = self._firsts[-1] + self._block_revisions - revision
-        return max(0, min(MAX_CHANGES - len(self.open.changes), by_revisions))
+        return max(0, min(MAX_CHANGES - len(self.open.keys), by_revisions))
 
     def _start_empty_block(self, revision: int, log_time_ms: int) -> None:
-        if not self.open.changes:
+        if not self.open.keys:
             self.open.began_ms = log_time_ms
             return
         run_steps(self.finish())
@@ -294,7 +312,7 @@ class History:
         """Record that the revisions after `revision`, up to `through`, have no changes."""
         self._start_empty_block(revision, log_time_ms)
         last = len(self.blocks) - 2
-        if last >= 0 and not self.blocks[last].changes and not self._is_gap_of_restore(last):
+        if last >= 0 and not self.blocks[last].keys and not self._is_gap_of_restore(last):
             self._firsts[-1] = through + 1  # the last gap grows
         else:
             run_steps(self.finish())
@@ -306,7 +324,7 @@ class History:
         """Return how many blocks exceed the retention. The newest finished one always stays."""
         bounds, left_bytes = self.bounds, self.finished_bytes
         gaps = [
-            0 if block.changes else end - first
+            0 if block.keys else end - first
             for block, (first, end) in zip(self.blocks[:-1], pairwise(self._firsts), strict=True)
         ]
         skipped = sum(gaps)
@@ -326,16 +344,11 @@ class History:
         if count:
             self.pins.on_dropped(self.blocks[:count], self._firsts[count], self.max_bytes)
             for block in self.blocks[:count]:
-                self._discard(block.changes, len(block.changes))
+                self.dropped += block.parts(len(block.keys))
                 self.finished_bytes -= block.size_bytes
                 self._finished_hashes -= block.hashes
             del self.blocks[:count], self._firsts[:count]
             self.compacted = self._firsts[0]
-
-    def _discard(self, changes: list[Change], count: int) -> None:
-        """Queue the first changes of a block for clean-up, in parts that are each quick to free."""
-        for begin in range(0, count, MAX_CHANGES):
-            self.dropped.append(changes[begin : min(begin + MAX_CHANGES, count)])
 
     def compact(self, revision: int) -> Steps[None]:
         """Discard the history before `revision`. Of that revision's changes, only the keys stay."""
@@ -350,7 +363,7 @@ class History:
         """
         oldest = self.blocks[0]
         count = bisect_right(oldest.revisions, self.compacted)
-        return any(old is not None for _, old in oldest.changes[:count])
+        return any(old is not None for old in oldest.replaced[:count])
 
     def trim(self, most_bytes: int) -> None:
         """Compact the oldest revisions, or all, until the history has at most `most_bytes`."""
@@ -361,7 +374,7 @@ class History:
             return
         revision = oldest.revisions[0]
         if not oldest.is_bulk:
-            sums = [*accumulate(change_bytes(*change) for change in oldest.changes)]
+            sums = [*accumulate(map(change_bytes, oldest.keys, oldest.replaced))]
             revision = oldest.revisions[bisect_left(sums, excess_bytes)]
         if revision == oldest.revisions[-1] and oldest is not self.open:
             self._drop(1)
@@ -373,8 +386,8 @@ class History:
         """Cut the oldest block to start at `first`, with or without the items that it replaced."""
         old = self.blocks[0]
         rest = Block(old.began_ms)
-        for at in range(bisect_left(old.revisions, first), len(old.changes)):
-            (key, item), changed = old.changes[at], old.revisions[at]
+        for at in range(bisect_left(old.revisions, first), len(old.keys)):
+            key, item, changed = old.keys[at], old.replaced[at], old.revisions[at]
             rest.add((key, item if keeps_replaced or changed > first else None), changed)
             if at % CHANGES_PER_STEP == 0 and old.is_bulk:
                 yield
@@ -382,7 +395,7 @@ class History:
             yield from rest.index()
             self.finished_bytes += rest.size_bytes - old.size_bytes
             self._finished_hashes += rest.hashes - old.hashes
-        self._discard(old.changes, bisect_right(old.revisions, first))
+        self.dropped += old.parts(bisect_right(old.revisions, first))
         self.pins.on_dropped([old], first, self.max_bytes)
         self.blocks[0], self._firsts[0] = rest, first
         self.open = self.blocks[-1]
@@ -412,6 +425,6 @@ class RevisionView:
             undo = self._undos.get(position)
             if undo is None:
                 undo = self._undos[position] = self._history.blocks[position].undo(self._revision)
-            item = to_item(undo[key])
+            item = to_item(undo.get(key))
             self.steps += 1
         return item if item is not None and item[VERSION] else None

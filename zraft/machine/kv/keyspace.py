@@ -119,7 +119,7 @@ class Keyspace:
                 yield
         parts = self.items.parts
         for block in history.blocks:
-            for (key, _), revision in zip(block.changes, block.revisions, strict=True):
+            for key, revision in zip(block.keys, block.revisions, strict=True):
                 if key not in parts[hash(key) % PARTS]:
                     if key not in self._gone:
                         self._gone_order.add(key)
@@ -207,7 +207,8 @@ class Keyspace:
             self.size_bytes += value_bytes - old_bytes
             if lease != old_lease:
                 self._move(key, old_lease, lease)
-            block.changes.append((key, stored))
+            block.keys.append(key)
+            block.replaced.append(stored)
             block.revisions.append(revision)
             hashes.append(hashed)
             room_bytes -= len(key) + old_bytes + CHANGE_BYTES
@@ -308,15 +309,15 @@ class Keyspace:
 
     def clean(self, history: History) -> None:
         """Remove a few tombstones that no retained revision needs."""
-        changes = history.dropped[0]
+        keys, _ = history.dropped[0]
         until = self._cleaned + CLEANED_PER_COMMAND
-        for key, _ in changes[self._cleaned : until] if self._gone_order else ():
+        for key in keys[self._cleaned : until] if self._gone_order else ():
             tombstone = self._gone.get(key)
             if tombstone is not None and tombstone[MOD] <= history.compacted:
                 del self._gone[key]
                 self._gone_order.remove(key)
         self._cleaned = until
-        if until >= len(changes):
+        if until >= len(keys):
             history.dropped.popleft()
             self._cleaned = 0
 

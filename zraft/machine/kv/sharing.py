@@ -50,5 +50,5 @@ class OldState:
 
     def _changes_from(self, revision: int) -> Iterator[tuple[Change, int]]:
         for block in () if self._history is None else self._history.blocks:
-            for at in range(bisect_left(block.revisions, revision), len(block.changes)):
-                yield block.changes[at], block.revisions[at]
+            for at in range(bisect_left(block.revisions, revision), len(block.keys)):
+                yield (block.keys[at], block.replaced[at]), block.revisions[at]

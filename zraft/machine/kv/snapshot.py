@@ -32,7 +32,7 @@ import msgspec
 
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Steps
-from zraft.machine.kv.history import MAX_CHANGES, Block, Bounds, Change, History
+from zraft.machine.kv.history import Block, Bounds, Columns, History
 from zraft.machine.kv.items import Items, Stored, to_item, to_stored
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LeaseKind, Leases
@@ -182,7 +182,7 @@ def _history_values(history: History, blocks: deque[Block]) -> Iterator[Fields]:
     The store may compact them meanwhile, so that dropping one here frees all its items.
     """
     blocks += history.blocks
-    heads = [(history.first(at), one.began_ms, len(one.changes)) for at, one in enumerate(blocks)]
+    heads = [(history.first(at), one.began_ms, len(one.keys)) for at, one in enumerate(blocks)]
     head = (history.compacted, len(blocks), *history.bounds.recorded)
 
     def values() -> Iterator[Fields]:
@@ -199,14 +199,13 @@ def _history_values(history: History, blocks: deque[Block]) -> Iterator[Fields]:
     return values()
 
 
-def _block_values(block: Block, count: int) -> Generator[Fields, None, list[list[Change]]]:
+def _block_values(block: Block, count: int) -> Generator[Fields, None, list[Columns]]:
     """Yield a block's first changes; return them in parts that are each quick to free."""
-    parts = []
-    for begin in range(0, count, MAX_CHANGES):
-        span = slice(begin, min(begin + MAX_CHANGES, count))
-        parts.append(block.changes[span])
-        for revision, (key, stored) in zip(block.revisions[span], parts[-1], strict=True):
-            old = to_item(stored)
+    parts, revisions = [], iter(block.revisions)
+    for part in block.parts(count):
+        parts.append(part)
+        for key, stored in zip(*part, strict=True):
+            revision, old = next(revisions), to_item(stored)
             yield (revision, key) if old is None else (revision, key, *old[:5])
     return parts
 

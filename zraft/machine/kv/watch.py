@@ -29,7 +29,7 @@ from zraft.machine.kv.commands import (
     prefix_end,
 )
 from zraft.machine.kv.history import VERSION, Block, History, RevisionView, SortedRuns
-from zraft.machine.kv.items import Stored, to_item
+from zraft.machine.kv.items import to_item
 from zraft.machine.kv.keyspace import Keyspace
 
 Event = tuple[bytes, bytes, int, int, int, int]
@@ -93,34 +93,34 @@ def changes_after(keys: Keyspace, watch: Watch, revision: int) -> ChangePage:
     if first < history.first(0):
         raise CommandError(refusals.compacted(history.first(0)))
     position, seen = history.position_of(first), 0
-    if not history.blocks[position].changes:
+    if not history.blocks[position].keys:
         history.check_issued(watch.after, margin=1)  # a watch may start at the current revision
     begin = bisect_left(history.blocks[position].revisions, first) + watch.extra
     while True:
         block, is_last = history.blocks[position], position == len(history.blocks) - 1
         found = _matching(block, watch, begin)
-        seen += len(block.changes) - begin
+        seen += len(block.keys) - begin
         if found or is_last or seen >= MAX_SCANNED_KEYS:
             break
         position, begin = position + 1, 0
-    stop = len(block.changes)
+    stop = len(block.keys)
     if len(found) > MAX_PAGE_ITEMS:
         stop = found.pop()
     events = _events(keys, history, block, found, stop)
-    previous = [_replaced(*block.changes[at]) for at in found] if watch.previous else []
+    previous = [_replaced(block, at) for at in found] if watch.previous else []
     count = _count_fitting(events, previous)
     if count < len(events):
         stop = found[count]
         del events[count:], previous[count:]
-    if stop < len(block.changes):
+    if stop < len(block.keys):
         following = block.revisions[stop]
         extra = stop - bisect_left(block.revisions, following)
         return ChangePage(events, following - 1, extra, previous)
     return ChangePage(events, revision if is_last else history.first(position + 1) - 1, 0, previous)
 
 
-def _replaced(key: bytes, stored: Stored | None) -> Event | None:
-    old = to_item(stored)
+def _replaced(block: Block, position: int) -> Event | None:
+    key, old = block.keys[position], to_item(block.replaced[position])
     return (key, *old[:5]) if old is not None and old[VERSION] else None
 
 
@@ -156,12 +156,12 @@ def following(watch: Watch, answer: bytes) -> Watch:
 
 def _matching(block: Block, watch: Watch, begin: int) -> list[int]:
     """Return the positions of the first matching changes: at most a page of them, plus one."""
-    changes, start, end = block.changes, watch.start, watch.end
+    keys, start, end = block.keys, watch.start, watch.end
     if isinstance(block.before, SortedRuns):
         matching = block.before.matching(start, end, begin)
     else:
-        positions = range(begin, len(changes))
-        matching = (at for at in positions if in_range(changes[at][0], start, end))
+        positions = range(begin, len(keys))
+        matching = (at for at in positions if in_range(keys[at], start, end))
     return list(islice(matching, MAX_PAGE_ITEMS + 1))
 
 
@@ -173,11 +173,11 @@ def _events(
         return []
     # A key changes once in a revision, so the rest of the first one holds none of these keys.
     later = max(stop, bisect_right(block.revisions, block.revisions[positions[0]]))
-    became: dict[bytes, Stored | None] = dict(reversed(block.changes[later:]))
+    became = block.undo_from(later)
     end = RevisionView(history, block.revisions[-1])
     events: list[Event] = []
     for position in reversed(positions):
-        key, old = block.changes[position]
+        key, old = block.keys[position], block.replaced[position]
         item = to_item(became[key]) if key in became else end.item(key, keys.latest(key))
         became[key] = old
         if item is None or not item[VERSION]:
@@ -203,8 +203,7 @@ def changed_keys(history: History | None, after: int) -> Iterator[bytes] | None:
 
 def _keys_from(blocks: list[Block], begin: int) -> Iterator[bytes]:
     for block in blocks:
-        for key, _ in islice(block.changes, begin, None):
-            yield key
+        yield from islice(block.keys, begin, None)
         begin = 0
 
 

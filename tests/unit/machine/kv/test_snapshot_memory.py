@@ -38,8 +38,7 @@ def content(store):
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["overwritten", "deleted at once", "abandoned"])
 def test_no_step_frees_much_of_a_history_that_only_the_snapshot_holds(how, used_bytes, monkeypatch):
-    for module in ("history", "snapshot"):
-        monkeypatch.setattr(f"zraft.machine.kv.{module}.MAX_CHANGES", 50)
+    monkeypatch.setattr("zraft.machine.kv.history.MAX_CHANGES", 50)
     store = Store()
     write(store, range(KEYS))
     if how == "deleted at once":
@@ -76,6 +75,15 @@ def test_a_restore_adds_little_memory_if_few_keys_changed(value_bytes, share, us
     follower.kv.restore(chunks)
     assert used_bytes() - before_bytes < share * state_bytes
     assert follower.kv._keys is not old
+
+
+@pytest.mark.slow
+def test_the_history_of_a_new_key_takes_at_most_64_bytes(used_bytes):
+    store = Store()
+    write(store, range(10 * KEYS), 10)
+    before_bytes = used_bytes()
+    store.kv._keys.restart_history(store.kv.revision, 0)
+    assert 24 < (before_bytes - used_bytes()) / (10 * KEYS) <= 64
 
 
 @pytest.mark.slow
