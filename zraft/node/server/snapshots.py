@@ -123,7 +123,7 @@ class Snapshotter:
         self._to_send: list[MemberId] = []  # followers that wait for their transfer to begin
         self._retake_ms = 0
         self._abandoned: list[object] = []  # pieces of a snapshot that was not finished
-        self._round = 0  # the leader's last confirmation of reads
+        self._round = self._round_ms = 0  # the leader's last round, and when it arrived
         self.request_ms = 0
         """When a client's request last reached this node."""
         self.wants_messages = False
@@ -226,10 +226,16 @@ class Snapshotter:
         self.wants_messages = self._taking is not None
         if type(message) is ReadIndex:
             self.request_ms = now_ms
-        elif type(message) is AppendEntries and (
-            message.entries.terms or message.round != self._round
-        ):
-            self.request_ms, self._round = now_ms, message.round
+        elif type(message) is AppendEntries:
+            if message.entries.terms:
+                self.request_ms = now_ms
+            if message.round != self._round:
+                # With leases, each heartbeat starts a round too. One that a read starts between
+                # two heartbeats is at most half their interval away from one of them.
+                settings = self._raft.state.settings
+                if not settings.lease or 2 * (now_ms - self._round_ms) <= settings.heartbeat_ms:
+                    self.request_ms = now_ms
+                self._round, self._round_ms = message.round, now_ms
 
     def _is_due(self) -> bool:
         """Return whether enough was applied since the last snapshot to need a new one."""

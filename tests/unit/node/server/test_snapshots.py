@@ -124,9 +124,14 @@ def test_a_machine_that_gives_no_snapshot_ends_the_snapshot_and_not_the_node(
 
 @pytest.mark.parametrize("consistency", [Consistency.WRITE, Consistency.LINEARIZABLE])
 @pytest.mark.parametrize("asked", [ServerBench.leader, ServerBench.follower])
-def test_a_snapshot_rests_only_while_clients_use_the_cluster(monkeypatch, consistency, asked):
+@pytest.mark.parametrize("lease", [False, True])
+def test_a_snapshot_rests_only_while_clients_use_the_cluster(
+    monkeypatch, consistency, asked, lease
+):
     monkeypatch.setattr(KV, "snapshot", lambda _: repeat(b""))
-    bench = ServerBench(2, Limits(snapshots=SnapshotLimits(slice_ms=0)))
+    bench = ServerBench(
+        2, Limits(snapshots=SnapshotLimits(slice_ms=0)), settings=Settings(lease=lease)
+    )
     bench.run_for(1_000)
     nodes = [server.snapshots for server in bench.servers.values()]
     body = encode_put(b"k", b"v") if consistency == Consistency.WRITE else encode_get(b"k")
@@ -140,6 +145,9 @@ def test_a_snapshot_rests_only_while_clients_use_the_cluster(monkeypatch, consis
         node.begin()
     bench.run_for(2 * QUIET_MS)
     assert min(slices_within(50)) >= 50
+    if lease:  # a follower may recognize a read only by the heartbeat that follows it
+        bench.request(asked(bench), body, consistency=consistency)
+        bench.run_for(50)
     for _ in range(4):
         bench.request(asked(bench), body, consistency=consistency)
         bench.settle()
