@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+import signal
 import socket
 from contextlib import closing
 
@@ -14,6 +16,8 @@ from tests.cluster.harness import wait_until
 from tests.cluster.machines import machines
 from tests.deploy.playing import DEPLOY, GUIDE, WAIT_MS, platform, recipe
 from zraft.cluster.control import Cluster
+from zraft.cluster.supervisors.launch import wait_for_end
+from zraft.cluster.supervisors.ownership import find_owner
 from zraft.topology.paths import read_cluster_file
 from zraft.web.health import ready
 from zraft.web.poller import HostSample
@@ -32,6 +36,17 @@ def check_voters(site, count):
     nodes = site.hosts[0].json("cluster", "status")["nodes"]
     assert sorted(node["host"] for node in nodes) == [one.address for one in site.hosts[:count]]
     site.zraft(count - 1, "kv incr checks")
+
+
+def wait_until_missed(site):
+    """These pods have long timeouts, and an invitation replaces no live node."""
+
+    def is_missed():
+        nodes = site.hosts[0].json("cluster", "status")["nodes"]
+        peers = [peer for node in nodes if node["role"] == "leader" for peer in node["peers"]]
+        return any(peer["contact_ms"] > 2_000 for peer in peers) or None
+
+    wait_until("the leader misses a node", is_missed, timeout_ms=WAIT_MS)
 
 
 def scale_down(site):
@@ -72,12 +87,7 @@ def test_kubernetes_with_codes():
         for flags in ("", "--host zraft-2", "--host zraft-3"):  # its supervisor says zraft-2
             assert "--replace n3" in site.zraft(2, f"{JOIN} {flags}", expect=5)
 
-        def is_missed():  # these pods have long timeouts, and an invitation replaces no live node
-            nodes = site.hosts[0].json("cluster", "status")["nodes"]
-            peers = [peer for node in nodes if node["role"] == "leader" for peer in node["peers"]]
-            return any(peer["contact_ms"] > 2_000 for peer in peers) or None
-
-        wait_until("the leader misses n3", is_missed, timeout_ms=WAIT_MS)
+        wait_until_missed(site)
         assert "the former n3 is removed" in site.play(recipe("Replace a lost volume", 1))
         check_voters(site, 3)
 
@@ -125,6 +135,31 @@ def test_a_member_may_move_to_the_address_of_a_lost_one():
         assert duplicate in site.zraft(0, "doctor")
         site.zraft(0, "node remove n3 --yes")
         assert site.hosts[0].json("cluster", "status")["address_warnings"] == []
+
+
+@pytest.mark.thorough
+@pytest.mark.needs("linux")
+@pytest.mark.parametrize("node_runs", [True, False])
+def test_a_volume_that_is_deleted_under_its_processes_gives_no_fourth_voter(node_runs):
+    with platform(3) as site:
+        site.play(recipe("Compose"))
+        pids = {site.running[2].pid}
+        if node_runs:
+            pids.add(find_owner(site.hosts[2].home / "default" / "n3").pid)
+        else:
+            site.zraft(2, "node stop n3")
+        site.wipe(2)
+        for flags in ("", "--host zraft-2"):
+            refusal = site.zraft(2, f"{JOIN} {flags}", expect=5)
+            assert {*map(int, re.search(r"kill ([\d ]+)", refusal)[1].split())} == pids
+        for pid in pids:
+            os.kill(pid, signal.SIGTERM)
+        assert all(wait_for_end(pid, WAIT_MS) for pid in pids)
+        site.stop(2)
+        site.start(2)
+        wait_until_missed(site)
+        site.zraft(2, f"{JOIN} --replace n3")
+        check_voters(site, 3)
 
 
 @pytest.mark.thorough

@@ -71,7 +71,10 @@ def _listen(host: str, port: int) -> socket.socket:
         raise SupervisorError(
             f"the etcd API cannot listen on {host_and_port(host, port)}",
             why=str(error),
-            try_="zraft cluster up --etcd 0    moves it to free ports",
+            try_=(
+                f"lsof -i :{port}    shows which process has the port",
+                "zraft cluster up --etcd [ADDR:]PORT    moves the API; its clients must follow",
+            ),
             exit_code=EXIT_LOCKED,
         ) from error
 

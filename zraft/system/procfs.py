@@ -28,6 +28,7 @@ VOLATILE = frozenset({"tmpfs", "ramfs", "overlay"})
 """File systems whose files do not survive a power cut, whatever fsync reports."""
 
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+_DELETED = " (deleted)"
 
 # Since Linux 5.1, a new system call has the same number on x86, ARM, POWER, s390 and RISC-V.
 _SYS_PIDFD_SEND_SIGNAL = 424
@@ -135,6 +136,17 @@ def has_open(pid: int, file: os.stat_result) -> bool:
     except OSError:  # it has exited, or access is denied
         return False
     return False
+
+
+def deleted_files(pid: int) -> list[Path]:
+    """Return the former paths of the deleted files that a process has open; none without /proc."""
+    paths = []
+    with contextlib.suppress(OSError):
+        for link in Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(OSError):  # closed in the meantime
+                if (target := str(link.readlink())).endswith(_DELETED):
+                    paths.append(Path(target.removesuffix(_DELETED)))
+    return paths
 
 
 def has_socket(pid: int) -> bool:

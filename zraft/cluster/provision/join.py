@@ -23,7 +23,7 @@ import msgspec
 
 from zraft import clock
 from zraft.cluster.access.credentials import JoinCode
-from zraft.cluster.access.ports import address_towards, free_block
+from zraft.cluster.access.ports import address_towards, can_bind, free_block
 from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.checks.gateways import settings_for_host
 from zraft.cluster.control import Cluster
@@ -33,6 +33,7 @@ from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.provision.join_listener import JoinListener
 from zraft.cluster.provision.keyring import authorize_key
 from zraft.cluster.supervisors.launch import service_host
+from zraft.cluster.supervisors.ownership import find_orphans
 from zraft.config import Machine
 from zraft.errors import (
     ControlError,
@@ -314,6 +315,8 @@ class JoinOperation:
             )
             # Whatever the request says, the node will announce the supervisor's address.
             self._check_vacant(offer.known, request, {host, announced or host})
+            if not request.replace:
+                self._check_no_orphans(offer.known)
             name, known = self._join(listener, offer.known, request)
             self._report(JoinEvent("joined", f"{name} joined; it does not vote yet"))
         self._write(msgspec.structs.replace(offer, known=known), name, member_id, address, keys)
@@ -335,6 +338,21 @@ class JoinOperation:
 
         if occupant(known) and (member := occupant(self._newest(known))):  # the inviter may lag
             raise address_taken(member.name, member.address)
+
+    def _check_no_orphans(self, known: Known) -> None:
+        """Refuse if a member's processes may hold its ports here, so that we have taken others."""
+        pids = " ".join(map(str, find_orphans(self._directory)))
+        ips = (self._ips[one.host] for one in known.members if one.host in self._ips)
+        if pids and (self._spec.listen or any(can_bind(0, ip) for ip in ips)):
+            raise MembershipRefused(
+                f"{self._directory} was deleted, but its processes still run",
+                why="this machine would get a second node, beside one that cannot start again",
+                try_=(
+                    "on another host: zraft cluster status    names that node",
+                    f"kill {pids}    if the other hosts have a quorum without it",
+                    "then: zraft cluster join CODE --replace NODE",
+                ),
+            )
 
     @staticmethod
     def _former(known: Known, keys: KeyPair, member_id: str) -> str:

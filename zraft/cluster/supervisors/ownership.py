@@ -18,6 +18,7 @@ from zraft.protocol.node import PowerLoss
 from zraft.protocol.supervisor import LastExit
 from zraft.system import processes
 from zraft.system.locks import LOCK_FILE, lock_holder
+from zraft.system.procfs import deleted_files
 
 T = TypeVar("T")
 
@@ -113,6 +114,17 @@ def find_starting(directories: Iterable[Path], *, program: str = NODE_PROGRAM) -
         if directory is not None and stat is not None and not stat.ended:
             found[directory] = Owner("ours", pid, stat.start_ticks, None, stat.stopped)
     return found
+
+
+def find_orphans(cluster_directory: Path) -> list[int]:
+    """Return the supervisors and nodes that have outlived a cluster's files. It needs Linux."""
+    directory = cluster_directory.resolve()
+    return [
+        pid
+        for pid in processes.all_pids()
+        if "--dir" in processes.read_command(pid)
+        and any(path == directory / path.parent.name / LOCK_FILE for path in deleted_files(pid))
+    ]
 
 
 def runs_node(command: list[str], directory: Path, program: str) -> bool:
