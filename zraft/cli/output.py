@@ -15,6 +15,7 @@ import select
 import signal
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from itertools import islice
 from typing import Any, Literal, TextIO
 
 import msgspec.json
@@ -31,6 +32,7 @@ Cell = str | tuple[str, str]
 
 PROGRESS_AFTER_S = 1.0
 PROGRESS_EVERY_S = 0.5
+LINES_PER_WRITE = 32  # even long ones stay in the processor's cache
 MAX_ALIGNED_WIDTH = 120
 """A wider cell is written whole, but does not make every other row as wide."""
 
@@ -138,8 +140,10 @@ class Output:
         self.stdout.write(text + "\n")
 
     def lines(self, texts: Iterable[str]) -> None:
-        """Write many lines of data in one piece; a terminal would get them one by one."""
-        self.stdout.write("".join(f"{text}\n" for text in texts))
+        """Write many lines of data in pieces; a terminal would get them one by one."""
+        rest = iter(texts)
+        while piece := [*islice(rest, LINES_PER_WRITE)]:
+            self.stdout.write("\n".join([*piece, ""]))
 
     def is_unread(self) -> bool:
         """Return whether data is due on a pipe whose reader has gone, as `head` does."""
@@ -219,13 +223,13 @@ class Output:
         header: list[Sequence[Cell]] = [[(name, "bold") for name in columns]]
         for batch in batches:
             if self.mode == "plain":
-                lines = ["\t".join(map(_text, row)) for row in batch]
+                lines = ("\t".join(map(_text, row)) for row in batch)
             else:
                 rows, header = [*header, *batch], []
                 for column, width in enumerate(widths):
                     needed = {_width(_text(row[column])) for row in rows}
                     widths[column] = max([width, *(n for n in needed if n <= widest)])
-                lines = [self._aligned(row, widths) for row in rows]
+                lines = (self._aligned(row, widths) for row in rows)
             self.lines(lines)
 
     def _widest_aligned(self) -> int:

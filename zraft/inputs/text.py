@@ -34,8 +34,10 @@ def printable_bytes(data: bytes) -> str:
     singles, _ = codecs.charmap_encode(text, "replace", _SINGLE_BYTES)
     template = singles.decode("latin-1").encode("unicode_escape").decode()
     others = text.encode(errors="ignore").translate(None, _PLAIN_ASCII).decode()
-    shown = [one if one.isprintable() else repr(one)[1:-1] for one in others]
-    return template.replace("%", "%%").replace("?", "%s") % tuple(shown)
+    parts = [""] * (2 * len(others) + 1)
+    parts[::2] = template.split("?")
+    parts[1::2] = [one if one.isprintable() else repr(one)[1:-1] for one in others]
+    return "".join(parts)
 
 
 def quoted(word: str | bytes | os.PathLike[str]) -> str:
