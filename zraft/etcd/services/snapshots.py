@@ -29,7 +29,7 @@ from zraft.protocol.node import Accepted, TakeSnapshot
 from zraft.storage.etcd_snapshots.layout import HASH_BYTES
 from zraft.system.processes import open_pidfd
 
-BLOB_BYTES = 64 << 10  # of one response
+BLOB_BYTES = 256 << 10  # of one response
 MAX_SNAPSHOTS = 4  # at a time: each has a process and a scratch file
 FIRST_POLL_S, LONGEST_POLL_S = 0.01, 0.05
 REASON_CHARACTERS = 1_000

@@ -8,6 +8,8 @@ without a name, which the kernel frees however this process ends.
 from __future__ import annotations
 
 import argparse
+import contextlib
+import fcntl
 import gc
 import shutil
 import struct
@@ -153,8 +155,12 @@ def main() -> int:
     if not end_with_parent(arguments.parent):
         return 1
     gc.disable()  # the rows have no cycles, and would be visited again and again
+    if sys.platform == "linux":  # a pipe of 64 KiB makes this process and the gateway take turns
+        with contextlib.suppress(OSError):
+            fcntl.fcntl(sys.stdout, fcntl.F_SETPIPE_SZ, 2 * BUFFER_BYTES)
     try:
-        export(arguments.snapshots, arguments.scratch, sys.stdout.buffer)
+        with open(sys.stdout.fileno(), "wb", BUFFER_BYTES, closefd=False) as out:
+            export(arguments.snapshots, arguments.scratch, out)
     except ZraftError as error:
         say_last_words(f"{error}\n")
         return error.exit_code

@@ -10,6 +10,7 @@ from zraft.storage.etcd_snapshots import layout
 _NUMBER, _BYTES = 0, 2  # wire types
 _FIXED_BYTES = {1: 8, 5: 4}  # by wire type
 _CREATED, _MODIFIED = bytes([layout.CREATE_REVISION << 3]), bytes([layout.MOD_REVISION << 3])
+_OCTETS = [bytes([number]) for number in range(256)]
 _MASK = (1 << 64) - 1
 
 
@@ -102,9 +103,8 @@ def _tagged(tag: int, number: int) -> bytes:
 
 
 def _to_varint(number: int) -> bytes:
-    encoded = []
+    encoded = b""
     while number > 0x7F:
-        encoded.append(number & 0x7F | 0x80)
+        encoded += _OCTETS[number & 0x7F | 0x80]
         number >>= 7
-    encoded.append(number)
-    return bytes(encoded)
+    return encoded + _OCTETS[number]

@@ -28,6 +28,7 @@ class Spool:
     def __init__(self, file: IO[bytes]) -> None:
         """`file` must be empty and buffered."""
         self._file = file
+        self._fd = file.fileno()
         self._size_bytes = self._flushed_bytes = 0
 
     def append(self, data: bytes) -> int:
@@ -41,7 +42,7 @@ class Spool:
         if offset + size_bytes > self._flushed_bytes:
             self._file.flush()
             self._flushed_bytes = self._size_bytes
-        return os.pread(self._file.fileno(), size_bytes, offset)
+        return os.pread(self._fd, size_bytes, offset)
 
 
 class SortedTable:
