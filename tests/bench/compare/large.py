@@ -11,14 +11,13 @@ import gc
 import random
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import cycle, islice, pairwise
 from pathlib import Path
 
 from tests.bench.command import tell
-from tests.bench.compare.channel import Channel
 from tests.bench.compare.contenders import versions
-from tests.bench.compare.pairs import BEHIND, EtcdPair, Pair, ZraftPair, etcdctl
+from tests.bench.compare.pairs import BEHIND, EtcdPair, Pair, Puts, ZraftPair, call_all, etcdctl
 from tests.bench.compare.rounds import Plan, Result, in_turns
 from tests.bench.compare.shell import METER
 from tests.bench.memory import resident_mb
@@ -37,7 +36,6 @@ VALUE_BYTES = 1_024
 CHANGED_ONE_IN = 20
 HISTORY_MIB = 256
 TXN_PUTS = 15  # fit into one frame
-OUTSTANDING = 64
 TIMEOUT_S = 1_800
 
 _NOISE = random.Random(1).randbytes(1 << 20)
@@ -56,7 +54,7 @@ def large(plan: Plan) -> Result:
             tell(f"{name}: writing {size}")
             _catch_up(pair)
             pair.act("pause")  # a snapshot is the cheaper way to fill it
-            _write(pair, range(keys), TXN_PUTS)
+            pair.fill(_batches(keys))
             pair.cut_log()
             pair.act("resume")
             _catch_up(pair)
@@ -77,13 +75,13 @@ def tenfold(plan: Plan) -> Result:
 def _round(pair: Pair, keys: int, number: int, path: Path) -> Iterator[tuple[str, float]]:
     pair.act("restart")
     _catch_up(pair)
-    (leader, follower), received, data_mb = pair.pids, pair.received(), _data_mb(keys)
+    follower, received, data_mb = pair.pids[1], pair.received(), _data_mb(keys)
     yield "a restart, CPU s", cpu_seconds([follower])
     yield "memory of that node ÷ data", resident_mb(follower)[0] / data_mb
 
     pair.act("pause")
     changed = range(number, keys, CHANGED_ONE_IN)
-    _write(pair, [*islice(cycle(changed), max(len(changed), BEHIND))], 1)
+    _overwrite(pair, islice(cycle(changed), max(len(changed), BEHIND)))
     began_s = time.monotonic()
     _, backup_mb = _usage(etcdctl(pair.url, "snapshot", "save", str(path)), environment())
     yield "`etcdctl snapshot save`, s", time.monotonic() - began_s
@@ -92,6 +90,7 @@ def _round(pair: Pair, keys: int, number: int, path: Path) -> Iterator[tuple[str
     pair.act("resume")
     _catch_up(pair)
     assert pair.received() > received, "the follower caught up without a snapshot"
+    leader, follower = pair.pids
     ratio = resident_mb(follower)[1] / resident_mb(leader)[0]
     yield "a follower that gets a snapshot, peak memory ÷ the leader's memory", ratio
 
@@ -118,17 +117,14 @@ def _data_mb(keys: int) -> float:
     return keys * (len(_key(0)) + VALUE_BYTES) / 1e6
 
 
-def _write(pair: Pair, numbers: Sequence[int], at_once: int) -> None:
-    def request(begin: int) -> bytes:
-        txn = pb.TxnRequest()
-        for number in numbers[begin : begin + at_once]:
-            put = txn.success.add().request_put
-            put.key, put.value = _key(number), _value(number + begin)
-        return (txn if at_once > 1 else put).SerializeToString()
+def _batches(keys: int) -> Iterator[Puts]:
+    for begin in range(0, keys, TXN_PUTS):
+        yield [(_key(number), _value(number)) for number in range(keys)[begin : begin + TXN_PUTS]]
 
-    calls = ((request(begin), len) for begin in range(0, len(numbers), at_once))
-    with contextlib.closing(Channel(pair.url)) as channel:
-        channel.call_all("KV/Txn" if at_once > 1 else "KV/Put", calls, OUTSTANDING)
+
+def _overwrite(pair: Pair, numbers: Iterable[int]) -> None:
+    puts = (pb.PutRequest(key=_key(number), value=_value(number + 1)) for number in numbers)
+    call_all(pair.url, "KV/Put", (put.SerializeToString() for put in puts))
 
 
 def _catch_up(pair: Pair) -> None:

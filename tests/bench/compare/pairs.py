@@ -6,10 +6,11 @@ Both keep so little log that a follower which has missed `BEHIND` writes needs a
 from __future__ import annotations
 
 import contextlib
-import signal
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import islice, starmap
 
 import zraft
+from tests.bench.compare.channel import Channel
 from tests.bench.compare.contenders import free_addresses
 from tests.bench.compare.servers import PATIENT_MS, Servers, revision
 from tests.bench.compare.shell import TIMEOUT_MS, command_line
@@ -17,10 +18,24 @@ from tests.bench.place import Place
 from tests.conformance.etcdctl import environment
 from tests.conformance.processes import Background, background, eventually, output_of
 from tests.support.etcd_server import Refused
+from zraft import clock
+from zraft.etcd.rpc.messages import pb
+from zraft.machine.kv.commands import Put, Txn, encode_txn
+from zraft.protocol.client import Consistency
 
 ETCD_SNAPSHOT_COUNT = 1_000
 BEHIND = 5_000 + 3 * ETCD_SNAPSHOT_COUNT  # etcd always keeps 5,000 entries
+ETCD_KEEPS_LOG_MS = 31_000  # all of it, after it has sent a snapshot: `releaseDelayAfterSnapshot`
 QUOTA_BYTES = 8 << 30
+OUTSTANDING = 256
+
+Puts = Iterable[tuple[bytes, bytes]]
+
+
+def call_all(url: str, method: str, requests: Iterable[bytes]) -> None:
+    """Send requests to etcd's API, and wait for their answers."""
+    with contextlib.closing(Channel(url)) as channel:
+        channel.call_all(method, ((request, len) for request in requests), OUTSTANDING)
 
 
 def etcdctl(url: str, *words: str) -> list[str]:
@@ -35,7 +50,7 @@ class ZraftPair:
         no_log = {"trailing_entries": 0, "trailing_bytes": 0, "held_bytes": 0}
         settings = {
             "store": {"max_bytes": QUOTA_BYTES},
-            "snapshot": {"min_log_bytes": QUOTA_BYTES, **no_log},
+            "snapshot": {"min_log_bytes": QUOTA_BYTES, "max_bytes_per_s": 1 << 30, **no_log},
             "timing": {"election_min_ms": PATIENT_MS - 1000, "election_max_ms": PATIENT_MS},
         }
         self.environ, directory = place.environ(), place.make("zraft") / "cluster"
@@ -58,6 +73,21 @@ class ZraftPair:
         """Pause, resume or restart the follower."""
         (result,) = self._cluster.act(action, ["n2"], timeout_ms=TIMEOUT_MS)
         assert not result.failure, result
+
+    def fill(self, batches: Iterable[Puts]) -> None:
+        """Write each batch in a transaction. That is not timed, so it bypasses the gateway."""
+        bodies = (encode_txn(Txn((), [*starmap(Put, puts)])) for puts in batches)
+        with zraft.Client(self._cluster.name, environ=self.environ) as client:
+            in_flight = 0
+            while True:
+                for body in islice(bodies, OUTSTANDING - in_flight):
+                    client.submit(body, Consistency.WRITE, timeout=TIMEOUT_MS / 1000)
+                    in_flight += 1
+                if not in_flight:
+                    return
+                for _, outcome, _, _ in client.wait():
+                    assert not isinstance(outcome, zraft.ZraftError), outcome
+                    in_flight -= 1
 
     def cut_log(self) -> None:
         take = self._command("snapshot", "take", "n1")
@@ -87,6 +117,7 @@ class EtcdPair:
         urls = [f"http://{address}" for address in free_addresses(4)]
         self._urls, self._peers, self.url = urls[:2], urls[2:], urls[0]
         self._stack, self._directory, self.environ = stack, place.make("etcd"), environment()
+        self._received = self._keeps_log_until_ms = 0
         self._leader = self._start(0)
         Servers([self.url], ()).leader()
         add = etcdctl(self.url, "member", "add", "e1", "--learner", f"--peer-urls={urls[3]}")
@@ -110,22 +141,34 @@ class EtcdPair:
         return self._leader.process.pid, self._follower.process.pid
 
     def act(self, action: str) -> None:
-        process = self._follower.process
-        if action == "restart":
-            process.terminate()
-            process.wait()
+        """A pause ends the process, so that the leader queues nothing for it."""
+        if action == "pause":
+            clock.pause(max(0, self._keeps_log_until_ms - clock.now_ms()))
+        if action != "resume":
+            self._follower.process.terminate()
+            self._follower.process.wait()
+        if action != "pause":
             self._follower = self._start(1)
-        else:
-            process.send_signal({"pause": signal.SIGSTOP, "resume": signal.SIGCONT}[action])
+
+    def fill(self, batches: Iterable[Puts]) -> None:
+        def request(puts: Puts) -> bytes:
+            operations = [{"request_put": {"key": key, "value": value}} for key, value in puts]
+            return pb.TxnRequest(success=operations).SerializeToString()
+
+        call_all(self.url, "KV/Txn", map(request, batches))
 
     def cut_log(self) -> None:
         """It does so on its own."""
 
     def has_caught_up(self) -> bool:
         assert self._follower.is_running, self._follower.output()[-2_000:]
-        with contextlib.suppress(OSError, Refused):
-            return len({*map(revision, self._urls)}) == 1
-        return False
+        try:
+            revisions = {*map(revision, self._urls)}
+        except (OSError, Refused):
+            return False
+        if (received := self.received()) > self._received:
+            self._received, self._keeps_log_until_ms = received, clock.now_ms() + ETCD_KEEPS_LOG_MS
+        return len(revisions) == 1
 
     def received(self) -> int:
         return self._follower.output().count("applying snapshot")
