@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
 
@@ -29,6 +30,30 @@ def work(queue, count):
             if job.value.startswith("bad"):
                 raise ZeroDivisionError
     return values
+
+
+@pytest.mark.parametrize("timeout", [0, 100])
+def test_a_worker_that_loses_every_claim_times_out(client, monkeypatch, timeout):
+    queue = client.queue(f"contested-{timeout}")
+    queue.put("job")
+    candidates, lost = queue._candidates, []
+
+    def overtaken(wait):
+        assert len(lost) < 2, "the time is up"
+        found = candidates(wait)
+        lost.extend(work(client.queue(queue.name), 1))
+        queue.put("job")
+        return found
+
+    def now_ms():
+        """Each lost claim takes most of the time that the wait has."""
+        return round(900 * (timeout or client.timeout) * len(lost))
+
+    monkeypatch.setattr(queue, "_candidates", overtaken)
+    monkeypatch.setattr("zraft.client.sync.prefixes.clock", SimpleNamespace(now_ms=now_ms))
+    with pytest.raises(zraft.TimedOut, match="other workers"), queue.consume(timeout=timeout):
+        pass
+    assert len(lost) == 2
 
 
 def test_job_that_no_worker_could_decode_is_refused(client):

@@ -166,7 +166,7 @@ class AsyncQueue:
             await lease.end()
 
     async def _take(self, visibility: float, wait: AsyncWait) -> AsyncDelivery | Blocked:
-        """Claim a job. As long as other workers are faster, there is progress: try the next."""
+        """Claim a job. If other workers are faster, try the next ones until the time is up."""
         lease, delivery, is_cut_off = AsyncKeyLease(self._client, visibility), None, False
         title = f'the queue "{printable(self.name)}"'
         try:
@@ -183,6 +183,11 @@ class AsyncQueue:
                     )
                     return Blocked(TimedOut(f"no job of {title} could be claimed", why=why))
                 delivery = await self._claim(candidates, lease, wait)
+                if delivery is None and lease.left and wait.is_overdue():
+                    error = TimedOut(
+                        f"other workers were first at each job of {title}", try_="wait longer"
+                    )
+                    return Blocked(error, self._prefix, revision)
             return delivery
         except OUTAGES:
             is_cut_off = True

@@ -77,6 +77,12 @@ class Wait:
         """Return the seconds until the wait times out."""
         return self._left_ms() / 1000
 
+    def is_overdue(self) -> bool:
+        """Return whether even the time for the requests of a last attempt is over."""
+        if self._limit_ms is None:
+            return clock.now_ms() - self._until_ms >= 1000 * self._client.timeout
+        return clock.now_ms() >= self._limit_ms
+
     def request_timeout(self) -> float:
         """Return the timeout for the next request."""
         if self._limit_ms is None:

@@ -167,7 +167,7 @@ class Queue:
             lease.end()
 
     def _take(self, visibility: float, wait: Wait) -> Delivery | Blocked:
-        """Claim a job. As long as other workers are faster, there is progress: try the next."""
+        """Claim a job. If other workers are faster, try the next ones until the time is up."""
         lease, delivery, is_cut_off = KeyLease(self._client, visibility), None, False
         title = f'the queue "{printable(self.name)}"'
         try:
@@ -184,6 +184,11 @@ class Queue:
                     )
                     return Blocked(TimedOut(f"no job of {title} could be claimed", why=why))
                 delivery = self._claim(candidates, lease, wait)
+                if delivery is None and lease.left and wait.is_overdue():
+                    error = TimedOut(
+                        f"other workers were first at each job of {title}", try_="wait longer"
+                    )
+                    return Blocked(error, self._prefix, revision)
             return delivery
         except OUTAGES:
             is_cut_off = True
