@@ -457,7 +457,7 @@ EVENTS: dict[str, EventSpec] = {
     "process.exited": _log(
         "info",
         "name child_pid exit_code signal expected",
-        "{name} (pid {child_pid}) ended: exit code {exit_code}, signal {signal}",
+        "{name} (pid {child_pid}) ended",
         "A node process ended. `expected` is true if it was stopped or killed on request.",
     ),
     "fault.power_cut": _log(

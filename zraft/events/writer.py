@@ -105,7 +105,15 @@ def sentence(fields: Mapping[str, Any]) -> str:
         formatted = {**fields}
         for name in _FORMATTED_FIELDS & fields.keys():
             formatted[name] = _format_field(fields[name])
-    return EVENTS[fields["event"]].template.format_map(formatted)
+    text = EVENTS[fields["event"]].template.format_map(formatted)
+    return text + _cause_of_exit(fields) if fields["event"] == "process.exited" else text
+
+
+def _cause_of_exit(fields: Mapping[str, Any]) -> str:
+    """Return the signal or the exit code. Of an adopted process, neither may be known."""
+    if fields["signal"]:
+        return f": signal {fields['signal']}"
+    return "" if fields["exit_code"] is None else f": exit code {fields['exit_code']}"
 
 
 def with_names(fields: Mapping[str, object], label: Callable[[int], str]) -> dict[str, object]:

@@ -14,6 +14,7 @@ import pytest
 
 from zraft.events.catalog import EVENTS, render_events_markdown
 from zraft.events.spec import CONTEXT_FIELDS, RESERVED_FIELDS
+from zraft.events.writer import sentence
 
 pytestmark = pytest.mark.slow
 
@@ -123,6 +124,15 @@ def test_event_is_well_formed(name: str) -> None:
     used = {field for _, field, _, _ in Formatter().parse(spec.template) if field}
     assert used <= set(spec.fields)
     assert spec.meaning.endswith(".")
+
+
+@pytest.mark.parametrize(
+    ("code", "signal", "cause"),
+    [(0, None, ": exit code 0"), (None, "SIGKILL", ": signal SIGKILL"), (None, None, "")],
+)
+def test_an_exit_names_only_its_known_cause(code, signal, cause) -> None:
+    fields = {"name": "n1", "child_pid": 7, "exit_code": code, "signal": signal}
+    assert sentence({"event": "process.exited", **fields}) == f"n1 (pid 7) ended{cause}"
 
 
 def test_context_and_reserved_fields_are_apart() -> None:
