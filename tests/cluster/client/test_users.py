@@ -99,6 +99,14 @@ def test_only_a_host_names_a_user_and_only_admins_manage(site):
     assert [key["label"] for key in listed if key["role"] != "host"] == ["b"]
 
 
+def test_commands_name_the_user_of_a_key(site):
+    site.owner("user add named")
+    site.client("web", "--user named").close()
+    assert site.laptop.zraft("cluster", "use", "web.zraft") == "web: 1 host, user named\n"
+    assert re.search(r"web +user:named ", site.owner("key list"))
+    assert re.search(r"web +user:\d+ ", site.laptop.zraft("key", "list", "-C", "web"))
+
+
 def test_a_revocation_ends_a_watch_a_waiting_lock_and_a_held_one(site):
     with site.tenant("c") as client:
         owner = zraft.Client(environ=site.host.environ, timeout=20)

@@ -109,6 +109,7 @@ class AccessFile(msgspec.Struct, frozen=True, kw_only=True):
     cluster_id: HexId
     label: str
     role: Role
+    user: str = ""  # whose rights the key has; only for display, and older versions ignore it
     secret: str
     index: int
     members: list[KnownMember]
@@ -130,6 +131,8 @@ def render_access_file(access: AccessFile) -> str:
     """Return the text that `parse_access_file` reads back."""
     plain = msgspec.to_builtins(access)
     members = plain.pop("members")
+    if not access.user:
+        del plain["user"]
     lines = [
         f'# Access to the zraft cluster "{access.cluster}". Keep this file secret.',
         f"# To revoke it: {revoke_command(access.label)}",

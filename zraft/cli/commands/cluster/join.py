@@ -242,7 +242,8 @@ def use(
     }
 
     def human() -> None:
-        run.out.line(f"{name}: {plural(len(hosts), 'host')}, role {access.role}")
+        rights = f"user {printable(access.user)}" if access.user else f"role {access.role}"
+        run.out.line(f"{name}: {plural(len(hosts), 'host')}, {rights}")
         run.out.hint(f"try it: zraft kv get hello -C {name}")
 
     run.out.result(document, human)

@@ -12,9 +12,9 @@ import typer
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Cell
-from zraft.errors import ControlError
+from zraft.errors import ControlError, ZraftError
 from zraft.inputs.text import printable
-from zraft.topology.keys import Role, user_role
+from zraft.topology.keys import Role, user_in, user_role
 
 if TYPE_CHECKING:
     from zraft.cli.commands.key.etcd import EtcdCredential
@@ -82,6 +82,8 @@ def add(
 
     Move the file to the other machine and install it there: zraft cluster use prod.zraft.
     """
+    from msgspec.structs import replace
+
     from zraft.cluster.access.credentials import render_access_file, revoke_command
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.keyring import MAX_LABEL, add_key
@@ -112,7 +114,7 @@ def add(
     with run.out.working("adding a key"):
         user_id = 0 if user is None else _id_of(run, user)
         access = add_key(cluster, label, Role(role), run.timeout_ms(TIMEOUT_MS), user=user_id)
-    text = render_access_file(access)
+    text = render_access_file(replace(access, user=user or ""))
     document = {
         "schema": "zraft.key.add/1",
         "ok": True,
@@ -196,10 +198,12 @@ def list_(run: Run) -> int:
     document = keys_document(known_keys(cluster, run.timeout_ms(TIMEOUT_MS)))
 
     def human() -> None:
+        has_users = any(user_in(key["role"]) for key in document["keys"])
+        named = _named_roles(run) if has_users else {}
         rows: list[list[Cell]] = [
             [
                 printable(key["label"]),
-                key["role"],
+                named.get(key["role"], key["role"]),
                 key["key"][:16] + "…",
                 " ".join(key["nodes"]) or "–",
             ]
@@ -209,6 +213,18 @@ def list_(run: Run) -> int:
 
     run.out.result(document, human)
     return EXIT_OK
+
+
+def _named_roles(run: Run) -> dict[str, str]:
+    """Return `user:NAME` for each `user:ID`; nothing if the users cannot be listed."""
+    from zraft.cli.shared.users import ask
+    from zraft.machine.rights.messages import ListUsers, User
+
+    try:
+        users = ask(run, ListUsers(), list[User])
+    except ZraftError:  # only admins may, and the keys are worth showing without the names
+        return {}
+    return {user_role(user.id): f"{Role.USER}:{printable(user.name)}" for user in users}
 
 
 def keys_document(known: Known) -> dict[str, Any]:
