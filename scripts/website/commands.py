@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from zraft.cli.main import make_program
+from zraft.cli.main import GROUPS, make_program
 from zraft.cli.options import GLOBAL_FLAGS
 
 LEFT_OUT = {"Commands", "Global options"}  # the table of contents and the index have them
@@ -50,16 +50,14 @@ def pages() -> dict[str, str]:
     """Return the index and a page for each noun, by their paths in the site."""
     program = make_program()
     root = program.context_class(program, info_name="zraft")
-    texts, nouns = {}, []
-    for noun in _below(root):
-        texts[f"commands/{noun.info_name}.md"] = "\n\n".join(_help(noun, depth=1))
-        summary = noun.command.help.partition("\n\n")[0]
-        nouns.append((f"[`{noun.info_name}`]({noun.info_name}.md)", summary))
+    texts = {
+        f"commands/{noun.info_name}.md": "\n\n".join(_help(noun, depth=1)) for noun in _below(root)
+    }
     flags = [flag.get_help_record(root) for flag in GLOBAL_FLAGS]
     index = [
         "# Commands",
         "`--help` prints the same texts. [Exit codes](../EXIT-CODES.md) has what commands return.",
-        _table("zraft …", nouns),
+        *map(_group, GROUPS),
         "## Global options",
         _table("Options", [(f"`{name}`", text) for name, text in flags]),
     ]
@@ -70,6 +68,15 @@ def escaped(text: str) -> str:
     """Return plain text as one line of Markdown. What is in backticks stays code."""
     line = " ".join(text.split())
     return re.sub(r"(`.*?`)|[\\*<\[|]", lambda found: found[1] or f"&#{ord(found[0])};", line)
+
+
+def _group(title: str) -> str:
+    """Return a section of the index, as `zraft --help` has it."""
+    rows = [
+        (f"[`{name}`]({name.split()[0]}.md#zraft-{name.replace(' ', '-')})", text)
+        for name, text in GROUPS[title].items()
+    ]
+    return f"## {title}\n\n{_table('zraft …', rows)}"
 
 
 def _below(context: Any) -> Iterator[Any]:

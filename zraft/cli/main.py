@@ -19,20 +19,57 @@ from typing import Any
 
 from zraft._version import __version__
 
-HELP = f"""\
+INTRODUCTION = f"""\
 zraft {__version__}: Raft with real processes. Start a cluster, then kill its leader.
 
   zraft cluster up -n 5            start five nodes; --dashboard shows them in your browser
   zraft kv put hello world         write a value to the disks of a majority
   zraft node kill leader --wait    kill -9, and measure the failover
-
-  cluster   up down status restart invite join   kv      put get delete cas scan watch txn export
-  node      list kill stop start pause resume    lease   grant renew revoke show list
-            restart add remove replace inspect   logs    tail wait   config  init validate show
-  fault     partition drop disk-slow clock heal  check   run file    bench   run failover
-  snapshot  take list show   sim  run replay explore play   backup  save verify restore   user  role
-Help: zraft help cluster  Learn: zraft lab next  More: run lock elect trace explain key host doctor
 """
+
+GROUPS = {
+    "Learn Raft": {
+        "lab run": "play a lesson; lab next picks the next one",
+        "lab check": "test a rule of Raft that you wrote for lab exercise",
+        "dashboard": "watch a cluster in your browser",
+        "trace": "follow one request through all nodes",
+        "explain": "look up a term, an event or an error code",
+    },
+    "Use a cluster": {
+        "kv": "put, get, delete, scan and watch keys; run transactions",
+        "lease": "make keys expire together",
+        "lock": "run a command while it holds a lock",
+        "elect": "keep a command running on one of several machines",
+    },
+    "Test your software": {
+        "run": "run your own program against a temporary cluster under faults",
+        "fault": "break the links, disks, clocks or calls of a running cluster",
+    },
+    "Operate": {
+        "cluster": "start, stop, restart and join clusters; show their status",
+        "node": "kill, pause, start, add, remove and replace nodes",
+        "host": "run this machine's nodes under systemd or in a container",
+        "config": "write, validate and show settings",
+        "logs": "read the merged logs of all nodes",
+        "snapshot": "take, list and show snapshots",
+        "backup": "save, verify and restore backups",
+        "key": "give other machines access",
+        "user": "manage users, their passwords and their roles",
+        "role": "grant rights on keys and classes",
+        "doctor": "check an installation, or recover a lost cluster",
+    },
+    "Test zraft itself": {
+        "check run": "break real nodes under a built-in load, and check what the clients saw",
+        "sim run": "simulate one random run from a seed, also with a class of your own",
+        "sim explore": "search every run of the Raft core within bounds",
+        "bench run": "measure throughput and latency",
+    },
+    "Other": {
+        "completion": "set up completion for bash, zsh or fish",
+        "version": "show the versions of zraft and its dependencies",
+    },
+}
+"""The commands by who types them. Verbs are named where they are easily confused."""
 
 NOUNS = (
     "cluster",
@@ -96,7 +133,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if not given:
             return _welcome()
         if given[0] in {"-h", "--help"} or given == ["help"]:
-            sys.stdout.write(HELP)
+            sys.stdout.write(_help())
             return 0
         if given == ["--version"]:
             sys.stdout.write(f"zraft {__version__}\n")
@@ -193,8 +230,8 @@ def make_program() -> Any:
             return load_command(cmd_name)
 
         def format_help(self, ctx: Any, formatter: Any) -> None:
-            """Write the first screen, as `zraft --help` does without flags before it."""
-            formatter.write(HELP)
+            """Write what `zraft --help` does without flags before it."""
+            formatter.write(_help())
 
     return Program(name="zraft", context_settings=SETTINGS, rich_markup_mode=None)
 
@@ -246,15 +283,29 @@ def _has_json_form(arguments: Sequence[str]) -> bool:
     )
 
 
+def _help() -> str:
+    """Return the help of the program: a line for each command, in groups."""
+    lines = [INTRODUCTION]
+    for title, commands in GROUPS.items():
+        lines += [f"{title}:", *(f"  {name:13}{text}" for name, text in commands.items()), ""]
+    return "\n".join(
+        [*lines, "For the verbs, options and examples of a command: zraft help cluster\n"]
+    )
+
+
 def _welcome() -> int:
-    """Print the help and, if there is a cluster, its status."""
+    """Print the names of the commands and, if there is a cluster, its status."""
     environ = os.environ
     name = environ.get("ZRAFT_CLUSTER") or "default"
     if (_state_root() / name / "cluster.toml").exists():
         from zraft.cli.commands.cluster.lifecycle import short_status
 
         sys.stdout.write(short_status(name, environ))
-    sys.stdout.write(HELP)
+    lines = [INTRODUCTION]
+    for title, commands in GROUPS.items():
+        nouns = dict.fromkeys(command.split()[0] for command in commands)
+        lines.append(f"  {title:20}{' '.join(nouns)}")
+    sys.stdout.write("\n".join(lines) + "; zraft --help describes all commands\n")
     return 0
 
 

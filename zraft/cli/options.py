@@ -160,6 +160,8 @@ class ZraftCommand(typer.core.TyperCommand):
     """A verb. Its help shows examples first; its usage errors suggest a correction."""
 
     context_class = Run
+    option_groups: Mapping[str, str] = {}
+    """For a long help: the title of each section, and its flags, separated by spaces."""
 
     def get_params(self, ctx: Any) -> list[Any]:
         """Return its own parameters, `--help` and the global flags."""
@@ -346,8 +348,12 @@ def _format_help(command: Any, ctx: Any, formatter: Any) -> None:
         _section(formatter, "Commands", [(name, _first_sentence(one.help)) for name, one in below])
     rows = [(re.sub(r"[\[\]]", "", one.metavar), one.help) for one in arguments if one.help]
     _section(formatter, "Arguments", rows)
-    own = [one.get_help_record(ctx) for one in command.params if one not in arguments]
-    _section(formatter, "Options", [(flag, _one_bracket(text)) for flag, text in own])
+    options = {_name(one): one for one in command.params if one not in arguments}
+    groups = {} if group else command.option_groups
+    sections = {title: [*map(options.pop, flags.split())] for title, flags in groups.items()}
+    for title, members in {**sections, "Options": [*options.values()]}.items():
+        records = [one.get_help_record(ctx) for one in members]
+        _section(formatter, title, [(flag, _one_bracket(text)) for flag, text in records])
     shared = [*GLOBAL_FLAGS, command.get_help_option(ctx)]
     _section(formatter, "Global options", [one.get_help_record(ctx) for one in shared])
 
@@ -430,12 +436,16 @@ def noun(
 
 
 def command(
-    app: typer.Typer, path: str, *, examples: Sequence[str] = ()
+    app: typer.Typer,
+    path: str,
+    *,
+    examples: Sequence[str] = (),
+    kind: type[ZraftCommand] = ZraftCommand,
 ) -> Callable[[Callable[Concatenate[Run, P], int]], Callable[Concatenate[Run, P], int]]:
     """Register a function as a verb, such as "cluster status". It returns the exit code."""
     register = app.command(
         path.rpartition(" ")[2],
-        cls=ZraftCommand,
+        cls=kind,
         epilog="\n".join(examples),
         context_settings=SETTINGS,
     )

@@ -1,6 +1,7 @@
 """The ways into the program that people try first."""
 
 import os
+import re
 import subprocess
 import sys
 
@@ -8,7 +9,7 @@ import pytest
 
 from zraft import __version__
 from zraft.cli.etcdctl import _EQUIVALENTS
-from zraft.cli.main import main
+from zraft.cli.main import NOUNS, VERBS, load_command, main
 from zraft.cli.options import for_cluster
 
 
@@ -28,6 +29,22 @@ def test_a_verb_of_etcdctl_points_to_a_command_that_exists(theirs, ours, capsys)
     assert main(theirs.split()) == 2
     assert f'did you mean "zraft {ours}"?' in capsys.readouterr().err
     assert main([*ours.split(), "--help"]) == 0
+
+
+def test_the_help_has_every_command_in_a_group(capsys):
+    assert main(["--help"]) == 0
+    groups = capsys.readouterr().out.partition(":\n")[2]
+    listed = re.findall(r"(?m)^  (\w+) ?(\w*)  ", groups)
+    assert {noun for noun, _ in listed} == {*NOUNS, *VERBS}
+    assert all(verb in load_command(noun).commands for noun, verb in listed if verb)
+
+
+def test_cluster_up_has_every_option_in_a_group(capsys):
+    assert main(["cluster", "up", "--help"]) == 0
+    grouped = capsys.readouterr().out.partition("Everyday options:")[2].partition("Global")[0]
+    assert "Options:" not in grouped
+    flags = [one.opts[0] for one in load_command("cluster").commands["up"].params]
+    assert sorted(re.findall(r"(?m)^  (?:-\w, )?(--[\w-]+)", grouped)) == sorted(flags)
 
 
 def test_help_may_follow_a_noun(capsys):

@@ -155,10 +155,10 @@ def test_zraft_alone_is_twelve_lines_of_help(capsys: pytest.CaptureFixture[str])
     assert "zraft cluster up -n 5" in out
 
 
-@pytest.mark.parametrize("flags", [["--help"], ["-h"], ["-q", "--help"], ["-C", "x", "-h"]])
+@pytest.mark.parametrize("flags", [["help"], ["-h"], ["-q", "--help"], ["-C", "x", "-h"]])
 def test_the_program_has_one_help(flags: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     """With and without other flags before it."""
-    assert run(capsys, *flags) == run(capsys)
+    assert run(capsys, *flags) == run(capsys, "--help")
 
 
 @pytest.mark.parametrize("noun", [noun for noun in NOUNS if noun not in {"dashboard", "bench"}])

@@ -48,7 +48,8 @@ Nemesis = Annotated[
         help="Faults to inject. In the cluster: kill, pause, partition, one-way, drop, delay, "
         "duplicate, reorder, corrupt, disk, power, clock, membership, transfer, snapshot; or all "
         "for these. At the client: lose-reply, lose-request, late-reply, expire, compact-watch, "
-        "cut-watch, outage, pause-program, pause-holder; or client for these. Or none.",
+        "cut-watch, outage, pause-program, pause-holder; or client for these. Or none. "
+        "Note that all leaves out client: for both, give all,client.",
     ),
 ]
 NoValues = Annotated[
