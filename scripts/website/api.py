@@ -16,7 +16,7 @@ class Topic(NamedTuple):
     title: str
     about: str
     modules: str  # a pattern for the modules that define its names
-    first: str  # the names that open it; the others follow alphabetically
+    everyday: str  # the names that open it; the others follow as the low level
 
 
 TOPICS = {
@@ -25,53 +25,88 @@ TOPICS = {
         "Connect to a cluster, and send requests ([guide](../guide/python.md)).",
         r"client\.(sync\.(client|requests)|values\.(results|deprecated)|engine)|protocol\.client"
         r"|machine\.session_ops",
-        "Client Session Repeat Answer",
+        "Client",
     ),
     "store": Topic(
         "Key-value store",
         "`client.kv`, with transactions, watches and leases ([guide](../guide/store.md)).",
         r"client\.(sync\.(kv|leases)|values\.transactions)|machine\.kv",
-        "KvClient KeyValue Event Lease Transaction Conditions Branch",
+        "KvClient KeyValue Event Lease Transaction Branch TxnResult PutResult IncrResult",
     ),
     "recipes": Topic(
         "Locks and recipes",
         "[Locks, elections](../guide/locks.md) and [other recipes](../guide/recipes.md). "
         "The methods of a client make them: `client.lock(name)`.",
         r"client\.(sync|cache|holding)",
-        "Lock Election LeaderJob Semaphore ReadWriteLock Queue Delivery",
+        "Lock Election LeaderJob Semaphore ReadWriteLock Queue Delivery Cache Counter Barrier "
+        "DoubleBarrier Party Participant",
     ),
     "asyncio": Topic(
-        "asyncio", "The same client, store and recipes, for asyncio.", r"client\.aio", "AsyncClient"
+        "asyncio",
+        "The same client, store and recipes, for asyncio.",
+        r"client\.aio",
+        "AsyncClient AsyncKvClient AsyncLease AsyncTransaction AsyncLock AsyncElection "
+        "AsyncLeaderJob AsyncSemaphore AsyncReadWriteLock AsyncQueue AsyncDelivery AsyncCounter "
+        "AsyncBarrier AsyncDoubleBarrier AsyncParty",
     ),
     "machines": Topic(
         "Objects and state machines",
         "Replicate [a class](../guide/objects.md), or "
         "[a state machine](../guide/state-machines.md) of your own.",
         "machine",
-        "Replicated Database command query StateMachine DurableMachine",
+        "Replicated Database command query Ctx DatabaseConnection DatabaseCursor AsyncProxy",
     ),
     "clusters": Topic(
         "Clusters",
         "Start and stop clusters, kill nodes, and "
         "[add or remove them](../guide/membership.md#add-and-remove-nodes-from-python).",
         r"local|cluster\.(?!injection)",
-        "start LocalCluster Cluster",
+        "start LocalCluster",
     ),
     "faults": Topic(
         "Faults and tests",
         "`cluster.faults` breaks [links, disks, clocks](../guide/faults.md) and "
         "[calls](../guide/call-faults.md). The [pytest plugin](../guide/pytest.md) checks results.",
         r"cluster\.injection|protocol|checked",
-        "Faults FaultView",
+        "Faults FaultView checked.CheckedCluster",
     ),
     "errors": Topic(
         "Errors",
         "What zraft raises. Commands turn these into [exit codes](../EXIT-CODES.md).",
         "errors",
-        "ZraftError RequestError Unavailable OutcomeUnknown",
+        "ZraftError RequestError Unavailable Busy OutcomeUnknown InvalidCommand PermissionDenied "
+        "NotRunning NotFound Full Compacted Conflict LockBusy LockLost TimedOut",
     ),
 }
 """A name goes to the first topic that fits."""
+
+
+class Members(NamedTuple):
+    """The members of a class that has both levels, in the order of the page."""
+
+    everyday: str
+    low_level: str
+
+
+_CLIENT = Members(
+    "kv timeout is_closed lock election proxy watch cache queue lease semaphore rwlock counter "
+    "barrier double_barrier party close",
+    "once session repeat resolve idempotent command query watch_query noop call subscribe sleep "
+    "info timeout_s outstanding",
+)
+_STORE = Members(
+    "get put delete incr cas txn scan count watch",
+    "entry compare_and_set delete_entry transact pages changes grant renew revoke lease leases "
+    "compact",
+)
+MEMBERS = {
+    "zraft.Client": _CLIENT._replace(low_level=f"{_CLIENT.low_level} submit wait"),
+    "zraft.AsyncClient": _CLIENT,
+    "zraft.KvClient": _STORE,
+    "zraft.AsyncKvClient": _STORE,
+}
+
+LOW_LEVEL = "## Low level\n\nMost programs need nothing from here to the end of the page."
 
 CONSTRUCTED = {"zraft.Client", "zraft.AsyncClient", "zraft.CommandError"}
 """The classes whose constructors programs call. zraft makes the other objects."""
@@ -93,15 +128,23 @@ def pages() -> dict[str, str]:
     """Return the index and the page of each topic, by their paths in the site."""
     paths = public_paths()
     aliases = [path for path in paths if not path.endswith(f".{_name_of(path)}")]
-    index = ["# Python API", f"The public names of version {zraft.__version__}, by topic."]
+    index = [
+        "# Python API",
+        f"The public names of version {zraft.__version__}, by topic.",
+        "Each page begins with the everyday API. The low level offers more control and detail.",
+    ]
     texts = {}
     for page, topic in TOPICS.items():
-        first = [f"zraft.{name}" for name in topic.first.split()]
+        everyday = [f"zraft.{name}" for name in topic.everyday.split()]
         own = [path for path in paths if _page_of(path) == page and path not in aliases]
-        own = [*dict.fromkeys(first + own)]
-        texts[f"api/{page}.md"] = "\n\n".join([f"# {topic.title}", topic.about, *map(_block, own)])
-        links = ", ".join(f"[`{_name_of(path)}`][{path}]" for path in own)
-        index += [f"## [{topic.title}]({page}.md)", topic.about, links]
+        rest = [path for path in own if path not in everyday]
+        blocks = [*map(_block, everyday), LOW_LEVEL, *_low_members(everyday), *map(_block, rest)]
+        texts[f"api/{page}.md"] = "\n\n".join([f"# {topic.title}", topic.about, *blocks])
+        index += [f"## [{topic.title}]({page}.md)", topic.about]
+        index += [
+            f"**Everyday:** {_links(everyday)}",
+            f"[Low level]({page}.md#low-level): {_links(rest)}",
+        ]
     index += ["## Earlier names", "These still work."]
     index += [f"- `{path}` is [`zraft.{_name_of(path)}`][]" for path in aliases]
     return {"api/index.md": "\n\n".join(index), **texts}
@@ -125,10 +168,27 @@ def _page_of(path: str) -> str:
     raise LookupError(f"{path} is on no page: add {module} to a topic in {__file__}")
 
 
+def _links(paths: list[str]) -> str:
+    return ", ".join(f"[`{_name_of(path)}`][{path}]" for path in paths)
+
+
 def _block(path: str) -> str:
     """Return the instruction for mkdocstrings."""
+    options = []
+    if path in MEMBERS:
+        options.append(f"members: {MEMBERS[path].everyday.split()}")
     if path in CONSTRUCTED:
-        return f"::: {path}\n    options: {{merge_init_into_class: true}}"
-    if _page_of(path) == "errors":  # or each would repeat the members of ZraftError
-        return f"::: {path}\n    options: {{inherited_members: false}}"
-    return f"::: {path}"
+        options.append("merge_init_into_class: true")
+    elif _page_of(path) == "errors":  # or each would repeat the members of ZraftError
+        options.append("inherited_members: false")
+    return f"::: {path}\n    options: {{{', '.join(options)}}}"
+
+
+def _low_members(paths: list[str]) -> list[str]:
+    """Return the instructions for the members that `_block` leaves out of these classes."""
+    return [
+        f"::: {path}.{name}\n    options: {{heading_level: 3}}"
+        for path in paths
+        if path in MEMBERS
+        for name in MEMBERS[path].low_level.split()
+    ]

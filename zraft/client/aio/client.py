@@ -47,7 +47,7 @@ from zraft.protocol.request_ids import NO_WRITE_ID, WriteId
 class AsyncClient(AsyncFactories):
     """A client of one cluster, for one event loop in each process: the first that it is used in.
 
-        async with zraft.AsyncClient() as client:
+        async with zraft.AsyncClient(once=True) as client:
             await client.kv.put("x", "1")
 
     Any number of tasks may use it concurrently. Arguments and errors are those of `Client`. A write

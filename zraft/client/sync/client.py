@@ -47,7 +47,7 @@ _OWN_THREADS = {"zraft-background", "zraft-members", "zraft-alarm"}  # they impo
 class Client(Factories):
     """A client of one cluster. Any number of threads may use it at once, and so may a fork.
 
-        with zraft.Client() as client:
+        with zraft.Client(once=True) as client:
             client.kv.put("x", "1")
 
     Args:
@@ -62,8 +62,10 @@ class Client(Factories):
         environ: instead of the process's environment.
         lazy: look for the cluster at the first call, so that it need not exist yet. Until it does,
             calls raise Unavailable. A `cache` is loaded at its first read.
-        once: send every write as `once()` does: it is retried until its outcome is certain, and
-            applied once.
+        once: retry every write until its outcome is certain, and apply it once. Most programs
+            want this: otherwise a write raises OutcomeUnknown if its leader fails.
+
+    Other Args:
         found: internal: the nodes that another client has discovered.
         timeout_s: the deprecated name of `timeout`.
 
