@@ -1,0 +1,148 @@
+"""The Python samples of the guides run as written, and return what their comments say."""
+
+import ast
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import zraft
+from examples.bank import Bank
+from examples.inventory import Inventory
+from tests.cluster.recipe_fixtures import client, cluster  # noqa: F401
+from tests.cluster.supervised import home
+
+# ruff: noqa: F811
+pytestmark = pytest.mark.cluster
+
+GUIDES = Path(__file__).parents[3] / "docs" / "guide"
+STATED_RESULT = re.compile(r"""(?m)^( *)(client\..*\))  # (True|b".*"|b'.*')$""")
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("ZRAFT_HOME", str(tmp_path_factory.mktemp("h")))
+        with zraft.start(objects=[Inventory], nodes=1) as cluster:
+            yield cluster
+
+
+def samples(guide):
+    text = (GUIDES / f"{guide}.md").read_text("utf-8")
+    return "".join(re.findall(r"(?s)```python\n(.*?)```", text))
+
+
+def run(code, **names):
+    """Run code, with one round of each endless loop, and return its variables."""
+    tree = ast.parse(STATED_RESULT.sub(r"\1assert \2 == \3", code))
+    for statement in tree.body:
+        if isinstance(statement, ast.For) and not statement.orelse:
+            statement.body.append(ast.Break())
+    exec(ast.unparse(tree), names)
+    return names
+
+
+@pytest.fixture
+def watched(client, monkeypatch):
+    """Return the client, each of whose watches gets a put of its prefix."""
+    watch = client.kv.watch
+
+    def with_a_change(prefix, **options):
+        options.setdefault("from_revision", client.kv.put(prefix, "new").revision)
+        return watch(prefix, **options)
+
+    monkeypatch.setattr(client.kv, "watch", with_a_change)
+    return client
+
+
+@pytest.mark.slow
+def test_store(watched):
+    names = run(samples("store"), client=watched)
+    assert names["users"] == {b"user/": b"new"}
+    assert watched.kv.get("job/1") == b"mine"
+    assert (names["late"], names["facts"].keys) == ([], [b"workers/w1"])
+    assert [names["allow"]("ada", limit=2) for _ in range(3)] == [True, True, False]
+    assert watched.kv.entry("rate/ada").item.lease
+
+
+@pytest.mark.slow
+def test_reads(client):
+    assert run(samples("reads"), client=client)["found"].node == "n1"
+
+
+@pytest.mark.slow
+def test_sessions(cluster, client, monkeypatch):
+    monkeypatch.setenv("ZRAFT_HOME", cluster.environ["ZRAFT_HOME"])
+    monkeypatch.setenv("ZRAFT_CLUSTER", cluster.name)
+    run(samples("sessions"), zraft=zraft)
+    assert client.kv.get("visits") == b"1"
+
+
+@pytest.mark.slow
+def test_locks(client):
+    seen = []
+    run(
+        samples("locks"),
+        client=client,
+        upload=lambda fencing_token: seen.append(fencing_token > 0),
+        migrate=lambda leader: seen.append(leader.holder().owner),
+        serve=lambda until: seen.append((until.is_set(), client.kv.get("workers/w1"))),
+    )
+    assert seen == [True, "10.0.0.1:80", (False, b"10.0.0.1")]
+    assert client.kv.get("release") is client.kv.get("workers/w1") is None
+
+
+@pytest.mark.slow
+def test_watched_queries(client, capsys):
+    client.proxy(Inventory).add("apple", 10)
+    run(samples("watched-queries"), client=client, Inventory=Inventory)
+    assert capsys.readouterr().out == "10\n"
+
+
+@pytest.mark.slow
+def test_a_watch_in_place_of_kazoos(watched):
+    watched.kv.put("a/b", "old")
+    seen = []
+    run(samples("from-kazoo"), client=watched, use=seen.append)
+    assert [one.value for one in seen] == [b"old", b"new"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("guide", ["from-etcd3", "from-kazoo"])
+def test_the_translated_calls(client, guide):
+    table = (GUIDES / f"{guide}.md").read_text("utf-8").partition("## What differs")[0]
+    cells = re.findall(r"(?m)^\|.* \| (.*) \|$", table)
+    calls = [
+        re.findall(r"`((?:with |for |client\.|t\.|counter\.)[^`…]*\([^`…]*)`", cell)
+        for cell in cells
+    ]
+    assert sum(map(len, calls)) > 10, "the pattern no longer fits the page"
+    names = {"client": client, "name": guide, "size": 1, "serve": zraft.Election.check}
+    names |= {"queue": client.queue(guide), "counter": client.counter(guide)}
+    names["queue"].put("job")
+    for lines in filter(None, calls):
+        code = "; ".join([*lines, "pass"]).replace(":;", ":").replace("; with", "\nwith")
+        run(code, revision=client.kv.put("a/c", "").revision, **names)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("guide", "program"),
+    [("objects", r"class .*?(?=\nclass )"), ("from-pysyncobj", r"class Counter\(zraft.*")],
+    ids=["objects", "from-pysyncobj"],
+)
+def test_the_program_with_a_class(guide, program, tmp_path):
+    code = re.search(program, samples(guide), re.DOTALL)[0]
+    (tmp_path / "app.py").write_text(f"import zraft\n{code}")
+    with home() as place:
+        subprocess.run([sys.executable, tmp_path / "app.py"], env=place.environ, check=True)
+
+
+@pytest.mark.thorough
+def test_state_machines(tmp_path, monkeypatch):
+    monkeypatch.setenv("ZRAFT_HOME", str(tmp_path))
+    with zraft.start(Bank, nodes=2) as cluster, pytest.raises(zraft.InvalidCommand) as refusal:
+        run(samples("state-machines").replace('"bank"', repr(cluster.name)))
+    assert refusal.value.why.endswith("ada has only 70")
