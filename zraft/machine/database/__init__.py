@@ -7,7 +7,7 @@ tables       the open database: calls, groups of commands, notes
 migrations   the statements of a class's `schema`, and running them
 rules        which statements may run
 triggers     the rule for BEFORE triggers
-functions    SQL's time and chance, from the log
+functions    SQL's chance comes from the log, and its clock is refused
 row_sums     the digest: a sum of the rows' hashes
 file         the database as a file: SQLite's checkpoints, and copies of it
 """

@@ -13,6 +13,7 @@ from sqlite3 import (  # noqa: F401
     InterfaceError,
     OperationalError,
     ProgrammingError,
+    Row,
 )
 from typing import ClassVar
 
@@ -37,6 +38,9 @@ class Database(Replicated):
 
     schema: ClassVar[Mapping[int, str]] = {}
     """For a version of the class, the statements that lead to it. Each runs once, in order."""
+
+    row_factory: ClassVar[type[Row] | None] = None
+    """Set it to `sqlite3.Row` to read columns by name. Otherwise rows are tuples."""
 
     _zraft_durable: ClassVar[type] = DatabaseMachine
 

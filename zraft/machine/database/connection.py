@@ -2,6 +2,9 @@
 
 It wraps them, because a method must not reach `commit`, `blobopen` or `create_function`, and must
 not be able to catch a failure of the disk.
+
+SQLite leaves undefined whether a running SELECT sees later writes, and a loop that inserts into its
+own table may never end. So a write first reads the remaining rows of all cursors into memory.
 """
 
 from __future__ import annotations
@@ -10,18 +13,24 @@ import re
 import sqlite3
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from functools import lru_cache
 from itertools import islice
+from operator import length_hint
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
+from weakref import WeakKeyDictionary
 
 from zraft.machine.database.rules import OWN, QUERY, Rules
 
 Parameters: TypeAlias = Sequence[Any] | Mapping[str, Any]
-Row: TypeAlias = tuple[Any, ...]
+Row: TypeAlias = Any  # a tuple or a `sqlite3.Row`
+RowFactory: TypeAlias = type[sqlite3.Row] | None
 
 ROLLED_BACK = "went on after an error that had rolled its transaction back"
 
+READ_AHEAD_BYTES = 32 << 20  # of one cursor. Results depend on this and the next: never change them
+VALUE_BYTES = 64  # counted for each value, besides its length
+
+_WRITES = frozenset({"INSERT", "UPDATE", "DELETE", "REPLACE"})
 _STATEMENT_FRAMES = 16  # more than `words_of` and the authorizer need
 _ROW_FRAMES = 2  # for the progress handler
 _ONE_TRANSACTION = "each command is one transaction already"
@@ -43,7 +52,9 @@ def _need_stack(frames: int) -> None:
 
 
 class DatabaseCursor(Iterator[Row]):
-    """The result of a statement. Its rows are tuples, and can be read until the call ends."""
+    """The result of a statement. Its rows can be read until the call ends."""
+
+    __slots__ = ("__weakref__", "_rows", "description", "lastrowid", "rowcount")
 
     def __init__(self, cursor: sqlite3.Cursor, rows: Iterator[Row]) -> None:
         self.lastrowid: int = cursor.lastrowid or 0
@@ -74,12 +85,18 @@ class DatabaseConnection:
     """The tables of a `Database`, during one call."""
 
     def __init__(
-        self, sqlite: sqlite3.Connection, rules: Rules, unread: set[sqlite3.Cursor]
+        self,
+        sqlite: sqlite3.Connection,
+        rules: Rules,
+        unread: set[sqlite3.Cursor],
+        row_factory: RowFactory,
     ) -> None:
         """The owner closes the cursors in `unread` after each call."""
         self._sqlite = sqlite
         self._rules = rules
         self._unread = unread
+        self._row_factory: Any = row_factory
+        self._lazy: WeakKeyDictionary[DatabaseCursor, None] = WeakKeyDictionary()  # an ordered set
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> DatabaseCursor:
         """Run one statement, with values for its `?` or `:name`."""
@@ -98,7 +115,7 @@ class DatabaseConnection:
 
         def __setattr__(self, name: str, value: object) -> None:
             if name[:1] != "_":
-                self._refuse(f"set db.{name}; it has no settings, and rows are tuples")
+                self._refuse(f"set db.{name}; it has no settings, but the class has `row_factory`")
             super().__setattr__(name, value)
 
         def __enter__(self, *_: object) -> None:
@@ -113,6 +130,7 @@ class DatabaseConnection:
 
     def _each(self, parameters: Iterable[Parameters]) -> Iterator[Parameters]:
         for one in parameters:  # a generator may run statements of its own
+            self._read_ahead()
             self._check()
             yield one
 
@@ -135,14 +153,20 @@ class DatabaseConnection:
             and (words[0], rules.mode) != ("EXPLAIN", QUERY)
         ):
             self._refuse(f"used {words[0]}, which cannot be replicated")  # no authorizer is asked
+        if self._lazy and words[:1] != ("SELECT",) and not _WRITES.isdisjoint(words):
+            self._read_ahead()
         self._check()
         rules.triggers.writes.clear()
         handled, cursor = sys.exception(), self._sqlite.cursor()
+        cursor.row_factory = self._row_factory
         self._unread.add(cursor)
         try:
             run(cursor, rules.mode + sql, parameters)
             if cursor.description is not None and "RETURNING" not in words:
-                return DatabaseCursor(cursor, self._rows(cursor))
+                result = DatabaseCursor(cursor, self._rows(cursor))
+                if rules.mode != QUERY:
+                    self._lazy[result] = None
+                return result
             # A write checks its foreign keys after its last row, which the method may not read.
             rows = cursor.fetchall()
         except (sqlite3.Error, MemoryError) as error:
@@ -150,6 +174,32 @@ class DatabaseConnection:
             self._on_error(error, handled)
         self._unread.discard(cursor)
         return DatabaseCursor(cursor, iter(rows))
+
+    def _read_ahead(self) -> None:
+        while self._lazy:
+            cursor, _ = self._lazy.popitem()
+            cursor._rows = self._buffered(cursor._rows)
+
+    def _buffered(self, source: Iterator[Row]) -> Iterator[Row]:
+        """Read rows now. An error or the limit strikes only a method that reads that far."""
+        rows, size_bytes, failure = [], 0, None
+        try:
+            for row in source:
+                size_bytes += VALUE_BYTES * len(row) + sum(map(length_hint, row))
+                if size_bytes > READ_AHEAD_BYTES:
+                    break
+                rows.append(row)
+        except sqlite3.Error as error:
+            failure = error
+
+        def replay() -> Iterator[Row]:
+            yield from rows
+            if failure is not None:
+                raise failure
+            if size_bytes > READ_AHEAD_BYTES:
+                self._refuse("wrote in a loop over too many rows; work in batches, with LIMIT")
+
+        return replay()
 
     def _close(self, cursor: sqlite3.Cursor) -> None:
         """A traceback may keep the cursor, and its open statement would fail the next commit."""
@@ -160,11 +210,6 @@ class DatabaseConnection:
     def _on_error(
         self, error: sqlite3.Error | MemoryError, handled: BaseException | None
     ) -> NoReturn:
-        if self._rules.mode != QUERY and not self._sqlite.in_transaction:
-            # They would go on in the last commit, which differs between nodes.
-            for cursor in [*self._unread]:
-                with suppress(sqlite3.ProgrammingError):  # an `executemany` waits for its generator
-                    self._close(cursor)
         # If sqlite3 cannot bind a value, it raises the code of the connection's previous statement
         # on top of the true error. That code differs between nodes, and may look like a failure.
         hidden = None if error.__context__ is handled or error.__cause__ else error.__context__

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from zraft.faults.sqlite_files import FILE_NAME, PAGE_BYTES, frames_of, wal_of
 from zraft.machine.base import Steps
+from zraft.machine.database.connection import RowFactory
 from zraft.machine.database.tables import Tables
 from zraft.system.files import fdatasync, fsync
 
@@ -31,7 +32,7 @@ SYNC_CHUNKS = 8
 class DatabaseFile:
     """An open database on disk. Methods raise OSError or StateFilesError."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, row_factory: RowFactory) -> None:
         """Open or create the file, and make what a killed process left in it durable."""
         self._path = path = directory / FILE_NAME
         self._copies: weakref.WeakSet[FrozenCopy] = weakref.WeakSet()
@@ -39,7 +40,7 @@ class DatabaseFile:
             # To close any descriptor of a file ends this process's locks on it, also SQLite's.
             self._fd = os.open(path, os.O_RDONLY | os.O_CREAT, 0o600)
             opened.callback(os.close, self._fd)
-            self.tables = Tables(path)
+            self.tables = Tables(path, row_factory)
             opened.callback(self.tables.close)
             self._wal_fd = os.open(wal_of(path), os.O_RDONLY)
             opened.callback(os.close, self._wal_fd)

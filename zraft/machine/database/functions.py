@@ -28,11 +28,12 @@ REFUSED = {
 _TIMES = dict.fromkeys(("date", "time", "datetime", "julianday", "unixepoch"), range(1))
 _TIMES |= {"strftime": range(1, 2), "timediff": range(2)}  # which arguments are times
 _CURRENT = {"current_date": "date", "current_time": "time", "current_timestamp": "datetime"}
-_EPOCH_JULIAN_DAY = 2440587.5
+_NOW = frozenset({"now", "subsec", "subsecond"})
+_NO_CLOCK = "read the clock in SQL, which differs from node to node; pass the time as an argument"
 
 
 class Functions:
-    """Takes time and chance from the running call's entry, as `Ctx.now` and `Ctx.random` do."""
+    """Takes chance from `Ctx.random`. The clock is refused, because the log has no dates."""
 
     def __init__(self, sqlite: sqlite3.Connection, rules: Rules) -> None:
         self.ctx = Ctx(0, 0, 0)
@@ -41,8 +42,8 @@ class Functions:
         self._plain = sqlite3.connect(":memory:", check_same_thread=False)  # has the originals
         sqlite.create_function("random", 0, self._random)
         sqlite.create_function("randomblob", 1, self._randomblob)
-        # None is declared deterministic, so SQLite refuses them in an index. There, a client's
-        # value 'now' would leave an entry that is never found again, which stops every node.
+        # None is declared deterministic, so SQLite refuses them in an index or a generated column.
+        # There, a stored value 'now' would also fail zraft's own scans.
         for name in _TIMES:
             sqlite.create_function(name, -1, partial(self._time, name))
         for name, same in _CURRENT.items():
@@ -61,26 +62,16 @@ class Functions:
         return self.ctx.random.randbytes(max(1, size_bytes or 0))
 
     def _time(self, name: str, *given: object) -> Any:
-        arguments: list[object] = []
         times = _TIMES[name]
         for position, value in enumerate((*given, "now") if len(given) == times.start else given):
             text = value.decode(errors="replace") if isinstance(value, bytes) else str(value)
             word = text.partition("\0")[0].lower()
             if position >= times.stop and word in {"localtime", "utc"}:
                 self._rules.refuse(f"used '{word}' in {name}(); the nodes' time zones may differ")
-            if position in times and word in {"now", "subsec", "subsecond"}:
-                arguments += [self._now()] if word == "now" else [self._now(), word]
-            else:
-                arguments.append(value)
-        return self._original(name, *arguments)
-
-    def _now(self) -> Any:
-        julian_day = _EPOCH_JULIAN_DAY + self.ctx.log_time_ms / 86_400_000
-        return self._original("strftime", "%Y-%m-%d %H:%M:%f", julian_day)
-
-    def _original(self, name: str, *arguments: object) -> Any:
-        marks = ", ".join("?" * len(arguments))
-        return self._plain.execute(f"SELECT {name}({marks})", arguments).fetchone()[0]
+            if position in times and word in _NOW:
+                self._rules.refuse(_NO_CLOCK)
+        marks = ", ".join("?" * len(given))
+        return self._plain.execute(f"SELECT {name}({marks})", given).fetchone()[0]
 
     def _refuse(self, name: str, *_arguments: object) -> NoReturn:
         self._rules.refuse(f"used {name}(), which differs from node to node")

@@ -49,7 +49,10 @@ def tables_in_memory(kind: Any) -> Tables:
             why="it must map versions, from 1 on, to SQL",
             try_='schema = {1: "CREATE TABLE orders (id INTEGER PRIMARY KEY, sku TEXT)"}',
         )
-    tables = Tables(None)
+    if kind.row_factory not in (None, sqlite3.Row):
+        what = f"{kind.__name__}.row_factory is neither sqlite3.Row nor None"
+        raise ConfigError(what, try_="convert rows in the methods, such as with dict(row)")
+    tables = Tables(None, kind.row_factory)
     try:
         migrate(tables, kind.schema, Ctx(0, 0, 0))
     except CommandError as error:
@@ -74,12 +77,15 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
                 try_="keep it in a table, or declare a constant with typing.ClassVar",
             )
         self._scripts: Mapping[int, str] = kind.schema
+        self._row_factory = kind.row_factory
         self._exact_class.db = property(lambda _: self._tables.connection)  # type: ignore[attr-defined]
         self._opened: DatabaseFile | None = None
         self._group: list[tuple[Ctx, bytes]] = []  # the commands since the last commit that count
         self._has_returned = False
         self.failed_migration = ""
         """Why the last migration that this process ran has failed, if it has."""
+        self.has_given_up = False
+        """Whether that one had this class's own scripts, so that it would fail again."""
 
     @property
     def _file(self) -> DatabaseFile:
@@ -190,20 +196,24 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
                 try_ = "use the same version of SQLite on all hosts"
                 raise LevelError(f"{name} has no tables", why=str(error), try_=try_) from None
             self.failed_migration = f"{name} stays at version {self.version}: {error}"
+            own = {n: sql for n, sql in self._scripts.items() if n > self.version}
+            self.has_given_up = due == own
             self._report(ctx, MachineError(self.failed_migration))
             return False
-        self.failed_migration = ""
+        self.failed_migration, self.has_given_up = "", False
         return True
 
     def adopt(self, version: ClassVersion) -> None:
         """Put a snapshot's version in force; LevelError if the class cannot run it."""
+        if version.number > self.version:
+            self.failed_migration, self.has_given_up = "", False
         self._adopt(version, self._check(version))
 
     # The state: see `DurableMachine`
 
     def open(self, directory: Path) -> int:
         """Open or create the database."""
-        self._opened = DatabaseFile(directory)
+        self._opened = DatabaseFile(directory, self._row_factory)
         return self._opened.tables.last_index()
 
     def close(self) -> None:

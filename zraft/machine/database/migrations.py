@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from itertools import pairwise
 
 from zraft.machine.base import CommandError, Ctx
@@ -88,14 +89,20 @@ def _run_step(tables: Tables, statement: str, label: str) -> None:
         _run(tables, statement, label)
     tables.sqlite.execute("RELEASE definition")
     for name, table in after.items():
-        _check_columns(table, label)
+        _check_columns(tables, table, label)
         if name not in kept:
             sums.add(sums.scan(table))
 
 
-def _check_columns(table: Table, label: str) -> None:
+def _check_columns(tables: Tables, table: Table, label: str) -> None:
     if "_rowid_" in map(str.lower, table.columns):
         raise CommandError(f"{label} gave {table.name} a column _rowid_, which hides its rowid")
+    for column, default in zip(table.columns, table.defaults, strict=True):
+        if default is not None:  # refuse it now: a script cannot be edited once it has run
+            with suppress(sqlite3.Error):  # a bare word is a text only after DEFAULT
+                tables.sqlite.execute(f"SELECT {default}").fetchall()
+            if why := tables.rules.refusal:
+                raise CommandError(f"{label}: the default of {table.name}.{column} {why}")
 
 
 def _defines(statement: str) -> bool:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from zraft.errors import UnusableStateError
 from zraft.machine.base import Ctx
-from zraft.machine.database.connection import DatabaseConnection
+from zraft.machine.database.connection import DatabaseConnection, RowFactory
 from zraft.machine.database.functions import Functions
 from zraft.machine.database.row_sums import MASK, RowSums
 from zraft.machine.database.rules import COMMAND, OWN, QUERY, Rules
@@ -40,10 +40,21 @@ _SETUP = """
 """
 
 
+@contextmanager
+def _interruptible() -> Iterator[None]:
+    """Raise a Ctrl-C that came in a callback. sqlite3 drops it, and its error looks like damage."""
+    try:
+        yield
+    except sqlite3.OperationalError as error:
+        if str(error) in {"interrupted", "user-defined function raised exception"}:
+            raise KeyboardInterrupt from None
+        raise
+
+
 class Tables:
     """SQLite's connection, with the rules and the digest. Methods raise StateFilesError."""
 
-    def __init__(self, path: Path | None) -> None:
+    def __init__(self, path: Path | None, row_factory: RowFactory) -> None:
         """Open or create a file; without a path, a database in memory."""
         self.directory = Path() if path is None else path.parent
         self.rules = rules = Rules(self.directory)
@@ -68,7 +79,7 @@ class Tables:
             sqlite.set_authorizer(rules.authorize)
             # Python handles signals, such as that of the queries' timer, only in its own code.
             sqlite.set_progress_handler(lambda: 0, SIGNAL_STEPS)
-            self.connection = DatabaseConnection(sqlite, rules, self._unread)
+            self.connection = DatabaseConnection(sqlite, rules, self._unread, row_factory)
             self.close = weakref.finalize(self.connection, opened.pop_all().close)
             """Close the database, and drop the open group."""
 
@@ -164,8 +175,8 @@ class Tables:
 
     def verify(self) -> None:
         """Check the pages and the indexes, and then the rows, in which SQLite notices no change."""
-        with self.as_failures():
-            self.sqlite.execute("PRAGMA ignore_check_constraints = ON")  # they may read the time
+        with self.as_failures(), _interruptible():
+            self.sqlite.execute("PRAGMA ignore_check_constraints = ON")  # they may use random()
             (verdict,) = self.sqlite.execute("PRAGMA integrity_check(1)").fetchone()
             self.sqlite.execute("PRAGMA ignore_check_constraints = OFF")
             if verdict != "ok":

@@ -50,6 +50,11 @@ class VersionedRunner(DurableRunner):
         """What the log has recorded about that version."""
         return self._class.schema
 
+    @property
+    def has_given_up(self) -> bool:
+        """Whether this process has seen the migration to its newest version fail."""
+        return self._class.has_given_up
+
     def raise_version(self, version: ClassVersion, ctx: Ctx) -> None:
         """Migrate the files, unless a start has found that done, and put the version in force."""
         if self.is_replaying:

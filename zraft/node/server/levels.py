@@ -62,6 +62,14 @@ class _Announcement(NamedTuple):
     answer: AppendEntriesResponse
 
 
+def _has_given_up(machine: object) -> bool:
+    """Return whether a database's migration has failed, and is left until this node's next start.
+
+    A long one causes an election. If each new leader tried again, none would ever last.
+    """
+    return getattr(machine, "has_given_up", False)
+
+
 class LevelUpgrader:
     """Tracks the members' supported levels and class versions, and proposes LEVEL entries."""
 
@@ -157,12 +165,17 @@ class LevelUpgrader:
         loaded = self._replica.objects.loaded
         return [name for name, one in loaded.items() if one.version < one.newest_version]
 
+    def _due_objects(self) -> list[str]:
+        """Return those of them that this node would put into the log."""
+        loaded = self._replica.objects.loaded
+        return [name for name in self._waiting_objects() if not _has_given_up(loaded[name])]
+
     def _maybe_add_objects(self, leadership: Leadership, now_ms: int) -> None:
         """Append the waiting classes and versions if every member has loaded the same classes."""
         raft, replica, level = self._raft, self._replica, self._replica.level.number
         if self._proposed_objects or level < WITH_OBJECTS or replica.applied.term < raft.term:
             return  # in the last case, the log may hold them already
-        names = self._waiting_objects()
+        names = self._due_objects()
         if not names or not self._lowest(self._has_own_objects, leadership, now_ms, unknown=0):
             return
         commands = []
@@ -181,6 +194,8 @@ class LevelUpgrader:
         self, machine: Versioned, level: int, leadership: Leadership, now_ms: int
     ) -> ClassVersion | None:
         """Return the version of the class to put into the log at a level, if one is due."""
+        if _has_given_up(machine):
+            return None
         version = machine.newest_version
         if machine.version:
             version = max(machine.version, self._lowest(_VERSION, leadership, now_ms, unknown=0))
@@ -222,7 +237,7 @@ class LevelUpgrader:
             return True
         if self.awaits_first_version():
             return True
-        if self._waiting_objects() and self._lowest(
+        if self._due_objects() and self._lowest(
             self._has_own_objects, state.leadership, now_ms, unknown=1
         ):
             return True

@@ -1,5 +1,6 @@
 """A database's files: copies under writes, power cuts, damage, and other programs."""
 
+import errno
 import random
 import resource
 import sqlite3
@@ -14,7 +15,8 @@ from tests.support.databases import Sql
 from tests.support.durable_logs import OnDisk
 from zraft.errors import StateFilesError, UnusableStateError
 from zraft.faults.sqlite_files import tear, wal_of
-from zraft.machine.database import file
+from zraft.machine.database import file, row_sums
+from zraft.storage.state_directories import StateDirectories
 
 
 @pytest.fixture
@@ -75,6 +77,54 @@ def test_a_flipped_byte_passes_sqlites_check_but_not_the_sum(node):
     node.start()
     with pytest.raises(UnusableStateError, match="a row is damaged"):
         node.runner.verify()
+
+
+@pytest.mark.parametrize("callback", ["hash", "progress"])
+def test_ctrl_c_during_a_scan_is_not_taken_for_damage(node, monkeypatch, callback):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    if callback == "hash":
+        monkeypatch.setattr(row_sums, "pack", interrupt)
+    else:
+        node.replica.durables.databases[0]._file.tables.sqlite.set_progress_handler(interrupt, 100)
+    with pytest.raises(KeyboardInterrupt):
+        node.runner.verify()
+
+
+def test_a_start_that_fails_leaves_the_file_as_it_is(node, monkeypatch):
+    def refuse(*_):
+        raise PermissionError(errno.EACCES, "Permission denied")
+
+    node.kill()
+    monkeypatch.setattr(file, "_sync_directory", refuse)
+    with pytest.raises(StateFilesError, match="Permission denied"):
+        node.start()
+    monkeypatch.undo()
+    node.start()
+    assert node.proxy.count() == 100
+
+
+@pytest.mark.parametrize("step", ["discard", "stage", "publish", "_exists"])
+def test_a_restore_that_fails_before_or_after_the_swap_doubles_no_row(node, tmp_path, step):
+    def fail(directories, *arguments):
+        if step != "_exists" or other.runner.directory.suffix == ".tmp":  # only after the swap
+            raise OSError(errno.EIO, "Input/output error")
+        return real(directories, *arguments)
+
+    other, real = OnDisk(Sql, tmp_path, member=2), getattr(StateDirectories, step)
+    other.log, other.saved = node.log, (node.replica.applied, [*node.replica.snapshot()])
+    other.replay(until=70)
+    node.proxy.add("later")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(StateDirectories, step, fail)
+        with pytest.raises(StateFilesError):
+            other.replica.restore(*other.saved)
+    with pytest.raises(StateFilesError):
+        other.replay()
+    other.kill()
+    other.start()
+    assert (other.proxy.count(), other.replica.digest()) == (101, node.replica.digest())
 
 
 @pytest.mark.parametrize("writes", [True, False])

@@ -47,6 +47,8 @@ def upgrade(node, *scripts):
             "FAIL",
         ),
         ("CREATE TABLE t (a); CREATE TRIGGER temp.r DELETE ON t BEGIN SELECT 1; END", "temporary"),
+        ("CREATE TABLE t (a DEFAULT word, b DEFAULT CURRENT_TIMESTAMP)", "t.b read the clock"),
+        ("CREATE TABLE t (a DEFAULT (strftime('%s', 'now')))", "t.a read the clock"),
         ("CREATE TABLE zraft_mine (a)", "reserved"),
         ("ALTER TABLE zraft_notes ADD COLUMN a", "reserved"),
         ("CREATE TABLE t (_rowid_)", "hides its rowid"),

@@ -2,6 +2,7 @@
 
 import signal
 import sqlite3
+from itertools import islice
 from typing import ClassVar
 
 import pytest
@@ -10,7 +11,8 @@ import zraft
 from tests.support.databases import Sql, with_schema
 from tests.support.durable_logs import OnDisk
 from zraft import CommandError
-from zraft.errors import LevelError
+from zraft.errors import ConfigError, LevelError
+from zraft.machine.database import connection
 from zraft.machine.limits import query_timer
 
 TABLE = Sql.schema[1]
@@ -51,6 +53,70 @@ def test_a_row_that_cannot_be_decoded_leaves_no_statement_open(tmp_path, method,
         getattr(node.proxy, method)(sql)
     node.checkpoint()
     node.check()
+
+
+class Loops(Sql):
+    @zraft.command
+    def copy(self, how: str, select: str = "SELECT id FROM t", most: int = 50) -> None:
+        def rows():
+            yield from islice(self.db.execute(select), most)
+
+        insert = "INSERT INTO t (data) VALUES (?)"
+        if how == "generator":
+            self.db.executemany(insert, rows())
+        elif how == "cursor":
+            self.db.executemany(insert, islice(self.db.execute(select), most))
+        else:
+            for row in rows():
+                self.db.execute(f"WITH x AS (SELECT 1) {insert}" if how == "with" else insert, row)
+
+
+@pytest.mark.parametrize("how", ["loop", "with", "cursor", "generator"])
+def test_a_loop_does_not_see_the_rows_that_it_inserts(tmp_path, how):
+    for one in (OnDisk(Loops, tmp_path).proxy, Loops()):
+        one.run("INSERT INTO t (id) VALUES (1), (2), (3)")
+        one.copy(how)
+        assert one.ask("SELECT data FROM t WHERE id > 3") == [(1,), (2,), (3,)]
+
+
+@pytest.mark.parametrize(
+    ("value", "error", "words"),
+    [
+        ("zeroblob(1000)", CommandError, "too many rows"),
+        ("iif(i < 20, i, json('{' || i))", sqlite3.OperationalError, "SQLITE_ERROR"),
+    ],
+    ids=range(2),
+)
+def test_rows_that_are_read_ahead_fail_only_a_loop_that_gets_to_them(
+    tmp_path, monkeypatch, value, error, words
+):
+    monkeypatch.setattr(connection, "READ_AHEAD_BYTES", 20_000)
+    endless = f"WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT {value} FROM n"
+    node = OnDisk(Loops, tmp_path)
+    node.proxy.copy("loop", endless, 10)
+    with pytest.raises(error, match=words):
+        node.proxy.copy("loop", endless, 30)
+    assert node.proxy.count() == 10
+    node.checkpoint()
+    node.check()
+
+
+def test_a_class_may_read_its_columns_by_name(tmp_path):
+    class Named(Loops):
+        row_factory = sqlite3.Row
+
+        @zraft.query
+        def rows(self) -> list[dict[str, int]]:
+            return [dict(row) for row in self.db.execute("SELECT id, data FROM t")]
+
+    class Other(Sql):
+        row_factory = dict
+
+    for one in (OnDisk(Named, tmp_path).proxy, Named()):
+        one.copy("loop", "VALUES (7), (8)")
+        assert one.rows() == [{"id": 1, "data": 7}, {"id": 2, "data": 8}]
+    with pytest.raises(ConfigError, match="row_factory"):
+        Other().count()
 
 
 ORDERS = """

@@ -124,7 +124,7 @@ def test_a_cursor_cannot_look_behind_a_rollback(tmp_path):
 
     node = OnDisk(Peeks, tmp_path)
     node.proxy.run("INSERT INTO t (id) VALUES (1), (2), (3)")
-    with pytest.raises(sqlite3.ProgrammingError):
+    with pytest.raises(ValueError, match=r"1.*2.*3"):
         node.proxy.peek()
     node.check()
 
@@ -206,26 +206,27 @@ def test_an_autoincrement_cannot_be_made_to_look_like_a_full_disk(tmp_path):
     assert node.proxy.add("b") == 2
 
 
-def test_time_and_chance_come_from_the_entry_also_in_a_default(tmp_path):
-    columns = "a DEFAULT CURRENT_TIMESTAMP, b DEFAULT (random()), c DEFAULT (randomblob(4))"
+def test_chance_comes_from_the_entry_also_in_a_default(tmp_path):
+    columns = "a DEFAULT (random()), b DEFAULT (randomblob(4))"
     node = OnDisk(with_schema(f"CREATE TABLE t ({columns})"), tmp_path)
     node.proxy.run_all(2 * ["INSERT INTO t DEFAULT VALUES"])
     first, second = node.proxy.ask("SELECT * FROM t")
-    assert (first[0], first[1] != second[1], len(first[2])) == ("1970-01-01 00:00:00", True, 4)
-    times = {
-        "strftime('%f')": "00.003",  # the log time of entry 3
-        "CURRENT_DATE || CURRENT_TIME": "1970-01-0100:00:00",
-        "date()": "1970-01-01",
-        "date('NOW', '+1 day')": "1970-01-02",
-        "date(CAST('now' AS BLOB))": "1970-01-01",
-        "datetime('now' || char(0))": "1970-01-01 00:00:00",
-        "time('now')": "00:00:00",
-        "round(julianday('now'), 1)": 2440587.5,
-        "strftime('now %Y', '2031-05-06')": "now 2031",
-        "date(NULL)": None,
-    }
-    assert node.proxy.run(f"SELECT {', '.join(times)}") == [(*times.values(),)]
+    assert (first[0] != second[0], len(first[1])) == (True, 4)
     node.check()
+
+
+def test_the_clock_is_refused_and_given_dates_work(node):
+    for clock in (
+        *"CURRENT_TIMESTAMP CURRENT_DATE CURRENT_TIME date() strftime('%f') time('subsec')".split(),
+        "julianday('NOW', '+1 day')",
+        "date(CAST('now' AS BLOB))",
+        "datetime('now' || char(0))",
+    ):
+        for call in (node.proxy.run, node.proxy.ask):
+            with pytest.raises(CommandError, match="pass the time as an argument"):
+                call(f"SELECT {clock}")
+    dates = "strftime('now %Y', '2031-05-06'), date('2031-05-06', '+1 day'), date(NULL)"
+    assert node.proxy.run(f"SELECT {dates}") == [("now 2031", "2031-05-07", None)]
 
 
 def test_the_counters_of_the_connection_do_not_outlive_a_command(node):
@@ -310,7 +311,7 @@ def test_the_sum_follows_random_statements_that_fail_replace_and_cascade(tmp_pat
 
 
 def test_the_digest_is_the_same_with_every_version_of_zraft_python_and_sqlite(node):
-    rows = ", ".join(f"({value})" for value in [*VALUES.split(), "random()", "datetime()"])
+    rows = ", ".join(f"({value})" for value in [*VALUES.split(), "random()", "datetime(2440587.5)"])
     node.proxy.run(f"INSERT INTO t (data) VALUES {rows}")
     node.proxy.add("a\0ä", 10)
     assert node.runner.digest() == 682249170562175653
