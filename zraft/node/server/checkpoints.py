@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from zraft.core.model import SnapshotMeta
+from zraft.core.model import Command, EntryType, SnapshotMeta
 from zraft.core.state import FAR_MS
 from zraft.errors import MachineError, StorageError
 from zraft.machine.replica import Replica, Section
@@ -100,15 +100,23 @@ class Checkpointer(Snapshotter):
         if (full := self._full) is not None and not self.is_taking:
             self._maybe_replace(full, now_ms)
 
+    def _keep(self, full: SnapshotMeta, now_ms: int) -> None:
+        self._keep_ms = now_ms + KEEP_MS + full.size_bytes // KEEP_BYTES_PER_MS
+
     def _maybe_replace(self, full: SnapshotMeta, now_ms: int) -> None:
         if self._is_awaited or self.sending.next_deadline_ms() < FAR_MS:
-            self._keep_ms = now_ms + KEEP_MS + full.size_bytes // KEEP_BYTES_PER_MS
+            self._keep(full, now_ms)
         if self._is_awaited:
             self._is_awaited, self._all_full_ms = False, self._keep_ms
-        # At the same index, the rename would free the whole file in one long step.
-        is_outdated = full.index < self._replica.applied.index and self._has_files()
         is_time = now_ms >= self._keep_ms and not (self.failure or self._to_compact)
-        if is_outdated and is_time and self._durables.lost_directory() is None:
+        if not (is_time and self._has_files()) or self._durables.lost_directory() is not None:
+            return
+        if full.index == self._raft.last_id.index:
+            # At the same index, the rename would free the whole file in one long step. So an idle
+            # leader appends an empty entry, which also serves the followers that it has fed.
+            if self._raft.takes_proposals:
+                self._raft.propose([Command(b"", EntryType.BARRIER)], now_ms=now_ms)
+        elif full.index < self._replica.applied.index:
             self.begin()
 
     def _has_files(self) -> bool:
@@ -166,6 +174,7 @@ class Checkpointer(Snapshotter):
         self._saved_at = self._frozen_at
         if not self._takes_checkpoint:
             self._retake_ms = 0  # that pause is for attempts that fail
+            self._keep(meta, now_ms)
 
     def _free_piece(self) -> bool:
         if super()._free_piece():

@@ -65,6 +65,19 @@ def test_a_follower_gets_a_full_snapshot_in_place_of_the_checkpoint_at_its_index
     )
 
 
+def test_an_idle_cluster_replaces_its_full_snapshots_for_one_empty_entry(bench):
+    behind = bench.follower()
+    bench.cut.add(behind)
+    write(bench)
+    write(bench)
+    bench.cut.clear()
+    bench.run_for(500)
+    index, both = bench.first.applied_index, [bench.first, bench.servers[behind]]
+    assert all(map(is_full, both))
+    bench.run_for(3000)
+    assert (any(map(is_full, both)), bench.first.applied_index) == (False, index + 1)
+
+
 def test_after_an_operators_request_snapshots_are_full_for_a_while(bench):
     write(bench)
     bench.first.snapshots.request()
