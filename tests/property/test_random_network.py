@@ -258,6 +258,34 @@ def test_a_random_walk_is_safe_and_ends_well(seed: int) -> None:
         raise AssertionError(f"seed {seed}: {error}\nto see it again, run:\n{script}") from error
 
 
+class DurableWalk(Walk):
+    """Members keep their state on disk: at a start, they know some of what they had applied."""
+
+    recalled = 0
+
+    def restart(self) -> None:
+        """Somebody comes back, and applies that much again before it hears of anyone."""
+        cluster = self.interaction.cluster
+        for member_id in sorted(set(cluster.members) - set(self.up()))[:1]:
+            index = max(0, len(cluster.members[member_id].applied) - self.chance.randrange(3))
+            self.do(f"restart {member_id}")
+            raft = cluster.raft(member_id)
+            known = raft.state.commit_index
+            raft.on_applied_before(index)
+            self.do(f"flush {member_id}")
+            assert raft.state.applied_index == max(known, index)
+            self.recalled += index > known
+
+
+@pytest.mark.slow
+def test_walks_are_safe_if_a_start_takes_what_was_applied_for_committed() -> None:
+    """`Raft.on_applied_before` raises the commit index without a message from a leader."""
+    walks = [*map(DurableWalk, range(8))]
+    for walk in walks:
+        walk.run(STEPS)
+    assert sum(walk.recalled for walk in walks) > 20
+
+
 @pytest.mark.parametrize("seed", range(12))
 def test_a_half_broken_network_keeps_a_leader_if_somebody_reaches_a_majority(seed: int) -> None:
     """Pre-vote, CheckQuorum and stickiness together: terms stop growing (pitfalls 14)."""
