@@ -27,6 +27,7 @@ from tests.cluster.machines import machines
 from tests.cluster.supervised import home
 from tests.support.databases import Sql
 from tests.support.shop import Jobs
+from zraft.cluster.backup import backups
 from zraft.faults.crashpoints import POINTS
 from zraft.protocol.node import CrashAt
 
@@ -75,7 +76,8 @@ class Site:
         rows = self.sql.ask("SELECT id, data FROM t ORDER BY id")
         for node in self.cluster.nodes:
             assert self.sql.ask("SELECT id, data FROM t ORDER BY id", at=node) == rows
-        assert self.run("doctor").count("are whole") == len(self.cluster.nodes)
+        said = self.run("doctor")
+        assert said.count("are whole") == len(self.cluster.nodes), said[-400:]
 
     def damage(self, node):
         path = self.state(node) / "Sql/tables.sqlite"
@@ -248,6 +250,8 @@ def test_a_command_that_touches_a_damaged_row_names_the_node_that_diverges():
             client.noop()
         (failed, *_) = wait_until("n3 stops", lambda: site.cluster.events("node.failed") or None)
         assert (failed["node"], "differs" in failed["error"]) == ("n3", True), failed
+        err = site.state("n3").with_name("err")
+        wait_until("its advice", lambda: "zraft node replace" in err.read_text() or None)
 
 
 @pytest.mark.thorough
@@ -298,6 +302,63 @@ def test_a_backup_can_be_read_and_restored_and_damage_in_it_is_found(tmp_path):
         site.run("backup", "verify", tmp_path / "bad.zbak", "--skip-hash-check")
 
 
+@pytest.mark.thorough
+def test_without_a_full_snapshot_only_the_nodes_own_host_can_save_a_backup():
+    with machines(2, in_process=True) as (host, laptop):
+        up = f"cluster up -n 1 --host {host.address} --http off"
+        host.zraft(*up.split(), "--object", "tests.support.databases:Sql")
+        access = host.zraft("key", "add", "far", "--role", "admin")
+        (host.home.parent / "far.zraft").write_text(access)
+        laptop.zraft("cluster", "use", "far.zraft")
+        with zraft.Client(environ=host.environ, timeout=60) as client:
+            for _ in range(3):  # these results make a checkpoint due
+                client.proxy(Sql).run("SELECT zeroblob(3000000)")
+        checkpoint = wait_until("a checkpoint", lambda: next(host.home.rglob("*.snap"), None))
+        (obstacle := checkpoint.with_name("writing.tmp")).mkdir()
+        save = "backup", "save", "far.zbak", "-C", "far"
+        assert "on the host of n1" in laptop.zraft(*save, expect=6)
+        host.zraft("backup", "save", "near.zbak")
+        obstacle.rmdir()
+        laptop.zraft(*save)
+        for name in ("near.zbak", "far.zbak"):
+            host.zraft("backup", "verify", name)
+
+
+@pytest.mark.thorough
+def test_a_replay_does_not_blame_the_command_that_meets_a_damaged_page():
+    with site_of(1) as site:
+        site.fill()
+        site.run("node", "stop", "n1")
+        path = site.state("n1") / "Sql/tables.sqlite"
+        content = bytearray(path.read_bytes())
+        with closing(sqlite3.connect(path)) as plain:
+            (page,) = plain.execute(
+                "SELECT rootpage FROM sqlite_master WHERE name = 't'"
+            ).fetchone()
+        content[(page - 1) * 4096] = 0
+        path.write_bytes(content)
+        site.cluster.restart("n1")
+        with pytest.raises(zraft.OutcomeUnknown):
+            site.sql.add("sound", timeout=3)
+        said = site.run("doctor", site.state("n1").parent, "--replay", expect=70)
+        assert ("no command is the cause" in said, "malformed" in said) == (True, True)
+
+
+@pytest.mark.thorough
+def test_doctor_reads_again_if_the_node_replaces_its_snapshot_meanwhile(monkeypatch):
+    def copy_late(member):
+        monkeypatch.setattr(backups, "copy_state", copy_state)
+        site.fill()
+        site.run("node", "stop", "n1")
+        return copy_state(member)
+
+    copy_state = backups.copy_state
+    monkeypatch.setattr(backups, "copy_state", copy_late)
+    with site_of(1) as site:
+        site.fill()
+        assert "are whole" in site.run("doctor")
+
+
 @pytest.mark.slow
 def test_a_snapshot_rescues_files_that_were_deleted_under_a_running_node():
     with site_of(1) as site:
@@ -327,12 +388,15 @@ def test_a_rolling_restart_migrates_and_the_cluster_outlives_a_long_command(tmp_
         patch.setenv("PYTHONPATH", str(ROOT))
         with site_of(3, objects=["migrating:Sql"]) as site:
             site.sql.run("INSERT INTO t (data) VALUES (1), (1)")
-            install("CREATE UNIQUE INDEX once ON t (data)")
+            numbers = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000000)"
+            slow = f"{numbers} UPDATE t SET data = data + (SELECT max(i) FROM n)"
+            install(f"{slow}; CREATE UNIQUE INDEX once ON t (data)")
             site.run("cluster", "restart")
             wait_until("it fails", lambda: status()["database_warnings"] or None)
+            site.sql.add("in between")
+            site.cluster.wait("up=3", "converged")
             assert "Sql stays at version 1: schema[2]: UNIQUE" in site.run("cluster", "status")
-            numbers = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000000)"
-            install(f"{numbers} UPDATE t SET data = data + (SELECT max(i) FROM n)")
+            install(slow)
             site.run("cluster", "restart")
             wait_until("it ran", lambda: site.sql.ask("SELECT data FROM t")[0] != (1,) or None)
             site.sql.add("after")

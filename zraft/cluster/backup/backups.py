@@ -56,6 +56,7 @@ from zraft.storage.state_directories import STATE_DIRECTORY
 from zraft.topology.addresses import KnownKey
 
 READ_ATTEMPTS = 5  # snapshots may be replaced while they are read
+COPY_ATTEMPTS = 3  # even an idle node replaces a full snapshot, and then drops notes
 
 Progress = Callable[[str], None]
 """Receives a short progress message."""
@@ -204,6 +205,17 @@ def verify_state_files(member: Member, note: BackupOrigin) -> None:
         UnusableStateError: they are damaged, or a start would refuse them.
         ZraftError: they cannot be checked.
     """
+    for attempts_left in reversed(range(COPY_ATTEMPTS)):
+        try:
+            _verify_copy(member, note)
+        except StorageError as error:
+            if isinstance(error, UnusableStateError) or not attempts_left:
+                raise
+        else:
+            return
+
+
+def _verify_copy(member: Member, note: BackupOrigin) -> None:
     path = max(member.snapshot_directory.glob("*.snap"), default=None)
     with closing(_new_replica(note, copy_state(member))) as replica:
         if path is not None and _is_checkpoint(path):  # this fails if the node has replaced it

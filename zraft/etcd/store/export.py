@@ -22,7 +22,16 @@ from typing import IO
 from zraft.errors import DecodeError, StorageError, ZraftError, say_last_words
 from zraft.machine.kv.snapshot import WITHOUT_HISTORY, SnapshotDecoder
 from zraft.machine.levels import LEAP
-from zraft.machine.replica import ACCESS, MACHINE, MOVED, MOVED_TO, OBJECTS, SESSIONS, USERS
+from zraft.machine.replica import (
+    ACCESS,
+    CHECKPOINT,
+    MACHINE,
+    MOVED,
+    MOVED_TO,
+    OBJECTS,
+    SESSIONS,
+    USERS,
+)
 from zraft.machine.rights.table import UserTable
 from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, Permission
 from zraft.storage.etcd_snapshots.writer import EtcdSnapshotWriter
@@ -128,7 +137,7 @@ def _store_chunks(sections: Iterable[Chunk], user_chunks: list[bytes]) -> Iterat
             yield chunk
         elif section == USERS:
             user_chunks.append(chunk)
-        elif section == OBJECTS:
+        elif section in {OBJECTS, CHECKPOINT}:
             raise MoreThanStoreError("it has replicated objects")
         elif section not in BOOKKEEPING:
             raise MoreThanStoreError(f'its state has a section "{section}"')

@@ -17,7 +17,7 @@ from zraft.cli.output import join_and
 from zraft.cli.render.backups import backup_document, key_documents, print_backup, print_rows
 from zraft.cli.render.etcd_snapshots import etcd_document, etcd_rows, etcd_warnings
 from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdInsecure, EtcdKey
-from zraft.errors import ControlError, ZraftError
+from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
@@ -96,8 +96,9 @@ def _save_from(run: Run, view: ClusterView, node: str, index: int, path: Path) -
     from zraft.cli.commands.snapshot import TAKE_TIMEOUT_MS, take_snapshot
     from zraft.cluster.access.disks import disk_of
     from zraft.cluster.access.host_settings import with_host_settings
-    from zraft.cluster.backup.backups import copy_snapshot, save_backup
+    from zraft.cluster.backup.backups import copy_snapshot, has_state_files, save_backup
     from zraft.storage.backups import check_unused
+    from zraft.storage.directory import open_member
     from zraft.transport.deadlines import Deadline
 
     check_unused(path)
@@ -111,6 +112,14 @@ def _save_from(run: Run, view: ClusterView, node: str, index: int, path: Path) -
     with disk_of(view, node, "everything" if failure else "snapshots") as directory:
         if backup := copy_snapshot(directory, path, note, index=index, progress=progress):
             return backup
+        is_remote = view.file.member(node) is None
+        if is_remote and has_state_files(open_member(directory, needs_log=False)):
+            replaced = "a checkpoint replaced it before it was copied"
+            raise Unavailable(
+                f"{node} has no full snapshot, and only its own host can read its state's files",
+                why=(failure.why or failure.what) if failure else replaced,
+                try_=f"the same command on the host of {node}",
+            )
         if failure:
             why = f" ({failure.why})" if failure.why else ""
             run.out.warning(f"{failure.what}{why}; this command loads the whole state instead")

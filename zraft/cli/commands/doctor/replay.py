@@ -25,7 +25,7 @@ from zraft.cli.options import Run
 from zraft.cli.render.entries import describe_entry
 from zraft.cluster.backup.backups import replay
 from zraft.core.model import EntryType
-from zraft.errors import MachineError, ZraftError, say_last_words
+from zraft.errors import MachineError, UnusableStateError, ZraftError, say_last_words
 from zraft.inputs.text import printable, quoted
 from zraft.protocol.entries import decode_entry
 from zraft.storage.backups import BackupOrigin
@@ -174,6 +174,8 @@ def _run_child(job: _Job) -> int:
         member = open_member(Path(os.fsdecode(job.directory)))
         replay(member, job.note, index=job.last_index, writing=True, skip=job.skip, before=announce)
     except ZraftError as error:
+        if isinstance(error, UnusableStateError):
+            announce(0)  # the command that has met the damage is sound, and must not be skipped
         say_last_words("; ".join(str(error).splitlines()))
         return error.exit_code
     announce(_DONE)
