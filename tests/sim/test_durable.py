@@ -74,6 +74,7 @@ class Worlds:
             down_us=min(plan.down_us, 120_000),
             fault_gap_us=max(plan.fault_gap_us, 500_000),
             **dict.fromkeys(["clients", "watchers", "lockers", "gateways", "upgrade_us"], 0),
+            **dict.fromkeys(["users", "restores", "progress"], False),  # those skip the last checks
         )
         self._draws, self._totals, self._struck = RandomStream(seed, "steps"), [b"0"], Counter()
         self._simulation = Simulation(plan, time_s=TIME_S)
@@ -95,7 +96,8 @@ class Worlds:
     def _maybe_crash(self, step):
         is_rare = step.startswith("install.") or step in {"state.discarded", "state.staged"}
         is_rare |= step in {"unlink", "mkdir", "rmdir"}
-        if step in POINTS + DISK_STEPS and self._strikes(step, 0.1 if is_rare else 0.01):
+        chance = 0.4 if step == "install.restored" else 0.1 if is_rare else 0.01  # few get that far
+        if step in POINTS + DISK_STEPS and self._strikes(step, chance):
             self._node.crash_trigger.power = self._draws.chance(0.7)
             raise Stopped
 
