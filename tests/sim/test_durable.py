@@ -18,6 +18,7 @@ from zraft.core.model import EntryType
 from zraft.faults import crashpoints
 from zraft.machine.durable.runner import DurableRunner
 from zraft.machine.replica import Replica
+from zraft.node.server import checkpoints
 from zraft.protocol.client import Code, Consistency, Flag, Request
 from zraft.storage.base import Identity
 from zraft.storage.state_directories import StateDirectories
@@ -43,6 +44,7 @@ class Worlds:
 
     def __init__(self, patch):
         self.crashes, self.commands = Counter(), 0
+        self._patch = patch
         self._node = None  # whose code runs
         patch.setattr(node_parts, "state_directories", self._directories)
         patch.setattr(user_machine, "_new_replica", lambda *_: Replica(MemoryLedger()))
@@ -64,6 +66,7 @@ class Worlds:
             patch.setattr(owner, name, lambda *given, f=around, g=inner: f(g, *given))
 
     def run(self, seed):
+        self._patch.setattr(checkpoints, "KEEP_MS", 30_000 if seed % 3 else 50)  # some expire
         plan = draw_plan(seed, nodes=3)
         snapshots = plan.limits.snapshots._replace(min_log_bytes=1000 << seed % 4, size_percent=1)
         plan = replace(

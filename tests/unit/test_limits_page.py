@@ -59,6 +59,7 @@ CONSTANTS = {
     "zraft.transport.lanes:ACK_TIMEOUT_MS": 1000,
     "zraft.etcd.services.snapshots:MAX_SNAPSHOTS": 4,
     "zraft.machine.limits:QUERY_LIMIT_S": 10,
+    "zraft.machine.database.connection:READ_AHEAD_BYTES": 32 * MIB,
     "zraft.node.server.watched_queries:MAX_HELD_BYTES": 16 * MIB,
     "zraft.testing.checker.jepsen:MAX_OPERATIONS": 1_000_000,
     "zraft.cli.commands.logs:PLAIN_TRACE_BYTES": 32 * MIB,

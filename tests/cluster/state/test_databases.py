@@ -73,9 +73,10 @@ class Site:
 
     def check_equal(self):
         self.cluster.wait(f"up={len(self.cluster.nodes)}", "converged")
-        rows = self.sql.ask("SELECT id, data FROM t ORDER BY id")
-        for node in self.cluster.nodes:
-            assert self.sql.ask("SELECT id, data FROM t ORDER BY id", at=node) == rows
+        for part in range(10):  # all rows of a long run would not fit into one result
+            select = f"SELECT id, data FROM t WHERE id % 10 = {part} ORDER BY id"
+            rows = self.sql.ask(select)
+            assert all(self.sql.ask(select, at=node) == rows for node in self.cluster.nodes)
         said = self.run("doctor")
         assert said.count("are whole") == len(self.cluster.nodes), said[-400:]
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from zraft.core.model import Command, EntryType, SnapshotMeta
+from zraft.core.model import SnapshotMeta
 from zraft.core.state import FAR_MS
 from zraft.errors import MachineError, StorageError
 from zraft.machine.replica import Replica, Section
@@ -90,6 +90,7 @@ class Checkpointer(Snapshotter):
     def work(self, now_ms: int) -> None:
         """Commit groups that have waited, and do one slice of a snapshot's work."""
         self._now_ms, applied_index = now_ms, self._replica.applied.index
+        self.wants_entry = False
         self._durables.check_progress(applied_index)
         if now_ms >= self._commit_ms:
             for runner in self._durables:
@@ -114,8 +115,7 @@ class Checkpointer(Snapshotter):
         if full.index == self._raft.last_id.index:
             # At the same index, the rename would free the whole file in one long step. So an idle
             # leader appends an empty entry, which also serves the followers that it has fed.
-            if self._raft.takes_proposals:
-                self._raft.propose([Command(b"", EntryType.BARRIER)], now_ms=now_ms)
+            self.wants_entry = self._raft.takes_proposals
         elif full.index < self._replica.applied.index:
             self.begin()
 

@@ -18,7 +18,7 @@ from zraft.core.messages import (
     Message,
     StateDigest,
 )
-from zraft.core.model import NOBODY, MemberId, Reason, SnapshotMeta
+from zraft.core.model import NOBODY, Command, EntryType, MemberId, Reason, SnapshotMeta
 from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
@@ -308,6 +308,8 @@ class Server:
         if not self.levels.settled:
             self.levels.maybe_raise(now_ms=now_ms)
         self.lessor.on_flush(now_ms)
+        if self.snapshots.wants_entry:
+            self.raft.propose([Command(b"", EntryType.BARRIER)], now_ms=now_ms)
         self.routing.propose_batch(now_ms)
         self._process(now_ms, slice_ends_ns, applies=True)
         self.raft.release_applied()

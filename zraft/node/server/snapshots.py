@@ -128,6 +128,8 @@ class Snapshotter:
         """When a client's request last reached this node."""
         self.wants_messages = False
         """Whether to call `on_message`."""
+        self.wants_entry = False
+        """Whether to propose an empty entry, so that a checkpoint can have a later index."""
         self.owed_bytes = 0
         """If positive, `work` has to write this much before more entries may be applied."""
         self.taken = 0
