@@ -14,6 +14,7 @@ Each process does all of that work, with its books in SQLite. It exits with 1 if
 from __future__ import annotations
 
 import multiprocessing
+import signal
 import sqlite3
 import sys
 import tempfile
@@ -112,6 +113,7 @@ class Worker:
 
 def work(path: str, bug: str) -> int:
     """Do all kinds of work side by side; return how many prices this process knows."""
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # KeyboardInterrupt would not stop the threads
     with zraft.Client(timeout=60) as client, ThreadPoolExecutor() as threads:
         worker = Worker(client, path, bug)
         prices = threads.submit(worker.copy_prices)
