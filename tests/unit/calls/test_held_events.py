@@ -1,7 +1,6 @@
 """What else a node sends to a client while a fault holds back the events of its watch."""
 
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
 
@@ -20,7 +19,13 @@ EVENTS, KEEP_ALIVE = 1, 2  # ids of requests
 def test_a_keep_alive_waits_for_a_compaction_but_not_for_an_outage(
     tmp_path, monkeypatch, held_ms, sent
 ):
-    sockets, now_ms = Mock(), 0
+    received, now_ms = [], 0
+    sockets = SimpleNamespace(
+        receive=lambda: [(b"client", requests)],
+        take_replies=lambda: {b"client": replies},
+        reply=lambda _, reply: received.append(reply.request_id),
+        flush_replies=lambda: None,
+    )
     node = intercepting.InterceptedClients(sockets, tmp_path, "n1", 1, is_kv=True)
     events = {EVENTS: [SimpleNamespace(type="put", key=b"a", revision=1)]}
     monkeypatch.setattr(intercepting, "changes_in", lambda reply: events.get(reply.request_id))
@@ -33,9 +38,7 @@ def test_a_keep_alive_waits_for_a_compaction_but_not_for_an_outage(
     requests = [Request(KEEP_ALIVE, 0, 0, 0, 200, Consistency.LINEARIZABLE, flags, b"")]
     replies = [Reply(number, Code.OK, 1, 0, 0, 1, b"") for number in (EVENTS, KEEP_ALIVE)]
     while now_ms < 1_000:
-        sockets.receive.return_value = [(b"client", requests)]
-        sockets.take_replies.return_value = {b"client": replies}
         node.receive()
         node.flush_replies()
         requests, replies, now_ms = [], [], now_ms + 10
-    assert [call.args[1].request_id for call in sockets.reply.call_args_list] == sent
+    assert received == sent
