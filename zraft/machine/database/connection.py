@@ -176,8 +176,8 @@ class DatabaseConnection:
         return DatabaseCursor(cursor, iter(rows))
 
     def _read_ahead(self) -> None:
-        while self._lazy:
-            cursor, _ = self._lazy.popitem()
+        for cursor in [*self._lazy] if self._lazy else ():  # the list keeps them alive
+            del self._lazy[cursor]
             cursor._rows = self._buffered(cursor._rows)
 
     def _buffered(self, source: Iterator[Row]) -> Iterator[Row]:

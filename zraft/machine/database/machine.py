@@ -8,6 +8,7 @@ log. So a migration that failed does so again in a replay, even after the class 
 
 from __future__ import annotations
 
+import gc
 import sqlite3
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -143,9 +144,15 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
     ) -> bytes:
         tables, self._has_returned = self._tables, False
         (tables.begin_command if method.writes else tables.begin_query)(state.ctx)
+        # A write reads ahead in all live cursors, which may draw random numbers or be refused. So
+        # one in a reference cycle must not be collected on some nodes and live on others.
+        if pauses_gc := method.writes and gc.isenabled():
+            gc.disable()
         try:
             return super()._run(state, method, arguments, result, warns=False)
         finally:
+            if pauses_gc:
+                gc.enable()
             if method.writes:
                 tables.end_command(keep=self._has_returned)
             else:
