@@ -363,6 +363,9 @@ def test_down_keeps_the_data_and_nothing_starts_by_reading(zraft: Shell) -> None
     refused = zraft.error("cluster", "up", "-n", "5", expect=2)
     assert "3 nodes" in refused["message"]
     zraft.run("cluster", "down", "--purge", expect=2)
+    (advice,) = zraft.error("cluster", "down", "--here", "--purge", expect=2)["try"]
+    assert advice.startswith("zraft cluster down --here --purge --yes"), "it would reach all hosts"
+    assert "down --here --purge" in zraft.run("cluster", "down", "--here").stdout.decode()
     assert zraft.live.cluster.supervisor() is None
     assert zraft.json("cluster", "up")["created"] is False
     assert zraft.run("kv", "get", "slept").stdout == b"well\n"

@@ -254,6 +254,7 @@ def down(
     if here and not purge and is_stop_after_reload(cluster.directory, run.environ):
         run.out.message("systemd is replacing the supervisor; the nodes keep running")
         return EXIT_OK
+    delete = f"zraft cluster down{' --here' * here} --purge"  # advice must never reach more hosts
     if purge and not yes:
         hosts = sorted({*cluster.file.hosts.values()})
         where = (
@@ -263,7 +264,7 @@ def down(
         if (owner := owner_of(cluster.link, cluster.file)) != cluster.link:
             name = cluster.file.name if owner is None else owner.name
             what = f'Remove "{cluster.name}", a second name of cluster "{name}"'
-        confirm(run, what, flag="--yes", again="zraft cluster down --purge")
+        confirm(run, what, flag="--yes", again=delete)
     with run.out.working("stopping"):
         timeout_ms = run.timeout_ms(UP_TIMEOUT_MS)
         result = cluster.down(now=now, purge=purge, here=here, timeout_ms=timeout_ms)
@@ -303,7 +304,7 @@ def down(
             s = run.suffix
             run.out.line(
                 f"Data   kept in {home_short(result.directory)}"
-                f"      start again: zraft cluster up{s}   delete: zraft cluster down --purge{s}"
+                f"      start again: zraft cluster up{s}   delete: {delete}{s}"
             )
 
     run.out.result(document, human)
