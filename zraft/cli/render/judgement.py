@@ -55,7 +55,7 @@ class JudgementReport(NamedTuple):
         if failure is not None:
             yield from self._failure(failure)
         if trace is not None:
-            yield from ("", self._say("shortest" if is_shortest else "run"))
+            yield from ("", *wrap(self._say("shortest" if is_shortest else "run"), WIDTH))
             yield from self._steps(trace.steps, out)
             if prevented is not None:
                 node, result = name_of(prevented.member), prevented.outcome.value

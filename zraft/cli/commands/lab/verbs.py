@@ -35,6 +35,7 @@ LANGUAGES = ("en", "zh")
 WORDS = {
     "en": {
         "answer": "your answer: ",
+        "unasked": "answered for you, because there is no input",
         "right": "Yes. Watch:",
         "wrong": "It is {}. Watch why:",
         "failed": "this did not happen",
@@ -46,6 +47,7 @@ WORDS = {
     },
     "zh": {
         "answer": "你的答案：",
+        "unasked": "没有输入，已自动作答",
         "right": "对。请看：",
         "wrong": "答案是 {}。看看为什么：",
         "failed": "这没有发生",
@@ -304,7 +306,7 @@ class LessonPresenter:
             text = choice.zh if self._language == "zh" else choice.en
             self._out.line(f"  {choice.key}) {text}")
         if self._run.no_input:
-            self._out.line(f"  → {step.answer}")
+            self._out.line(f"  → {step.answer}   ({self._words['unasked']})")
             return
         keys = [choice.key for choice in step.choices]
         answer = ""
