@@ -80,11 +80,15 @@ def write_summary(
         out.message(f"again: zraft run --replay {words}")
         if struck > 1 and not (shrunk and shrunk.ended == "done"):
             out.message(f"find the cause: zraft run --shrink --replay {words}")
+    if runs > 1 and not (code or result.is_interrupted):
+        out.message(f"{out.paint_err('✓', 'bold green')} all {runs} runs passed. The last one:")
     counts = ", ".join(f"{n} {kind}" for kind, n in result.faults.items() if n or not shrunk)
     out.message(f"zraft run: exit code {code}, seed {seed}; faults: {counts or 'none'}")
     if (kept := len(result.calls.calls)) < result.calls.total:
         out.message(f"zraft run: the recording holds {kept} of {result.calls.total} calls")
-    out.message(f"recording: zraft dashboard export run.html --from {quoted(directory)}")
+    out.message(
+        f"to view the recording: zraft dashboard export run.html --from {quoted(directory)}"
+    )
     if not (shrunk or result.is_interrupted) and (caveat := _caveat(result)):
         out.message(f"zraft run: {caveat}")
 
@@ -100,7 +104,7 @@ def _caveat(result: Result) -> str:
     if not any(call.outcome in {"ok", "failed"} for call in calls):
         return "not one call to the cluster succeeded"
     if result.faults.get("outage") == 0 and not result.ended.code and not result.is_restricted:
-        return "the command ended before the first outage; --nemesis outage alone strikes early"
+        return "this run was too short for an outage; to test those, use --nemesis outage alone"
     return ""
 
 

@@ -268,11 +268,11 @@ def _run_once(
         if etcd:
             variables["ETCDCTL_ENDPOINTS"] = ",".join(cluster.etcd_urls)
         if not is_quiet:
-            kinds = ", ".join(plan.kinds) or "no faults"
+            kinds = ", ".join(plan.kinds) or "none"
             if plan.only is not None:
-                kinds = f"shrunk to {plural(len(plan.only), 'fault')}"
+                kinds = f"shrunk to {len(plan.only)}"
             where = f"cluster {cluster.name} of {plural(plan.nodes, 'node')}"
-            run.out.message(f"zraft run: {where}, {kinds}, seed {plan.seed}")
+            run.out.message(f"zraft run: {where}, seed {plan.seed}; faults: {kinds}")
             if etcd and etcd_insecure:
                 run.out.message(f"zraft run: {INSECURE}")
         ended, is_interrupted = run_under_faults(

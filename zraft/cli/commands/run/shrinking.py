@@ -59,7 +59,10 @@ class Shrinking:
         return self._shrunk
 
     def _search(self) -> None:
-        if not self.best.struck or any(self._fails([]) for _ in range(WITHOUT_FAULTS)):
+        if not self.best.struck:
+            return
+        self._tell(f"first {WITHOUT_FAULTS} runs without faults, in case it fails by itself")
+        if any(self._fails([]) for _ in range(WITHOUT_FAULTS)):
             return
         found = Narrator(self.best.calls).findings()
         suspected = {one.kind for one in found if one.weight is Weight.HAZARD}
@@ -71,6 +74,7 @@ class Shrinking:
                 shrinker.on_passed(faults)
         # If a run has left broken state behind, all later ones have failed, whatever their faults.
         if self.best is not self._first and self.best.struck:
+            self._tell("checking the result: it should pass without faults, and fail with these")
             self._fails([])
         for _ in range(min(REPLAYS, self._budget - self._shrunk.runs)):
             if self.best.struck:

@@ -135,7 +135,7 @@ def test_a_write_that_its_session_gave_up_is_not_folded(tmp_path):
 def test_the_last_line_says_if_a_run_has_tested_nothing(tmp_path):
     assert "no fault struck" in summary(tmp_path, [call(1)], code=0, struck=0)[-1]
     assert "not one call" in summary(tmp_path, [call(1, **LOST)], code=0)[-1]
-    assert summary(tmp_path, deposits(), code=0)[-1].startswith("recording: ")
+    assert summary(tmp_path, deposits(), code=0)[-1].startswith("to view the recording: ")
 
 
 def test_a_long_run_keeps_its_ends_and_what_faults_touched():

@@ -49,6 +49,15 @@ def shrink(capsys, *flags):
     return summary["shrunk"], read_replay(Path(summary["directory"])).only
 
 
+def test_repeated_runs_say_that_all_passed_only_if_they_did(program, capsys):
+    words = "run --nemesis client --repeat 3 -- true".split()
+    program.code = lambda _faults: int(len(program.runs) == 6)
+    assert main(words) == 0
+    assert "all 3 runs passed" in capsys.readouterr().err
+    assert main(words) == 1
+    assert "runs passed" not in capsys.readouterr().err
+
+
 def test_it_shows_its_progress_and_ends_with_the_command_that_replays_the_cause(program, capsys):
     assert main([*WORDS, "--", "true"]) == 3
     told = capsys.readouterr().err
