@@ -31,7 +31,7 @@ class ObjectState(NamedTuple):
             return f"{self.name} {state}"
         goal = f", not {self.newest}" if self.in_force else ""
         nodes = ", ".join(self.waits_for)
-        return f"{self.name} {state}{goal}: {nodes} must run and load the same classes"
+        return f"{self.name} {state}{goal}: {nodes} must start or restart with the same classes"
 
 
 def database_warnings(answers: Sequence[NodeStatus]) -> list[str]:

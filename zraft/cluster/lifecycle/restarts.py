@@ -169,6 +169,7 @@ class RollingRestart:
 
     def _wait_until_dispensable(self, name: str) -> None:
         """Wait until the voters without this node are a majority that follows the leader."""
+        began_ms = self._deadline.elapsed_ms
 
         def dispensable(statuses: Statuses) -> NotYet | None:
             found = leadership(statuses)
@@ -182,7 +183,8 @@ class RollingRestart:
             return NotYet(f"without {name} only {_names(available)} of {len(voters)} voters")
 
         def report_waiting(why: str) -> None:
-            self._report(RestartEvent(kind="waiting", name=name, message=why))
+            waited_ms = self._deadline.elapsed_ms - began_ms
+            self._report(RestartEvent(kind="waiting", name=name, elapsed_ms=waited_ms, message=why))
 
         self._watch(name, dispensable, report_waiting)
 

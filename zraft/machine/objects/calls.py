@@ -240,10 +240,17 @@ def decode_result(kind: type, method: AnyMethod, body: bytes) -> Any:
             try_="does the cluster run this class, in this version?  zraft cluster status",
         ) from None
     if outcome != RAISED:
+        own = newest_version(kind)
+        why = f"it runs version {details} of its class; this program has {own}"
+        steps = ["install the same class on every node, then: zraft cluster restart"]
+        if details == own:
+            why += " too, but with other methods or arguments"
+            # Without that, the restart would stop the nodes: their log has the old commands.
+            steps.insert(0, f"first mark a new or changed command: @command(version={own + 1})")
         raise Unsupported(
             f"the cluster cannot run this call of {called}; nothing changed",
-            why=f"it runs version {details} of its class; this program has {newest_version(kind)}",
-            try_="install the same class on every node, then: zraft cluster restart",
+            why=why,
+            try_=tuple(steps),
         )
     names, arguments, _ = details
     error = _rebuild(kind, details)

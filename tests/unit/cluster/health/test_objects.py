@@ -32,9 +32,9 @@ def test_mixed_versions_of_sqlite_are_named():
 def test_a_class_names_the_nodes_that_keep_it_out_of_the_log():
     old, new = node("a", Shop=1), node("b", Shop=1, Jobs=1)
     assert texts(n1=old, n2=new, n3=old, n4=None) == [
-        "Jobs is not in the log yet: n1, n3, n4 must run and load the same classes",
+        "Jobs is not in the log yet: n1, n3, n4 must start or restart with the same classes",
         "Shop has version 1",
     ]
     assert texts(n1=node("c", Shop=2), n2=node("d", Shop=2), n3=node("c", Shop=2)) == [
-        "Shop has version 1, not 2: n2 must run and load the same classes"
+        "Shop has version 1, not 2: n2 must start or restart with the same classes"
     ]

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from zraft.protocol.supervisor import ActionResult
 
 TIMEOUT_MS = IdleTimeout(300_000)
+LONG_WAIT_MS = 3_000  # longer than an election
 
 
 @command(
@@ -63,8 +64,9 @@ def _rolling(run: Run) -> int:
 
     cluster = Cluster.open(run.cluster, run.environ)
     timeout_ms = run.timeout_ms(TIMEOUT_MS)
+    told: set[str] = set()
     rolling = RollingRestart(
-        cluster, cluster.act, timeout_ms, lambda event: _show_event(run, event)
+        cluster, cluster.act, timeout_ms, lambda event: _show_event(run, event, told)
     )
     try:
         with run.out.working("restarting"):
@@ -93,11 +95,14 @@ def _all_at_once(run: Run) -> int:
     return EXIT_OK
 
 
-def _show_event(run: Run, event: RestartEvent) -> None:
+def _show_event(run: Run, event: RestartEvent, told: set[str]) -> None:
     match event.kind:
         case "waiting":
-            run.out.progress(f"waiting: {event.message}")
-            return
+            run.out.progress(f"waiting: {event.message}")  # only a terminal shows this
+            if (event.elapsed_ms or 0) < LONG_WAIT_MS or event.name in told:
+                return
+            told.add(event.name)
+            text = f"  waiting: {event.message}; see zraft cluster status{run.suffix}"
         case "stopping":
             run.out.progress(f"restarting {event.name}")
             return

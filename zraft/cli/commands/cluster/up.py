@@ -342,7 +342,7 @@ def _start(run: Run, spec: UpSpec, before: ClusterFile | None) -> UpResult:
     except ZraftError as error:
         if changes := _changes(run, before):
             changed = f"changed {', '.join(map(str, changes))}"
-            error.why = "; ".join(filter(None, [error.why, changed]))
+            error.why = "\n".join(filter(None, [error.why, changed]))
         raise
     except KeyboardInterrupt:
         print_changes(run, _changes(run, before))
