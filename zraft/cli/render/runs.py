@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 
 SHOWN = 6
 SHOWN_OF_A_KIND = 3  # in the JSON
+FENCING = (
+    "zraft ended the lease early, as a long stall would. Its holder goes on without knowing,\n"
+    "so a write must be fenced, or safe to repeat: docs/guide/locks.md#fencing-tokens"
+)
 
 
 class Result(NamedTuple):
@@ -71,6 +75,8 @@ def write_summary(
         for line in _findings(result):
             out.message(f"  {printable(line)}")
         if shrunk and struck:
+            if struck == 1 and any(call.ended for call in result.calls.calls):
+                out.message(FENCING)
             out.message(_about_shrinking(shrunk))
         elif shrunk and shrunk.before:
             out.message("If it usually passes, an earlier run may have left files or other state.")
@@ -82,13 +88,12 @@ def write_summary(
             out.message(f"find the cause: zraft run --shrink --replay {words}")
     if runs > 1 and not (code or result.is_interrupted):
         out.message(f"{out.paint_err('✓', 'bold green')} all {runs} runs passed. The last one:")
-    counts = ", ".join(f"{n} {kind}" for kind, n in result.faults.items() if n or not shrunk)
+    shows_zeros = not (shrunk or result.is_restricted)
+    counts = ", ".join(f"{n} {kind}" for kind, n in result.faults.items() if n or shows_zeros)
     out.message(f"zraft run: exit code {code}, seed {seed}; faults: {counts or 'none'}")
     if (kept := len(result.calls.calls)) < result.calls.total:
         out.message(f"zraft run: the recording holds {kept} of {result.calls.total} calls")
-    out.message(
-        f"to view the recording: zraft dashboard export run.html --from {quoted(directory)}"
-    )
+    out.message(f"recording: zraft dashboard export run.html --from {quoted(directory)}")
     if not (shrunk or result.is_interrupted) and (caveat := _caveat(result)):
         out.message(f"zraft run: {caveat}")
 

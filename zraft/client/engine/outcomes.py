@@ -48,6 +48,7 @@ _STATUS = "zraft cluster status"
 _COMPACT = "zraft kv compact REVISION    # with the newest revision, as kv delete prints it"
 _VERSION = "zraft version    # of client and nodes"
 _READ_BACK = "zraft kv get KEY    # read it back before you write again"
+_ONCE = "in Python, zraft.Client(once=True) repeats a write until it is applied exactly once"
 _READ_STALE = "zraft kv get KEY --consistency stale    # what one node has, which may be stale"
 
 
@@ -233,7 +234,7 @@ def _unknown(case: RequestContext, what: str, why: str) -> OutcomeUnknown:
     return OutcomeUnknown(
         f"{what}. {_MAYBE}",
         why=f"{why} (request {case.request_id})",
-        try_=(resolve if case.named else _READ_BACK, _STATUS),
+        try_=(resolve, _STATUS) if case.named else (_READ_BACK, _STATUS, _ONCE),
         leader_hint=case.leader_hint,
         request_id=case.request_id,
     )

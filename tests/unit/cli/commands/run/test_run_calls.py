@@ -12,7 +12,7 @@ from tests.unit.cli.shared.test_recordings import export, line, write_logs
 from zraft.calls.records import CallRecord, EndedLease
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.output import Output
-from zraft.cli.render.runs import Result, write_summary
+from zraft.cli.render.runs import Result, Shrunk, write_summary
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.node.call_facts import describe_request, operation_of
 from zraft.protocol.client import Consistency, Request
@@ -40,11 +40,11 @@ def deposits():
     return [call(1, 50, **LOST), *others, call(5, 102, revision=42)]
 
 
-def summary(directory, calls, total=None, code=1, mode="table", struck=1):
+def summary(directory, calls, total=None, code=1, mode="table", struck=1, shrunk=None):
     kept = select_calls(calls, total or len(calls))
     result = Result(ExitStatus(code), False, 7, {"lose-reply": struck}, directory, kept)
     out = Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}, mode=mode)
-    write_summary(out, result, ["/usr/bin/go", "test", "./..."], [], runs=1)
+    write_summary(out, result, ["/usr/bin/go", "test", "./..."], [], runs=1, shrunk=shrunk)
     return out.stderr.getvalue().splitlines()
 
 
@@ -132,10 +132,17 @@ def test_a_write_that_its_session_gave_up_is_not_folded(tmp_path):
     assert '"balance" was applied' in summary(tmp_path, calls)[1]
 
 
+def test_a_failure_that_shrinks_to_a_lost_lease_points_to_fencing(tmp_path):
+    shrunk = Shrunk(before=9, after=1, first_directory="")
+    lost = call(1, fault="expire", ended=EndedLease(key="till", lease=5, client="pid 7"))
+    assert "fenced" in "".join(summary(tmp_path, [lost], shrunk=shrunk))
+    assert "fenced" not in "".join(summary(tmp_path, deposits(), shrunk=shrunk))
+
+
 def test_the_last_line_says_if_a_run_has_tested_nothing(tmp_path):
     assert "no fault struck" in summary(tmp_path, [call(1)], code=0, struck=0)[-1]
     assert "not one call" in summary(tmp_path, [call(1, **LOST)], code=0)[-1]
-    assert summary(tmp_path, deposits(), code=0)[-1].startswith("to view the recording: ")
+    assert summary(tmp_path, deposits(), code=0)[-1].startswith("recording: ")
 
 
 def test_a_long_run_keeps_its_ends_and_what_faults_touched():
