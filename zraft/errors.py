@@ -266,7 +266,6 @@ class DivergedError(ZraftError):
                 f"zraft node inspect NAME wal --index {max(1, index - 2)}..{index + 2}",
                 "if the command there uses a clock, random numbers or the environment, fix it",
                 "otherwise start the node again: it rebuilds its state from its log",
-                "zraft node replace NAME    if its state is on disk, which no start rebuilds",
             ),
         )
         self.index = index

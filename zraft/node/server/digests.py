@@ -257,7 +257,12 @@ class DigestChecker:
 
     def _diverged(self, at: int, compared: int, *, exact: bool, peer: MemberId) -> DivergedError:
         self._report("digest.diverged", peer=peer, index=at, exact=exact, compared=compared)
-        return DivergedError(at, compared, exact=exact)
+        error = DivergedError(at, compared, exact=exact)
+        # Not in the class: a user's command may raise it, so its own text is replicated bytes.
+        error.try_ += (
+            "zraft node replace NAME    if its state is on disk, which no start rebuilds",
+        )
+        return error
 
 
 def _groups(reports: dict[MemberId, int]) -> dict[int, list[MemberId]]:
