@@ -71,6 +71,19 @@ GROUPS = {
 }
 """The commands by who types them. Verbs are named where they are easily confused."""
 
+
+def _help() -> str:
+    """Return the help of the program: a line for each command, in groups."""
+    lines = [INTRODUCTION]
+    for title, commands in GROUPS.items():
+        lines += [f"{title}:", *(f"  {name:13}{text}" for name, text in commands.items()), ""]
+    return "\n".join(
+        [*lines, "For the verbs, options and examples of a command: zraft help cluster\n"]
+    )
+
+
+HELP = _help()
+
 NOUNS = (
     "cluster",
     "node",
@@ -133,7 +146,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if not given:
             return _welcome()
         if given[0] in {"-h", "--help"} or given == ["help"]:
-            sys.stdout.write(_help())
+            sys.stdout.write(HELP)
             return 0
         if given == ["--version"]:
             sys.stdout.write(f"zraft {__version__}\n")
@@ -231,7 +244,7 @@ def make_program() -> Any:
 
         def format_help(self, ctx: Any, formatter: Any) -> None:
             """Write what `zraft --help` does without flags before it."""
-            formatter.write(_help())
+            formatter.write(HELP)
 
     return Program(name="zraft", context_settings=SETTINGS, rich_markup_mode=None)
 
@@ -280,16 +293,6 @@ def _has_json_form(arguments: Sequence[str]) -> bool:
     spelled = {"-ojson", "-o=json", "--output=json"}
     return any(pair in {("-o", "json"), ("--output", "json")} for pair in pairs) or bool(
         spelled.intersection(arguments)
-    )
-
-
-def _help() -> str:
-    """Return the help of the program: a line for each command, in groups."""
-    lines = [INTRODUCTION]
-    for title, commands in GROUPS.items():
-        lines += [f"{title}:", *(f"  {name:13}{text}" for name, text in commands.items()), ""]
-    return "\n".join(
-        [*lines, "For the verbs, options and examples of a command: zraft help cluster\n"]
     )
 
 
