@@ -264,7 +264,7 @@ class DurableWalk(Walk):
     recalled = 0
 
     def restart(self) -> None:
-        """Somebody comes back, and applies that much again before it hears of anyone."""
+        """Restart a member, which replays its applied entries before it receives a message."""
         cluster = self.interaction.cluster
         for member_id in sorted(set(cluster.members) - set(self.up()))[:1]:
             index = max(0, len(cluster.members[member_id].applied) - self.chance.randrange(3))

@@ -46,6 +46,7 @@ def test_a_plain_command(live):
     check_imports(report, "zraft.client.sync.kv", f"{NEVER} {CLASSES} {others}")
 
 
+@pytest.mark.slow
 def test_a_command_that_starts_a_cluster(live):
     report = Shell(live).run("cluster", "up").stderr.decode()
     others = "psutil structlog zraft.client zraft.core.raft zraft.node zraft.storage.wal"
