@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import copy
 from functools import partial
+from inspect import unwrap
 from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import typer
@@ -41,8 +42,10 @@ def add_parsers(function: Callable[..., object]) -> None:
 
 def convert_directly(parameters: Iterable[Any], function: Callable[..., object]) -> None:
     """Let the parameters that typer has made of a verb convert plain values on their own."""
+    # From Python 3.14 on, typer's wrapper does not inherit the annotations that `add_parsers` set.
+    annotations = unwrap(function).__annotations__
     for parameter in parameters:
-        kind, info = get_args(function.__annotations__[parameter.name])
+        kind, info = get_args(annotations[parameter.name])
         assert parameter.callback is None, "it would not be called"
         parse = info.parser or (str if kind in _TEXTS else None)
         parameter.process_value = partial(_process_value, parameter, parse)
