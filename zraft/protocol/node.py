@@ -300,6 +300,22 @@ class TakeSnapshot(msgspec.Struct, tag="take-snapshot", frozen=True):
     """Snapshot all that is applied. `Accepted` has the index that the file will cover at least."""
 
 
+class HoldClasses(msgspec.Struct, tag="hold-classes", frozen=True):
+    """Hold the commands of the user's code for a deploy. Leader only, from level 8 on.
+
+    `Accepted` names the entry; `NodeStatus.hold` shows when it is applied. If the cluster is held
+    already, that hold stays, and its ten minutes begin again.
+    """
+
+
+class ReleaseClasses(msgspec.Struct, tag="release-classes", frozen=True):
+    """End the hold, if there is one. Leader only; the members that answer must have one shape.
+
+    The reply is `Accepted`. The leader first records the classes' shapes, and forgets this request
+    if it loses its leadership. So repeat it until `NodeStatus.hold` is None.
+    """
+
+
 class Trace(msgspec.Struct, tag="trace", frozen=True):
     """Enable this trace mode for `for_ms`, for a live viewer: see docs/EVENTS.md.
 
@@ -330,6 +346,8 @@ NodeRequest = (
     | Introduce
     | TransferLeadership
     | TakeSnapshot
+    | HoldClasses
+    | ReleaseClasses
     | Trace
 )
 
@@ -424,6 +442,14 @@ class FaultsSet(msgspec.Struct, tag="faults-set", frozen=True):
     hits: dict[str, int]
 
 
+class HoldStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The hold that a node has applied."""
+
+    index: int  # of the entry that began it
+    elapsed_ms: int
+    is_ready: bool  # its snapshot covers the hold and its log is cut, so its code may change
+
+
 class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     """One node's own view. Times in ms; `*_mono_ns` are CLOCK_MONOTONIC of the host."""
 
@@ -499,6 +525,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     strangers: list[str] = []  # IP addresses from which an unknown key keeps trying to connect
     auth_version: int = 0  # how often users or roles have changed
     auth_enabled: bool = False  # etcd's calls need credentials at every gateway
+    hold: HoldStatus | None = None  # None unless the commands of the user's code are held
 
     @property
     def all_faults(self) -> list[FaultStatus]:

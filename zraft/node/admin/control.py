@@ -42,6 +42,7 @@ from zraft.protocol.node import (
     GetKnown,
     GetStatus,
     Heal,
+    HoldClasses,
     Introduce,
     Isolate,
     Join,
@@ -50,6 +51,7 @@ from zraft.protocol.node import (
     NodeReply,
     NodeRequest,
     NodeStatus,
+    ReleaseClasses,
     SetFaults,
     StepDown,
     Stop,
@@ -282,6 +284,8 @@ class Control:
                 return self._introduce(known, caller)
             case TakeSnapshot():
                 return self._take_snapshot()
+            case HoldClasses() | ReleaseClasses():
+                raise ControlError(f"{self._whoami.name} cannot hold commands")
             case Trace(mode, for_ms):
                 self._watch(mode, _bounded("for_ms", for_ms, 1, MAX_TRACE_MS))
                 return ControlDone(f"traces for {for_ms} ms")
