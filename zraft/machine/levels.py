@@ -16,6 +16,7 @@ level N: a command of level N+1 is refused exactly as an older version would ref
                             the store's revision and its limit on transactions can be raised;
                             replicated objects beside the store; another base of zraft's exceptions
     7       0.7.0           users, roles and their rights (`zraft.machine.rights`)
+    8       0.8.0           nothing: its results are those of level 7
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
 LEVEL entry (`zraft.node.server.levels`), and from the entry after it the new level is in force. It
@@ -44,13 +45,14 @@ class Level(NamedTuple):
 
 
 FIRST = Level(1, "0.1.0")
-NEWEST = Level(7, "0.7.0")
+NEWEST = Level(8, "0.8.0")
 _BETWEEN = (
     Level(2, "0.2.0"),
     Level(3, "0.3.0"),
     Level(4, "0.4.0"),
     Level(5, "0.5.0"),
     Level(6, "0.6.0"),
+    Level(7, "0.7.0"),
 )
 _LEVELS = {level.number: level for level in (FIRST, *_BETWEEN, NEWEST)}
 
