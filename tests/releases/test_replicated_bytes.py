@@ -22,7 +22,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
 
 EXPORTED = {name: getattr(zraft, name) for name in zraft.__all__}
 TYPES = {name: one for name, one in EXPORTED.items() if isinstance(one, type)}
-ERRORS = [name for name, one in TYPES.items() if issubclass(one, Exception)]
+FATAL = ("StateFilesError", "UnusableStateError")
+"""The exceptions that stop a node, and so are never a result."""
+EXCEPTIONS = [name for name, one in TYPES.items() if issubclass(one, Exception)]
+ERRORS = [name for name in EXCEPTIONS if name not in FATAL]
 
 RAISED = (
     "new(E)",
@@ -127,11 +130,10 @@ def test_the_logs_raise_each_exception_and_evict_a_session():
     def applied(machine):
         return replay.replay(machine, level, logs[machine])["applied"][1:]
 
-    never_results = {"StateFilesError", "UnusableStateError"}  # they stop the node
-    for name in sorted(never_results):
+    for name in FATAL:
         with pytest.raises(TYPES[name]):
-            applied(f"raising {name}")
-    for name in sorted({*ERRORS} - never_results):
+            replay.replay(f"raising {name}", level, [entry(b"new(E)")])
+    for name in ERRORS:
         assert applied(f"raising {name}")[0][1].endswith((name.encode(), b"no"))
         assert name.encode() in applied(f"shop {name}")[0][1]
     assert b"NotFound" in applied("beside NotFound")[0][1]
