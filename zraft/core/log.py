@@ -112,6 +112,11 @@ class RaftLog:
         assert self.released_index < index <= self.last_index, (index, self.released_index)
         return self._payloads[index - self.released_index - 1]
 
+    def payloads_after(self, index: int) -> list[bytes]:
+        """Return the payloads of all entries after `index`, none of which may be released."""
+        assert index >= self.released_index, (index, self.released_index)
+        return self._payloads[index - self.released_index :]
+
     def is_up_to_date(self, last_log_index: int, last_log_term: int) -> bool:
         """Return whether a log with this end is at least as up to date as this one (Raft §5.4.1).
 

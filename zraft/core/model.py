@@ -308,6 +308,7 @@ class Released(NamedTuple):
 
     sizes: Sequence[int]  # of each payload
     configurations: Sequence[Configuration]  # in those entries, with their indices
+    user_changes: Sequence[tuple[int, bytes]] = ()  # the index and payload of each USERS entry
 
 
 class Recovered(NamedTuple):

@@ -216,6 +216,8 @@ class Replica:
         self.keys = KeyTable()
         self.guard = Guard(machine if type(machine) is KV else None)
         self.objects = ObjectTable(objects, on_error, runners)
+        self.rights_digest = 0
+        """The hash of the access keys and the users, which changes with either."""
         self._tables = 0  # the digests of keys, users and objects, added once for many entries
         self.runs_users_code = self._runs is None
         """The built-in store needs no guards, and would only be slower with them."""
@@ -454,7 +456,9 @@ class Replica:
 
     def _add_tables(self) -> None:
         """Call this after `keys`, `users` or `objects` may have changed."""
-        self._tables = self.keys.digest + self.users.digest + self.objects.digest
+        rights = self.keys.digest + self.users.digest
+        self.rights_digest = rights & MASK
+        self._tables = rights + self.objects.digest
 
     def _apply_own(self, index: int, entry: Entry) -> RunOutcome:
         """Apply an entry that is not for the machine, as a run of one."""
@@ -634,6 +638,7 @@ class Replica:
         sessions = SessionTable.thaw(parts.of(SESSIONS))
         keys = KeyTable.thaw(parts.of(ACCESS)) if level.number >= WITH_KEYS else KeyTable()
         users = UserTable.thaw(parts.of(USERS))
+        self.guard.restored_table, self.guard.restored_index = users, applied.index
         objects = yield from self.objects.thawed(parts.of(OBJECTS), applied.index)
         machine = parts.of(MACHINE)
         old_pieces = yield from restore_safely(self._machine, machine)

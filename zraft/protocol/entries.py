@@ -125,6 +125,7 @@ class _EntryView(NamedTuple):
 
 
 _CONFIG = int(EntryType.CONFIG)
+_USERS = int(EntryType.USERS)
 _LEVEL = EntryType.LEVEL
 _STOPS_OLD = msgspec.msgpack.Ext(1, b"\0")
 """The last field of a LEVEL entry. 0.1.0 cannot decode it, and stops.
@@ -197,6 +198,13 @@ class EntryCodec:
     def encode_configuration(self, configuration: Configuration) -> bytes:
         """Return the body of a CONFIG entry."""
         return encode_configuration(configuration)
+
+
+def user_changes(payloads: Sequence[bytes]) -> list[tuple[int, bytes]]:
+    """Return the position and payload of each USERS entry."""
+    if _USERS not in map(type_of, payloads):
+        return []
+    return [(at, payload) for at, payload in enumerate(payloads) if type_of(payload) == _USERS]
 
 
 def decode_entry(payload: bytes) -> Entry:

@@ -22,6 +22,7 @@ from pathlib import Path
 
 from zraft.core.model import NOBODY, Configuration, Entries, EntryId, HardState, Recovered, Released
 from zraft.errors import ForeignDataError
+from zraft.protocol.entries import user_changes
 from zraft.storage.base import ASK_DOCTOR, Identity, LoadWindow
 from zraft.storage.segment import Segment, corrupt, segment_name, unpack_records
 from zraft.storage.spans import SpanIndex
@@ -50,6 +51,7 @@ class Replay:
         self._payloads: list[bytes] = []  # the released ones are empty
         self._released_sizes = array("I")
         self._released_configurations: list[Configuration] = []
+        self._released_user_changes: list[tuple[int, bytes]] = []
         self.starts: list[tuple[int, int]] = []
         """Number and first index of each segment; it and its successors hold all later entries."""
 
@@ -94,7 +96,7 @@ class Replay:
         self._last = segment
 
     def release(self, window: LoadWindow) -> None:
-        """Drop the payloads before the window, and keep their sizes and configurations."""
+        """Drop the payloads before the window, and keep what `Released` says of them."""
         start = len(self._released_sizes)
         from_the_end = [*accumulate(map(len, reversed(self._payloads[start:])))]
         stop = len(self._payloads) - max(1, bisect_right(from_the_end, window.size_bytes))
@@ -106,6 +108,10 @@ class Replay:
             configuration._replace(index=self._first_index + start + position)
             for position, configuration in window.codec.configurations(payloads)
         ]
+        self._released_user_changes += [
+            (self._first_index + start + position, payload)
+            for position, payload in user_changes(payloads)
+        ]
         self._payloads[start:stop] = [b""] * len(payloads)
 
     def _replace_from(self, index: int) -> None:
@@ -114,6 +120,8 @@ class Replay:
         del self._released_sizes[max(0, index - self._first_index) :]
         found = self._released_configurations
         self._released_configurations = [one for one in found if one.index < index]
+        changes = self._released_user_changes
+        self._released_user_changes = [(at, payload) for at, payload in changes if at < index]
 
     def _check_identity(self, segment: Segment) -> None:
         found, own = segment.header.identity, self._identity
@@ -172,6 +180,7 @@ class Replay:
             raise corrupt("an older snapshot after a newer one", path, offset, why)
         self._spans.replace_from(last_included.index + 1)
         self._released_sizes, self._released_configurations = array("I"), []
+        self._released_user_changes = []
         self.compacted = last_included
         self._first_index = last_included.index + 1
         self._terms, self._payloads = [], []
@@ -199,7 +208,8 @@ class Replay:
         recovered = Recovered(self.hard_state, self.configuration, entries, self.compacted)
         if sizes := self._released_sizes[drop:]:
             found = [one for one in self._released_configurations if one.index >= first_index]
-            return recovered._replace(released=Released(sizes, found))
+            changes = [change for change in self._released_user_changes if change[0] >= first_index]
+            return recovered._replace(released=Released(sizes, found, changes))
         return recovered
 
 

@@ -210,13 +210,14 @@ class Wal:
 
     def _with_last_payload(self, recovered: Recovered) -> Recovered:
         """Read the last payload again if a record without entries has cut the log back to it."""
-        entries, (sizes, configurations) = recovered.entries, recovered.released
+        entries, (sizes, configurations, user_changes) = recovered.entries, recovered.released
         if not sizes or len(sizes) < len(entries.terms):
             return recovered
         last_index = entries.last_index
         entries.payloads[-1:] = self.read_entries(last_index, last_index).payloads
         earlier = [one for one in configurations if one.index < last_index]
-        return recovered._replace(released=Released(sizes[:-1], earlier))
+        changes = [(index, payload) for index, payload in user_changes if index < last_index]
+        return recovered._replace(released=Released(sizes[:-1], earlier, changes))
 
     def read_entries(self, first_index: int, last_index: int) -> Entries:
         """Read entries from one span; see `EntryReader.read_entries`."""

@@ -21,7 +21,7 @@ from tests.support.wal_logs import (
 from zraft.core.membership import recovered_configurations
 from zraft.core.model import Command, Configuration, Entries, EntryType, HardState, SnapshotMeta
 from zraft.errors import CorruptLogError, StorageError
-from zraft.protocol.entries import EntryCodec
+from zraft.protocol.entries import EntryCodec, decode_entry
 from zraft.storage.base import LoadWindow
 from zraft.storage.spans import SPAN_BYTES
 from zraft.storage.wal import Wal
@@ -88,6 +88,9 @@ class RandomLog:
     def _payload(self):
         if self.draws.random() < 0.1:
             return configuration(self.draws.randint(1, 999), self.term)
+        if self.draws.random() < 0.1:
+            change = Command(self.draws.randbytes(4), EntryType.USERS)
+            return CODEC.encode(change, term=self.term, log_time_ms=0)
         return command(self.draws.randbytes(self.draws.choice((4, 4, 300))), self.term)
 
     def compact(self):
@@ -106,6 +109,11 @@ class RandomLog:
         assert [*recovered_configurations(recovered, CODEC).along[1:]] == [
             one._replace(index=self.compacted + 1 + position)
             for position, one in CODEC.configurations(kept)
+        ]
+        assert [*recovered.released.user_changes] == [
+            (index, payload)
+            for index, payload in enumerate(kept[: len(sizes)], self.compacted + 1)
+            if decode_entry(payload).type == EntryType.USERS
         ]
 
     def read(self):

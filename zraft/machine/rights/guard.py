@@ -33,6 +33,9 @@ class Guard:
     def __init__(self, store: KV | None) -> None:
         """Without `store`, the machine is another one, and needs a right on all keys."""
         self.table = UserTable()
+        self.restored_table = self.table
+        """That of the newest snapshot. It becomes `table` only in the last step of a restore."""
+        self.restored_index = 0
         self.level = 1
         self._store = store
         self._keys_of = None if store is None else store.keys_of
