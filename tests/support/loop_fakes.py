@@ -174,7 +174,11 @@ class Server(Part):
             leader_id=self.world.leader,
             term=self.world.term,
             role=Role.LEADER if self.world.leading else Role.FOLLOWER,
-            state=SimpleNamespace(leader_contact_ms=self.world.contact_ms),
+            state=SimpleNamespace(
+                leader_contact_ms=self.world.contact_ms,
+                election_min_ms=150,
+                settings=SimpleNamespace(election_min_ms=150),
+            ),
         )
 
     @property

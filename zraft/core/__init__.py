@@ -14,6 +14,7 @@ The caller feeds `Raft` its input and carries out each `Ready` that it returns.
     roles             role transitions
     election          pre-votes, votes and leader stickiness
     hints             early elections when the leader's process is gone
+    patience          election timeouts that are longer than the settings say
     replication       AppendEntries on both sides, the commit rule, CheckQuorum
     thrift            what a leader holds back during a burst of writes
     progress          the leader's replication state for one peer

@@ -135,7 +135,7 @@ def is_leader_alive(st: RaftState) -> bool:
         return False
     if st.hint is not None and st.hint.leader == st.leader_id:
         return False
-    return st.now_ms - st.leader_contact_ms < st.settings.election_min_ms
+    return st.now_ms - st.leader_contact_ms < st.election_min_ms
 
 
 def _refusal(st: RaftState, m: RequestVote) -> str | None:

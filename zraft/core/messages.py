@@ -247,6 +247,21 @@ class Watermarks(NamedTuple):
         return self.marks.term_starts if isinstance(self.marks, MarksAndStarts) else None
 
 
+class Pace(NamedTuple):
+    """How long the sender's recent syncs took at most, and a measurement of the round trip.
+
+    Servers use this to adapt their election timeouts; the core ignores it. An `asked_ms` that is
+    not 0 is the sender's clock. It asks for an answer, which repeats it as `echo_ms`.
+    """
+
+    src: MemberId
+    dst: MemberId
+    term: int
+    asked_ms: int
+    echo_ms: int
+    sync_ms: int
+
+
 Message: TypeAlias = (
     RequestVote
     | RequestVoteResponse
@@ -259,6 +274,7 @@ Message: TypeAlias = (
     | ReadIndexResponse
     | StateDigest
     | Watermarks
+    | Pace
 )
 """Every message that the core handles or creates."""
 

@@ -22,6 +22,7 @@ from zraft.core import (
     leases,
     membership,
     outbox,
+    patience,
     reads,
     reconfiguration,
     replication,
@@ -38,6 +39,7 @@ from zraft.core.messages import (
     InstallSnapshot,
     InstallSnapshotResponse,
     Message,
+    Pace,
     ReadIndex,
     ReadIndexResponse,
     RequestVote,
@@ -288,8 +290,8 @@ class Raft:
                 snapshots.on_install_snapshot(st, message)
             case InstallSnapshotResponse():
                 snapshots.on_install_snapshot_response(st, message)
-            case StateDigest() | Watermarks():
-                pass  # for the servers, which check each other's data; Raft ignores them
+            case StateDigest() | Watermarks() | Pace():
+                pass  # for the servers, which check each other's data and speed; Raft ignores them
             case _:
                 assert_never(message)
         if self._thorough or type(message) not in _OF_EACH_WRITE:
@@ -394,6 +396,13 @@ class Raft:
         st = self._enter(now_ms)
         if st.now_ms >= st.election_deadline_ms:
             roles.reset_election_timer(st)
+
+    def set_patience(self, patience_ms: int, *, now_ms: int) -> None:
+        """Stretch the election timeouts, so that the shortest is this long; 0 ends that.
+
+        Without PreVote this does nothing. See `zraft.core.patience`.
+        """
+        patience.set_patience(self._enter(now_ms), patience_ms)
 
     def step_down(self, *, now_ms: int, reason: Reason = Reason.STEP_DOWN) -> bool:
         """Step down now; return False if this node does not lead."""

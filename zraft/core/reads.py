@@ -136,7 +136,7 @@ def ask_timeout_ms(st: RaftState) -> int:
     a slow link could keep its leader and yet let no read through. Only slow answers extend the
     time: a lost request should be repeated soon.
     """
-    least_ms = st.settings.election_min_ms
+    least_ms = st.election_min_ms
     return min(max(least_ms, 2 * st.ask_took_ms), MAX_ASK_TIMEOUTS * least_ms)
 
 

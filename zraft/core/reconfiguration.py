@@ -107,7 +107,7 @@ def on_progress(st: RaftState, progress: Progress) -> None:
         return
     if progress.match_index >= catch_up.round_end:
         elapsed_ms = st.now_ms - catch_up.started_ms
-        catch_up.is_caught_up = elapsed_ms <= st.settings.election_min_ms
+        catch_up.is_caught_up = elapsed_ms <= st.election_min_ms
         catch_up.rounds += 1
         catch_up.round_end, catch_up.started_ms = st.log.last_index, st.now_ms
     if progress.peer in st.configuration.joining:
@@ -122,7 +122,7 @@ def _has_caught_up(st: RaftState, leadership: Leadership, member: MemberId) -> b
         progress.catch_up.is_caught_up
         and progress.state is ProgressState.REPLICATE
         and progress.match_index >= leadership.noop_index
-        and st.now_ms - progress.last_contact_ms <= st.settings.election_max_ms
+        and st.now_ms - progress.last_contact_ms <= st.election_max_ms
         and st.now_ms - progress.catch_up.steady_since_ms >= st.settings.steady_ms
     )
 
@@ -160,7 +160,7 @@ def dismiss(st: RaftState, leadership: Leadership) -> None:
         if st.commit_index < leaving.index:
             continue  # its removal may still be undone
         if leaving.until_ms is None:
-            leaving.until_ms = st.now_ms + 2 * st.settings.election_max_ms
+            leaving.until_ms = st.now_ms + 2 * st.election_max_ms
         progress = leaving.progress
         if leaving.round is None and progress.match_index >= leaving.index:
             next_round(st, leadership)

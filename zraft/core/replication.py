@@ -306,7 +306,7 @@ def on_append_entries_response(st: RaftState, m: AppendEntriesResponse) -> None:
     progress = leadership.progress.get(m.src) or _progress_if_leaving(leadership, m.src)
     if progress is None or m.match_index > st.log.last_index:
         return  # not a member, or not an answer to anything that this leader sent
-    progress.on_contact(st.now_ms, st.settings.election_min_ms)
+    progress.on_contact(st.now_ms, st.election_min_ms)
     if progress.acked_round < m.round <= leadership.round:
         # A rejection counts too: it shows that the peer still follows this term.
         progress.acked_round = m.round
@@ -497,7 +497,7 @@ def check_quorum(st: RaftState) -> None:
     """Step down after the maximum election timeout without quorum contact (thesis §6.2)."""
     leadership = st.leadership
     assert leadership is not None
-    limit_ms = st.settings.election_max_ms
+    limit_ms = st.election_max_ms
     deadline_ms = quorum_contact_ms(st, leadership) + limit_ms
     if st.now_ms < deadline_ms:
         leadership.check_quorum_ms = deadline_ms

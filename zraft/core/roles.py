@@ -24,8 +24,7 @@ from zraft.core.state import ElectionAttempt, Leadership, RaftState
 
 def reset_election_timer(st: RaftState) -> None:
     """Draw a new election deadline, at random each time (Raft §5.2)."""
-    settings = st.settings
-    wait_ms = st.draw_ms(settings.election_min_ms, settings.election_max_ms)
+    wait_ms = st.draw_ms(st.election_min_ms, st.election_max_ms)
     st.election_deadline_ms = st.now_ms + wait_ms
     st.grace_used = False
 
@@ -165,7 +164,7 @@ def become_leader(st: RaftState) -> None:
         started_ms=st.now_ms,
         log_time_base_ms=_last_log_time_ms(st),
         heartbeat_ms=st.now_ms + st.settings.heartbeat_ms,
-        check_quorum_ms=st.now_ms + st.settings.election_max_ms,
+        check_quorum_ms=st.now_ms + st.election_max_ms,
     )
     membership.follow(st, next_index)
     st.campaign_started_ms = attempt.started_ms

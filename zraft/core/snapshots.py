@@ -190,7 +190,7 @@ def on_install_snapshot_response(st: RaftState, m: InstallSnapshotResponse) -> N
     progress = leadership.progress.get(m.src)
     if progress is None or m.last_included_index > st.log.last_index:
         return
-    progress.on_contact(st.now_ms, st.settings.election_min_ms)
+    progress.on_contact(st.now_ms, st.election_min_ms)
     if not m.installed:
         return  # the transfer goes on
     rose = progress.on_accepted(m.last_included_index)

@@ -184,6 +184,8 @@ class RaftState:
     leader_contact_ms: int | None = None
     flow_ms: int = 0  # when part of a large append last arrived
     election_deadline_ms: int = FAR_MS
+    election_min_ms: int = 0  # the timeouts in force: those of the settings, or more (`patience`)
+    election_max_ms: int = 0
     told_commit: int = 0  # the leader's commit index, as it last reported it
     told_ms: int = 0  # when it did; 0: never
     least_commit: int = 0  # known to be committed, although this log may lack it
@@ -222,6 +224,11 @@ class RaftState:
     send_snapshots: list[MemberId] = field(default_factory=list)
     fetches: list[Fetch] = field(default_factory=list)
     notices: list[Notice] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        if not self.election_min_ms:
+            self.election_min_ms = self.settings.election_min_ms
+            self.election_max_ms = self.settings.election_max_ms
 
     @property
     def configuration(self) -> Configuration:

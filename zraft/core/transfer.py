@@ -51,7 +51,7 @@ def begin(st: RaftState, target: MemberId) -> TransferRefusal | None:
     chosen = target if target != NOBODY else best_target(st, leadership)
     if chosen == NOBODY:
         return TransferRefusal.NOBODY_THERE
-    deadline_ms = st.now_ms + st.settings.election_max_ms
+    deadline_ms = st.now_ms + st.election_max_ms
     leadership.transfer = LeadershipTransfer(chosen, st.now_ms, deadline_ms)
     leadership.heartbeat_due = True  # to learn immediately what the target lacks
     st.notices.append(TransferStarted(chosen, st.term))
@@ -73,7 +73,7 @@ def best_target(st: RaftState, leadership: Leadership) -> MemberId:
         progress
         for peer, progress in leadership.progress.items()
         if peer in st.configuration.voters
-        and st.now_ms - progress.last_contact_ms < st.settings.election_max_ms
+        and st.now_ms - progress.last_contact_ms < st.election_max_ms
     ]
     best = max(heard, key=lambda progress: progress.match_index, default=None)
     return NOBODY if best is None else best.peer

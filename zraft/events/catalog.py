@@ -357,6 +357,20 @@ EVENTS: dict[str, EventSpec] = {
         "One fdatasync took longer than a heartbeat interval and blocked the loop.",
     ),
     # ------------------------------------------------------------------------------- the loop
+    "timeouts.adapted": _log(
+        "warning",
+        "min_ms max_ms sync_ms round_trip_ms",
+        "election timeouts are now {min_ms} to {max_ms} ms: a sync takes {sync_ms} ms, and a "
+        "round trip {round_trip_ms} ms",
+        "No majority is fast enough for the configured timeouts. The delays are those of the "
+        "slowest member that a majority needs.",
+    ),
+    "timeouts.restored": _log(
+        "info",
+        "min_ms max_ms",
+        "election timeouts are back at {min_ms} to {max_ms} ms",
+        "A majority is fast again, or no majority answers.",
+    ),
     "loop.stalled": _log(
         "warning",
         "late_ms turn_ms",

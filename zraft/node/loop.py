@@ -97,6 +97,7 @@ class Loop:
         self._turn_lengths = DurationHistogram("loop.turns")
         self._silences = DurationHistogram("leader.silences")
         self._leader_changes = 0
+        self._patience_ms = 0
         self._led_term = 0  # the last one in which this node knew a leader
         self._contact_ms: int | None = None  # when the current leader was last heard
         self._woke_ns = clock.now_ns()
@@ -164,6 +165,7 @@ class Loop:
             return
         self._after_messages()
         self._note_leader()
+        self._pass_on_patience()
         now_ms = clock.now_ms()
         self._clients.expect_leader(self._server.raft.leader_id, now_ms)
         self._housekeeping.on_turn(now_ms, is_busy=self._is_busy)
@@ -184,6 +186,14 @@ class Loop:
         if raft.term != self._led_term and raft.leader_id != NOBODY:
             self._leader_changes += self._led_term != 0
             self._led_term = raft.term
+
+    def _pass_on_patience(self) -> None:
+        """Let the lanes wait as much longer for a slow peer as the core does."""
+        st = self._server.raft.state
+        patience_ms = st.election_min_ms - st.settings.election_min_ms
+        if patience_ms or self._patience_ms:  # also for the lanes of new members
+            self._patience_ms = patience_ms
+            self._peers.set_patience(patience_ms)
 
     # Waiting, and noticing delays
 

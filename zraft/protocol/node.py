@@ -450,6 +450,15 @@ class HoldStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_ready: bool  # its snapshot covers the hold and its log is cut, so its code may change
 
 
+class GrownTimeouts(msgspec.Struct, frozen=True):
+    """Election timeouts that exceed the settings, and the delays of the member that causes it."""
+
+    min_ms: int
+    max_ms: int
+    sync_ms: int
+    round_trip_ms: int
+
+
 class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     """One node's own view. Times in ms; `*_mono_ns` are CLOCK_MONOTONIC of the host."""
 
@@ -508,7 +517,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     store_max_bytes: int = 0  # its quota; 0 below level 4, or for another state machine
     class_version: int = 0  # of a replicated class, in force
     newest_class_version: int = 0  # that this node has
-    election_max_ms: int = 0  # its longest election timeout; 0 before 0.5.0
+    election_max_ms: int = 0  # its longest election timeout, as in force; 0 before 0.5.0
     store_reclaimable_bytes: int = 0  # the part of store_bytes that writes can reclaim (level 5)
     node_faults: list[FaultStatus] | None = None  # None before 0.5.0, which cannot have any
     stuck_ms: int | None = None  # how long it has lacked entries and taken none; None before 0.6.0
@@ -526,6 +535,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     auth_version: int = 0  # how often users or roles have changed
     auth_enabled: bool = False  # etcd's calls need credentials at every gateway
     hold: HoldStatus | None = None  # None unless the commands of the user's code are held
+    grown_timeouts: GrownTimeouts | None = None
 
     @property
     def all_faults(self) -> list[FaultStatus]:

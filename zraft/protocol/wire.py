@@ -32,6 +32,7 @@ from zraft.core.messages import (
     InstallSnapshotResponse,
     MarksAndStarts,
     Message,
+    Pace,
     ReadIndex,
     ReadIndexResponse,
     RequestVote,
@@ -89,6 +90,7 @@ KIND_HERE = 13
 KIND_CLOCK = 14
 KIND_WATERMARKS = 15
 KIND_TOKEN = 16
+KIND_PACE = 17
 KIND_CLIENT_REQUESTS = 32
 KIND_CLIENT_REPLIES = 33
 
@@ -104,6 +106,7 @@ KINDS: dict[type[Any], int] = {
     ReadIndexResponse: KIND_READ_INDEX_RESPONSE,
     StateDigest: KIND_STATE_DIGEST,
     Watermarks: KIND_WATERMARKS,
+    Pace: KIND_PACE,
 }
 
 KIND_NAMES = {kind: message.__name__ for message, kind in KINDS.items()} | {

@@ -17,6 +17,7 @@ heartbeats.
 On a slow link, a frame or its acknowledgement may wait behind a large frame for longer. The second
 then counts from when bytes last flowed (`zraft.transport.inflow`). It may also wait in a router,
 behind the bytes of other connections. So the queueing delay that TCP has measured is added.
+So is the time by which the election timeout has grown, because a peer that syncs does not answer.
 
 Socket options: a restarted peer is reached within tens of milliseconds (RECONNECT_IVL 25, no
 back-off); nothing sent to a dead process reaches its successor (IMMEDIATE); and there are no
@@ -108,6 +109,8 @@ class OutgoingLane:
         self.backoff_ms = MIN_BACKOFF_MS
         self.excused_ms = 0
         """When large frames last arrived from the peer, ahead of its acknowledgements."""
+        self.patience_ms = 0
+        """What slow disks and distant peers add to `ACK_TIMEOUT_MS`."""
         self._context = context
         self._options = options
         self._keys = keys
@@ -254,6 +257,7 @@ class OutgoingLane:
             suspected_ms = since_ms + ACK_TIMEOUT_MS + self._queue_ms
         else:
             return None
+        suspected_ms += self.patience_ms
         allowed_ms = self._opened_ms + self.backoff_ms
         return suspected_ms if suspected_ms > allowed_ms else allowed_ms
 

@@ -18,7 +18,7 @@ from typing import Unpack
 import zmq
 
 from zraft import clock
-from zraft.core.messages import Message, RequestVote, RequestVoteResponse, Watermarks
+from zraft.core.messages import Message, Pace, RequestVote, RequestVoteResponse, Watermarks
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.protocol.entries import MAX_FRAME_BYTES
@@ -78,9 +78,9 @@ def _hex(member: MemberId) -> str:
 
 
 def _takes_part(message: Message) -> bool:
-    """Return whether a peer may rely on a message. Pre-votes and marks promise nothing."""
+    """Return whether a peer may rely on a message. Pre-votes, marks and paces promise nothing."""
     is_pre_vote = isinstance(message, RequestVote | RequestVoteResponse) and message.pre_vote
-    return not is_pre_vote and type(message) is not Watermarks
+    return not is_pre_vote and type(message) not in (Watermarks, Pace)
 
 
 class PeerSockets(FrameSocket[Message]):
@@ -138,6 +138,11 @@ class PeerSockets(FrameSocket[Message]):
         if self._keys is not None:
             self._inflow = Inflow(tcp_address(self._bind)[1], heartbeat_ms)
             self._on_flow = on_flow
+
+    def set_patience(self, patience_ms: int) -> None:
+        """Wait this much longer for acknowledgements and handshakes, because peers are slow."""
+        for lane in self._lanes.values():
+            lane.patience_ms = patience_ms
 
     # Members
 

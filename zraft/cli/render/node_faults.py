@@ -86,6 +86,8 @@ def _slow(fault: FaultView, leader: str | None, election_min_ms: int) -> list[st
             f"that exceeds the shortest election timeout ({election_min_ms}ms): "
             f"expect the next write to cost {leader} its leadership"
         )
+        if len(fault.nodes) > 1:
+            lines.append("if no majority is fast, the election timeouts grow until a leader lasts")
     return lines
 
 

@@ -29,6 +29,7 @@ from zraft.cluster.health.memory import memory_warnings, more_memory_advice
 from zraft.cluster.health.objects import ObjectState, database_warnings, object_states
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
+from zraft.cluster.health.timeouts import timeout_warnings
 from zraft.cluster.injection.faults import faults_of
 from zraft.cluster.injection.views import FaultView
 from zraft.cluster.supervisors.remote import UNRESOLVED
@@ -183,6 +184,7 @@ def status_document(
     document["unchecked"] = _unchecked(nodes, rows)
     document["key_warnings"] = [strangers_text(one) for one in answers if one.strangers]
     document["memory_warnings"] = memory_warnings(statuses, rows)
+    document["timeout_warnings"] = timeout_warnings(answers)
     document["cut_off"] = cut_off(list(statuses), document["faults"])
     if leader is not None and leader.leader_since_mono_ns is not None:
         document["leader_since_s"] = _seconds((mono_ns - leader.leader_since_mono_ns) / 1e6)
@@ -555,6 +557,8 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(out.paint(f"etcd    {join_and(insecure)} {INSECURE}", "yellow"))
     for warning in document.get("tls_warnings", ()):
         out.line(out.paint(f"tls     {warning}", "yellow"))
+    for warning in document.get("timeout_warnings", ()):
+        out.line(out.paint(f"timing  {warning}", "yellow"))
     for warning in document["key_warnings"]:
         out.line(out.paint(f"keys    {printable(warning)}", "yellow"))
     for warning in document.get("address_warnings", ()):

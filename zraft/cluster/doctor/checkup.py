@@ -17,6 +17,7 @@ from zraft.cluster.health.failures import COMPARE_LOGS, can_replace, lost_file_t
 from zraft.cluster.health.memory import memory_warnings
 from zraft.cluster.health.quorum import Statuses, assess_quorum, electorates, majority
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
+from zraft.cluster.health.timeouts import timeout_warnings
 from zraft.errors import ZraftError
 from zraft.inputs.text import quoted
 from zraft.protocol.node import NodeStatus
@@ -43,6 +44,7 @@ def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
     except ZraftError as error:
         return [_check(link.name, "warn", f"progress not checked: {error.what}")]
     warnings = [*memory_warnings(statuses, rows), *duplicate_warnings(file)]
+    warnings += timeout_warnings(filter(None, statuses.values()))
     return [
         *judge_progress(link.name, statuses),
         *(Check(name=f"cluster {link.name}", verdict="warn", says=says) for says in warnings),

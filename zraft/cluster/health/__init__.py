@@ -5,6 +5,7 @@ quorum      whether a majority of the voters can communicate
 stuck       whether a member lacks entries and takes none
 addresses   members that share an address
 memory      whether the store fits the nodes' memory
+timeouts    whose election timeouts have grown, and why
 failures    explanations of why a node is not serving
 objects     which classes beside the store are in force, and what the others wait for
 targets     resolving targets such as `leader` or `random:2` to node names

@@ -141,7 +141,7 @@ class JoinHandler:
             silent_ms = now_ms - progress.last_contact_ms
             if silent_ms < LOST_MS:
                 not_lost.add(member)
-            if silent_ms <= state.settings.election_min_ms and progress.match_index >= needed_index:
+            if silent_ms <= state.election_min_ms and progress.match_index >= needed_index:
                 up.add(member)
         if is_enough(up):
             return
@@ -171,7 +171,7 @@ class JoinHandler:
         silent_ms = 0 if progress is None else now_ms - progress.last_contact_ms
         if caller.role is Role.JOIN and silent_ms < LOST_MS:
             why = "it answers the leader" if progress is not None else "it leads"
-            restarts = silent_ms >= self._raft.state.settings.election_max_ms
+            restarts = silent_ms >= self._raft.state.election_max_ms
             error = MembershipRefused(
                 f"{name} is up, so an invitation can't replace it",
                 why=f"it last responded {silent_ms} ms ago and may be restarting"

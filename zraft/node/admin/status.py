@@ -20,7 +20,14 @@ from zraft.machine.kv.store import KV
 from zraft.node.admin.stuck import StuckTimers
 from zraft.node.server.server import Server
 from zraft.protocol.client import STALENESS_UNKNOWN_MS
-from zraft.protocol.node import FaultRule, FaultStatus, NodeStatus, PeerStatus, WhoamiReply
+from zraft.protocol.node import (
+    FaultRule,
+    FaultStatus,
+    GrownTimeouts,
+    NodeStatus,
+    PeerStatus,
+    WhoamiReply,
+)
 from zraft.storage.base import StorageStats
 from zraft.transport.gate import ZapHandler
 from zraft.transport.peers import PeerSockets
@@ -131,7 +138,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         objects_fingerprint=f"{state.settings.class_version:x}" if loaded else "",
         sqlite_version=databases[0].sqlite_version if databases else "",
         failed_migrations=[one.failed_migration for one in databases if one.failed_migration],
-        election_max_ms=state.settings.election_max_ms,
+        election_max_ms=state.election_max_ms,
+        grown_timeouts=_grown_timeouts(server),
         mono_ns=clock.monotonic_ns(),
         now_ms=clock.host_now_ms(),
         first_index=raft.first_index,
@@ -163,6 +171,13 @@ def timer_ms(raft: Raft, now_ms: int) -> int | None:
     if raft.role is Role.LEADER or deadline_ms == FAR_MS:
         return None
     return max(0, deadline_ms - now_ms)
+
+
+def _grown_timeouts(server: Server) -> GrownTimeouts | None:
+    cause, state = server.pace.cause, server.raft.state
+    if cause is None:
+        return None
+    return GrownTimeouts(state.election_min_ms, state.election_max_ms, *cause)
 
 
 def _last_contact_ms(raft: Raft, now_ms: int) -> int | None:

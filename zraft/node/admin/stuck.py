@@ -94,5 +94,5 @@ class StuckTimers:
             )
 
     def _is_recent(self, contact_ms: int | None, now_ms: int) -> bool:
-        timeout_ms = self._server.raft.state.settings.election_max_ms
+        timeout_ms = self._server.raft.state.election_max_ms
         return contact_ms is not None and now_ms - contact_ms <= timeout_ms

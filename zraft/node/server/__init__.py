@@ -7,6 +7,7 @@ The real event loop and the simulator both run this package, and inject all I/O.
     steady               when quick turns are allowed
     ports                the interfaces to clients, and the node's limits
     persist              writes a `Ready` to the log with one sync
+    pace                 lets the election timeouts grow while no majority is fast
     applying             applies committed entries in time slices
     backlog              bounds what a follower has not applied yet
     fetching             reads entries from the disk for the core, in time slices

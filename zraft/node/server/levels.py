@@ -217,10 +217,10 @@ class LevelUpgrader:
         is the value for members that have not responded to this leader yet.
         """
         self._begin_term()
-        settings = self._raft.state.settings
-        lowest = of(settings)
+        state = self._raft.state
+        lowest = of(state.settings)
         for peer, progress in leadership.progress.items():
-            is_silent = now_ms - progress.last_contact_ms >= settings.election_max_ms
+            is_silent = now_ms - progress.last_contact_ms >= state.election_max_ms
             last = self._announced.get(peer)
             announced = of(last.answer) if last and last.progress is progress else unknown
             lowest = min(lowest, 0 if is_silent else announced)

@@ -16,8 +16,8 @@ def persist(
     clock_ns: Callable[[], int],
     limits: Limits,
     emit: EventReporter,
-) -> None:
-    """Make `ready` durable. No response may be sent before this returns.
+) -> int:
+    """Make `ready` durable, and return how many ms that took. No response may be sent before.
 
     The log is first reset to start after `ready.snapshot`; then the entries are appended.
 
@@ -38,3 +38,4 @@ def persist(
     if elapsed_ms >= limits.sync_slow_ms:
         size_bytes = 0 if entries is None else sum(map(len, entries.payloads))
         emit("storage.sync_slow", elapsed_ms=elapsed_ms, bytes=size_bytes)
+    return elapsed_ms

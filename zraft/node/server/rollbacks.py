@@ -8,7 +8,7 @@ A member that is rolled back must stop before it does harm:
 
     at its start     it asks every member, and ignores Raft until all have answered. It campaigns,
                      votes, acknowledges and witnesses nothing. After a short time it does without
-                     the silent ones
+                     the silent ones. That time grows with the election timeout
     later            it ignores every peer until that one has answered, also one that its log does
                      not name. One that is in contact and does not answer may run an older release.
                      It is heard after that time, but still asked
@@ -87,6 +87,7 @@ class RollbackGuard:
         self._name_of = name_of
         # Waits are counted in requests, so that a stall of this process does not use them up.
         self._patience = max(2, min(st.settings.election_max_ms, MAX_PATIENCE_MS) // ASK_MS)
+        self._timeout_ms = st.election_min_ms
         self._answered: set[MemberId] = set()
         self._awaited = dict.fromkeys(st.peers, self._patience)
         """The peers that have not answered, and for how many more requests each is ignored."""
@@ -148,6 +149,11 @@ class RollbackGuard:
             return False
         self.table.learn(message.src, message.term)
         return True
+
+    def expect_answer(self, peer: MemberId) -> None:
+        """Start the wait for a peer's answer again: its release does answer, but it may be slow."""
+        if self._awaited.get(peer):
+            self._awaited[peer] = self._patience
 
     def release(self) -> list[Message]:
         """Take out the messages that need wait no longer, which saves their senders a heartbeat.
@@ -301,6 +307,8 @@ class RollbackGuard:
         """Read the core's progress, and do what is due. Call this in each full turn."""
         table = self.table
         table.observe()
+        if self._timeout_ms != self._st.election_min_ms:
+            self._follow_timeout()
         if self._configuration is not self._st.configuration:
             self._await_new_members(now_ms)
         if now_ms >= self._ask_ms:
@@ -313,6 +321,18 @@ class RollbackGuard:
             if leads and table.version != self._shared_version:
                 self._share()
             table.save(now_ms)
+
+    def _follow_timeout(self) -> None:
+        """Change the waits by as much as the election timeout has changed. None begins again."""
+        timeout_ms = self._st.election_min_ms
+        more = timeout_ms // ASK_MS - self._timeout_ms // ASK_MS
+        self._timeout_ms = timeout_ms
+        self._patience += more
+        if self._start_requests:
+            self._start_requests = max(1, self._start_requests + more)
+        for peer, left in self._awaited.items():
+            if left:
+                self._awaited[peer] = max(1, left + more)
 
     def _share(self) -> None:
         self._shared_version, self._announced_term = self.table.version, self._st.durable.term

@@ -164,7 +164,12 @@ class RequestRouter:
 
     def _park_ends_ms(self) -> int:
         first = next(iter(self._parked))
-        return first.parked_ms + self._limits.park_ms
+        return first.parked_ms + self._park_ms()
+
+    def _park_ms(self) -> int:
+        """Return how long two elections may take, which grows with the election timeouts."""
+        st = self._raft.state
+        return self._limits.park_ms * st.election_min_ms // st.settings.election_min_ms
 
     # Input
 
@@ -543,7 +548,7 @@ class RequestRouter:
         An isolated one never answers, and its connection stays up. Other writes keep their
         deadline, because for their clients a late answer is better than an unknown outcome.
         """
-        deadline_ms = now_ms + self._limits.park_ms
+        deadline_ms = now_ms + self._park_ms()
         for ticket in self._forwarded:
             request = ticket.request
             is_write = request.consistency == Consistency.WRITE

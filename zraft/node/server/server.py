@@ -16,6 +16,7 @@ from zraft.core.messages import (
     AppendEntriesResponse,
     InstallSnapshotResponse,
     Message,
+    Pace,
     StateDigest,
 )
 from zraft.core.model import NOBODY, Command, EntryType, MemberId, Reason, SnapshotMeta
@@ -35,6 +36,7 @@ from zraft.node.server.digests import DigestChecker, compare_states
 from zraft.node.server.fetching import Fetcher
 from zraft.node.server.lessor import Lessor, RenewalBatcher
 from zraft.node.server.levels import LevelUpgrader
+from zraft.node.server.pace import PaceMeter
 from zraft.node.server.persist import persist
 from zraft.node.server.ports import ForwardPort, Limits, ReplyPort, RequestBatch
 from zraft.node.server.rollbacks import RollbackGuard
@@ -114,6 +116,7 @@ class Server:
         self.digests = DigestChecker(
             raft.state.me, self.replica.history, report, interval=limits.digest_interval
         )
+        self.pace = PaceMeter(raft, peers, report)
         self.levels = LevelUpgrader(raft, self.replica, report)
         self.lessor = Lessor(raft, self.replica, limits.store_bounds, wall_time_ns)
         self._renewals = RenewalBatcher(self.replica)
@@ -170,6 +173,7 @@ class Server:
         return min(
             self.raft.next_deadline_ms(),
             self.snapshots.next_deadline_ms(),
+            self.pace.due_ms,
             self.digests.next_deadline_ms(),
             self.lessor.next_deadline_ms(),
             FAR_MS if self.guard is None else self.guard.next_deadline_ms(),
@@ -199,6 +203,12 @@ class Server:
             OutdatedDataError: this node has lost data.
             ContradictedError: a leader lacks entries that are committed here.
         """
+        if type(message) is Pace:  # it promises nothing, and a node that starts needs it most
+            self._steady.has_ended = True
+            self.pace.on_message(message, now_ms)
+            if self.guard is not None:
+                self.guard.expect_answer(message.src)
+            return
         if self.guard is not None and not self.guard.admits(message, now_ms):
             self._steady.log_deadline_ms = None
             for held in self.guard.release():
@@ -243,10 +253,12 @@ class Server:
 
     def on_stall(self, late_ms: int, *, now_ms: int, grace: bool = True) -> None:
         """Handle a stall: this process did not run for a while."""
+        self.pace.on_stall(late_ms, now_ms)
         self.raft.on_stall(late_ms, now_ms=now_ms, grace=grace)
 
     def on_timer(self, *, now_ms: int, inbox_empty: bool) -> None:
         """Run the timers that are due; see `Raft.on_timer`."""
+        self.pace.on_timer(now_ms)
         if self.guard is not None:
             self.guard.on_timer(now_ms)  # first: a leader that steps down forgets its followers
             for held in self.guard.release():
@@ -397,7 +409,8 @@ class Server:
             if crashpoints.armed:
                 crashpoints.reach("flush.sent")
         if ready.must_persist:
-            persist(ready, self.storage, self._clock_ns, self._limits, self._report)
+            sync_ms = persist(ready, self.storage, self._clock_ns, self._limits, self._report)
+            self.pace.on_sync(sync_ms)
         if ready.messages_after_persist:
             if crashpoints.armed:
                 crashpoints.reach("flush.before-answers")

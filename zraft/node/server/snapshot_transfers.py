@@ -94,7 +94,6 @@ class SnapshotSender:
         self._bulk = bulk
         self._report = report
         self._limits = limits
-        self._answer_ms = raft.state.settings.election_max_ms
         self._transfers: dict[MemberId, SnapshotTransfer] = {}
         self._blocked_ms = FAR_MS
         self._allowed_bytes = 0.0
@@ -120,7 +119,7 @@ class SnapshotSender:
         """
         limits = self._limits
         turn_ms = 1 + limits.chunk_bytes * 1000 // limits.max_bytes_per_s
-        return self._answer_ms + max(1, len(self._transfers)) * turn_ms
+        return self._raft.state.election_max_ms + max(1, len(self._transfers)) * turn_ms
 
     def begin(self, peer: MemberId, now_ms: int) -> None:
         """Start sending the newest snapshot to a peer, which may resume an earlier transfer.
@@ -135,7 +134,8 @@ class SnapshotSender:
         assert meta is not None, "nothing is compacted without a snapshot"
         reader = self._store.reader(meta)
         retry_ms = now_ms + self._timeout_ms
-        size = PieceSize(self._limits.chunk_bytes, min(MAX_QUEUE_MS, self._answer_ms // 3))
+        queue_ms = min(MAX_QUEUE_MS, self._raft.state.settings.election_max_ms // 3)
+        size = PieceSize(self._limits.chunk_bytes, queue_ms)
         self._transfers[peer] = SnapshotTransfer(peer, meta, reader, now_ms, now_ms, retry_ms, size)
         self._raft.on_snapshot_sending(peer, meta.index, now_ms=now_ms)
         self._bulk.open(peer)

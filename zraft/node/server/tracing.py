@@ -10,7 +10,14 @@ from collections.abc import Callable, Iterable, Mapping
 from itertools import repeat
 from operator import attrgetter, is_not
 
-from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, Watermarks, facts
+from zraft.core.messages import (
+    AppendEntries,
+    AppendEntriesResponse,
+    Message,
+    Pace,
+    Watermarks,
+    facts,
+)
 from zraft.core.model import MemberId
 from zraft.core.state import FAR_MS
 from zraft.events.writer import Telemetry
@@ -41,8 +48,8 @@ class PeerTrace:
         return self._telemetry.takes(EVENTS[direction])
 
     def __call__(self, direction: Direction, message: Message | None, frame: FrameInfo) -> None:
-        """Write one line about one frame, unless it only carries watermarks."""
-        if type(message) is Watermarks:
+        """Write one line about one frame, unless it only carries watermarks or the pace."""
+        if type(message) in (Watermarks, Pace):
             return
         told: dict[str, object] = {
             "peer": self._name_of(frame.peer),

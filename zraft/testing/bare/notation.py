@@ -17,6 +17,7 @@ from zraft.core.messages import (
     InstallSnapshot,
     InstallSnapshotResponse,
     Message,
+    Pace,
     ReadIndex,
     ReadIndexResponse,
     RequestVote,
@@ -121,6 +122,8 @@ def message_text(message: Message) -> str:
         case Watermarks():
             text = "question" if message.nonce else "answer" if message.echo else "news"
             text += "".join(f" {one.member}:{one.index}/{one.term}" for one in message.marks)
+        case Pace():
+            text = f"{'question' if message.asked_ms else 'answer'} sync={message.sync_ms}ms"
         case _:
             assert_never(message)
     return f"{head} {text}"

@@ -57,7 +57,9 @@ class World:
     @property
     def state(self) -> Any:
         settings = SimpleNamespace(election_max_ms=ELECTION_MS)
-        return SimpleNamespace(me=1, settings=settings, leadership=None)
+        return SimpleNamespace(
+            me=1, settings=settings, election_max_ms=ELECTION_MS, leadership=None
+        )
 
     @property
     def term(self) -> int:
