@@ -7,8 +7,17 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.cluster.backup.etcd_backups import EtcdBackup
+from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ForeignDataError
-from zraft.machine.replica import MARK, MOVED, MOVED_TO, Section, in_new_cluster, moved_to
+from zraft.machine.replica import (
+    MARK,
+    MOVED,
+    MOVED_TO,
+    Section,
+    held_for_restore,
+    in_new_cluster,
+    moved_to,
+)
 from zraft.protocol.supervisor import Progress
 from zraft.storage.backups import SNAPSHOTS, open_backup, read_sections, seed_member
 from zraft.storage.directory import Member
@@ -57,7 +66,9 @@ class Seeder:
         """Put the state into a member's directory, whose log is still empty."""
         self._name = member.name
         start = self._start._replace(configuration=member.configuration)
-        seed_member(directory, member.identity, start, self._sections(), mark=self._mark)
+        runs_users_code = self._backup.note.machine != BUILT_IN_MACHINE
+        sections = held_for_restore(self._sections(), start, runs_users_code=runs_users_code)
+        seed_member(directory, member.identity, start, sections, mark=self._mark)
 
     def _sections(self) -> Iterator[Section]:
         backup, copied_bytes = self._backup, 0

@@ -70,6 +70,7 @@ class EntryType(IntEnum):
     LEVEL = 6  # raises the level of the replicated state (zraft.machine.levels)
     ACCESS = 7  # adds, revokes or uses an access key (zraft.machine.access)
     USERS = 8  # changes users, roles or their rights (zraft.machine.rights)
+    HOLD = 9  # holds or releases the commands of the user's code (zraft.machine.holds)
 
 
 class EntryId(NamedTuple):

@@ -6,6 +6,7 @@ runs          what a machine offers so that many commands are applied at once
 apply         calls into a machine, which turn its exceptions into results
 limits        stack and CPU limits for a user's code
 levels        levels of the replicated state, for rolling upgrades
+holds         the hold of a deploy, in the log and in snapshots
 sessions      the table of client sessions, for exactly-once commands
 session_ops   the codec of SESSION entries
 access        the table of authorized keys and invitations

@@ -16,7 +16,8 @@ level N: a command of level N+1 is refused exactly as an older version would ref
                             the store's revision and its limit on transactions can be raised;
                             replicated objects beside the store; another base of zraft's exceptions
     7       0.7.0           users, roles and their rights (`zraft.machine.rights`)
-    8       0.8.0           nothing: its results are those of level 7
+    8       0.8.0           the hold of a deploy (`zraft.machine.holds`); the log can record the
+                            version of a class again, with other commands
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
 LEVEL entry (`zraft.node.server.levels`), and from the entry after it the new level is in force. It
@@ -109,6 +110,9 @@ WITH_SMALL_LEAP = 7
 
 WITH_LAZY_COMPARES = 7
 """The level at which only the keys that a compare has to look at count against its limit."""
+
+WITH_HOLDS = 8
+"""The level at which the log can hold a class's commands, and record its shape again."""
 
 REVISION_NS = 10_000
 """A restore skips one revision for each such time: no cluster sustains 100,000 a second."""

@@ -9,9 +9,9 @@ with a request id (session, sequence) runs once; a retry gets the first outcome 
                result, digest or snapshot
     snapshot   sections, in this order: "sessions" (a header with the running digest, then the
                client sessions), from level 3 on "access" (the authorized keys), "users" if there
-               ever were any, "objects" if classes live beside the store, then "machine" (the
-               machine's own chunks). "moved" follows if the state comes from another cluster and no
-               entry has been applied since
+               ever were any, "hold" during a hold, "objects" if classes live beside the store, then
+               "machine" (the machine's own chunks). "moved" follows if the state comes from another
+               cluster and no entry has been applied since
     checkpoint a snapshot without the files of durable machines; its first section says so
     digest     a running hash over (index, code, result, the hashes of the tables and of the
                machine's state) after every entry. It is equal on all nodes at one index, and is
@@ -30,11 +30,11 @@ stored in a snapshot.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, count, groupby, repeat
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 from zlib import crc32
 
 from zraft.core.model import Entries, EntryType, SnapshotMeta
@@ -53,10 +53,12 @@ from zraft.machine.apply import (
 from zraft.machine.base import Ctx, StateMachine, Steps, run_steps
 from zraft.machine.digests import DigestHistory
 from zraft.machine.hashing import MASK, MULTIPLIER
+from zraft.machine.holds import Hold, changed_hold, decode_hold_change, freeze_hold, thaw_hold
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import (
     FIRST,
     WITH_GUARDED_COMMANDS,
+    WITH_HOLDS,
     WITH_KEYS,
     WITH_OBJECTS,
     WITH_USERS,
@@ -82,16 +84,19 @@ from zraft.protocol.entries import Entry, decode_entry, naturals, pack, unpack
 if TYPE_CHECKING:
     from zraft.machine.durable.directories import Directories
     from zraft.machine.durable.runners import DurableRunners
+    from zraft.machine.objects.machine import ObjectMachine
 
 FORMAT = 2  # of the section "sessions"; 1, without a level, is what level 1 has
 SESSIONS = "sessions"
 ACCESS = "access"
 USERS = "users"
+HOLD = "hold"
 OBJECTS = "objects"
 MACHINE = "machine"
 MOVED = "moved"
 CHECKPOINT = "checkpoint"
 MOVED_TO = "moved-to"
+_SECTIONS = {CHECKPOINT, SESSIONS, ACCESS, USERS, HOLD, OBJECTS, MACHINE, MOVED, MOVED_TO}
 INTERRUPTED_MS = 60_000  # of log time, for which an interrupted query is not run again
 FIRST_LOOKAHEAD = 256  # entries that a plan of long commands may cover, until one ends early
 MIN_PUTS = 8  # in a row, to be worth a run of their own among other commands
@@ -101,6 +106,7 @@ _SESSION = int(EntryType.SESSION)
 _LEVEL = int(EntryType.LEVEL)
 _ACCESS = int(EntryType.ACCESS)
 _USERS = int(EntryType.USERS)
+_HOLD = int(EntryType.HOLD)
 _USER = attrgetter("user")
 _TYPE_AND_TERM = attrgetter("type", "term")
 _LOG_TIME, _SESSION_OF, _BODY = attrgetter("log_time_ms"), attrgetter("session"), attrgetter("body")
@@ -126,6 +132,26 @@ def in_new_cluster(meta: SnapshotMeta) -> SnapshotMeta:
     index = leap(meta.index)
     digest = meta.digest + (index - meta.index) * MULTIPLIER**3  # its weight in `Replica.digest`
     return meta._replace(index=index, digest=digest & MASK)
+
+
+def held_for_restore(
+    sections: Iterable[Section], start: SnapshotMeta, *, runs_users_code: bool
+) -> Iterator[Section]:
+    """Yield a backup's sections, with a new hold if the state has classes or a user's machine.
+
+    The class may have changed since the backup. The first leader records its shape, and releases.
+    """
+    hold = Hold(start.index, start.log_time_ms, start.log_time_ms, old_builds=())
+    level, is_due = None, True
+    for name, chunk in sections:
+        if level is None and name == SESSIONS:
+            level = level_in(chunk)
+        if is_due and (name == OBJECTS or (name == MACHINE and runs_users_code)):
+            is_due = False
+            if level is not None and level.number >= WITH_HOLDS:
+                yield from zip(repeat(HOLD), freeze_hold(hold))
+        if name != HOLD:
+            yield name, chunk
 
 
 class Outcome(NamedTuple):
@@ -218,6 +244,9 @@ class Replica:
         self.objects = ObjectTable(objects, on_error, runners)
         self.rights_digest = 0
         """The hash of the access keys and the users, which changes with either."""
+        self.hold: Hold | None = None
+        """The hold in force, if any."""
+        self._machine_index = 0  # the last entry that may have reached the machine
         self._tables = 0  # the digests of keys, users and objects, added once for many entries
         self.runs_users_code = self._runs is None
         """The built-in store needs no guards, and would only be slower with them."""
@@ -242,6 +271,28 @@ class Replica:
     @machine.setter
     def machine(self, machine: StateMachine) -> None:
         self._machine, self._runs = machine, _runs_of(machine)
+
+    @property
+    def classes(self) -> Mapping[str, ObjectMachine]:
+        """The loaded classes by name; "" is that of a class that is the whole machine."""
+        if self.runs_users_code and isinstance(self._machine, Versioned):
+            return {"": cast("ObjectMachine", self._machine)}
+        return self.objects.loaded
+
+    @property
+    def has_users_code(self) -> bool:
+        """Whether the machine is a user's, or classes are loaded beside the store."""
+        return self.runs_users_code or bool(self.objects.loaded)
+
+    @property
+    def last_call_index(self) -> int:
+        """The last entry that reached the user's code, or 0. After a restore it may be too high."""
+        indices = {name: self.objects.changed_at(name) for name in self.objects.loaded}
+        if self.runs_users_code:
+            indices[MACHINE] = self._machine_index
+        if self.durables is not None:
+            indices |= {runner.name: runner.last_index for runner in self.durables}
+        return max(indices.values(), default=0)
 
     @property
     def users(self) -> UserTable:
@@ -384,6 +435,7 @@ class Replica:
             results.append(result)
             if code or ran_at != index or clock_ns() >= ends_ns:  # one may take milliseconds
                 break
+        self._machine_index = index
         last = new_record(Outcome, (_COMMAND, term, code, result, ran_at))
         return new_record(RunOutcome, (first_index, results, last))
 
@@ -477,6 +529,8 @@ class Replica:
             code, result = self.keys.apply(log_time_ms, body, self.users.by_id)
         elif entry_type == _USERS and self.level.number >= WITH_USERS:
             ran_at, code, result = self._change_users(index, entry)
+        elif entry_type == _HOLD and self.level.number >= WITH_HOLDS:
+            self._change_hold(body, ctx)
         self._add_tables()
         return self._finish(ctx, entry_type, ran_at, code, result)
 
@@ -492,6 +546,15 @@ class Replica:
         if begun is not None:
             sessions.keep(begun, sequence, outcome)
         return outcome
+
+    def _change_hold(self, body: bytes, ctx: Ctx) -> None:
+        """Apply a HOLD entry; LevelError if it releases commands that a class here cannot run."""
+        hold = changed_hold(self.hold, decode_hold_change(body), ctx)
+        for machine in self.classes.values():
+            if hold is None:
+                machine.check(machine.logged, held=False)
+            machine.is_held = hold is not None
+        self.hold = hold
 
     def _finish(
         self, ctx: Ctx, entry_type: int, ran_at: int, code: Code, result: bytes
@@ -519,6 +582,7 @@ class Replica:
         if isinstance(self._machine, Versioned):
             if version := decode_class_version(body):
                 self._machine.raise_version(version, ctx)
+                self._machine_index = ctx.index
         elif self._takes_objects and (version := decode_class_version(body)) and version.name:
             self.objects.raise_version(version, ctx)
 
@@ -595,6 +659,7 @@ class Replica:
             zip(repeat(SESSIONS), chain([head], self.sessions.freeze())),
             zip(repeat(ACCESS), keys),
             zip(repeat(USERS), self.users.freeze()),
+            zip(repeat(HOLD), freeze_hold(self.hold)),
             zip(repeat(OBJECTS), self.objects.freeze()),
             zip(repeat(MACHINE), snapshot_safely(self._machine)),
             [self._mark] if self._mark else [],
@@ -639,7 +704,11 @@ class Replica:
         keys = KeyTable.thaw(parts.of(ACCESS)) if level.number >= WITH_KEYS else KeyTable()
         users = UserTable.thaw(parts.of(USERS))
         self.guard.restored_table, self.guard.restored_index = users, applied.index
-        objects = yield from self.objects.thawed(parts.of(OBJECTS), applied.index)
+        hold = thaw_hold(parts.of(HOLD))
+        is_held = hold is not None
+        objects = yield from self.objects.thawed(parts.of(OBJECTS), applied.index, is_held=is_held)
+        if "" in self.classes:
+            self.classes[""].is_held = is_held
         machine = parts.of(MACHINE)
         old_pieces = yield from restore_safely(self._machine, machine)
         for _ in machine:  # it may have left some unread
@@ -650,6 +719,8 @@ class Replica:
             old_pieces += self.objects.pieces()
         self._running, self.sessions, self.keys, self.objects = running, sessions, keys, objects
         self.guard.table = users
+        self.hold = hold
+        self._machine_index = applied.index
         self._add_tables()
         self._set_level(level)
         self.applied = applied
@@ -673,7 +744,7 @@ class _Parts:
         """Yield the chunks of a section until another begins; DecodeError for an unknown one."""
         while self._next is not None:
             name, chunk = self._next
-            if name not in {CHECKPOINT, SESSIONS, ACCESS, USERS, OBJECTS, MACHINE, MOVED, MOVED_TO}:
+            if name not in _SECTIONS:
                 raise DecodeError(f'a snapshot has a section "{name}", which is not known here')
             if name != section:
                 return

@@ -15,6 +15,7 @@ from zraft.core.model import Configuration, EntryType
 from zraft.errors import DecodeError
 from zraft.machine.access import AddKey, RevokeKey, UseInvitation, decode_key_change
 from zraft.machine.base import CommandError
+from zraft.machine.holds import decode_hold_change
 from zraft.machine.kv.commands import (
     Advance,
     Cas,
@@ -83,6 +84,8 @@ def describe_entry(payload: bytes, names: Names) -> EntryDescription:
         text = _describe_access(entry.body)
     elif entry.type == EntryType.USERS:
         text = _describe_users(entry.body)
+    elif entry.type == EntryType.HOLD:
+        text = _describe_hold(entry.body)
     if entry.user:
         text = f"{text} (user {entry.user})"
     if entry.session:
@@ -100,6 +103,14 @@ def _describe_level(body: bytes) -> str:
         name = of_class.name if of_class.name.isidentifier() else "the class"
         return f"from here on version {of_class.number} of {name}, at level {number}"
     return f"from here on level {number} (zraft {version} or newer)"
+
+
+def _describe_hold(body: bytes) -> str:
+    try:
+        is_held = decode_hold_change(body).is_held
+    except DecodeError as error:
+        return f"not a hold: {error.what}"
+    return "holds the commands for a deploy" if is_held else "releases the commands"
 
 
 def _describe_access(body: bytes) -> str:

@@ -35,7 +35,15 @@ from zraft.machine.durable.directories import Directories, TemporaryDirectories
 from zraft.machine.levels import WITH_BACKUP_SETTINGS, Level
 from zraft.machine.load import load_machine
 from zraft.machine.object_settings import load_objects
-from zraft.machine.replica import ACCESS, CHECKPOINT, MACHINE, Replica, Section, level_in
+from zraft.machine.replica import (
+    ACCESS,
+    CHECKPOINT,
+    MACHINE,
+    Replica,
+    Section,
+    held_for_restore,
+    level_in,
+)
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.audit import newest_whole_snapshot
 from zraft.storage.backups import (
@@ -161,7 +169,9 @@ def verify_backup(
         raise ControlError(f"{path} has no files to extract", why="it holds no zraft.Database")
     try:
         with as_backup_error(path):
-            _restore(replica, meta, _counted(read_sections(backup), "read", progress), path)
+            sections = _counted(read_sections(backup), "read", progress)
+            sections = held_for_restore(sections, meta, runs_users_code=replica.runs_users_code)
+            _restore(replica, meta, sections, path)
         if scans:
             _verify_files(replica, progress)
     except UnusableStateError as error:

@@ -25,6 +25,7 @@ from zraft.machine.levels import LEAP
 from zraft.machine.replica import (
     ACCESS,
     CHECKPOINT,
+    HOLD,
     MACHINE,
     MOVED,
     MOVED_TO,
@@ -50,7 +51,7 @@ READ_ATTEMPTS = 5  # the node may replace its snapshot while it is read
 BUFFER_BYTES = 256 << 10
 ROOM_FACTOR = 3  # in sizes of the node's snapshot: the scratch file, the node's next one, its log
 
-BOOKKEEPING = frozenset({SESSIONS, ACCESS, MOVED, MOVED_TO})
+BOOKKEEPING = frozenset({SESSIONS, ACCESS, HOLD, MOVED, MOVED_TO})
 """The sections that the file leaves out. A state with an unknown one is refused."""
 
 

@@ -207,14 +207,15 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
             self.has_given_up = due == own
             self._report(ctx, MachineError(self.failed_migration))
             return False
-        self.failed_migration, self.has_given_up = "", False
+        if version.number > self.version:  # another shape of this version corrects nothing
+            self.failed_migration, self.has_given_up = "", False
         return True
 
     def adopt(self, version: ClassVersion) -> None:
         """Put a snapshot's version in force; LevelError if the class cannot run it."""
         if version.number > self.version:
             self.failed_migration, self.has_given_up = "", False
-        self._adopt(version, self._check(version))
+        self._adopt(version, self.check(version, held=self.is_held))
 
     # The state: see `DurableMachine`
 

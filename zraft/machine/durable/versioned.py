@@ -30,6 +30,8 @@ class VersionedRunner(DurableRunner):
         self.kind, self.newest_version = machine.kind, machine.newest_version
         self.describe, self.shape, self.pieces = machine.describe, machine.shape, machine.pieces
         self.level_of, self.report_to = machine.level_of, machine.report_to
+        self.check = machine.check
+        self.describe_installed = machine.describe_installed
 
     @property
     def level(self) -> int:
@@ -51,6 +53,30 @@ class VersionedRunner(DurableRunner):
         return self._class.schema
 
     @property
+    def logged(self) -> ClassVersion:
+        """That version, with its commands and its schema."""
+        return self._class.logged
+
+    @property
+    def added_commands(self) -> set[str]:
+        """The commands that the class has at that version, and the log does not."""
+        return self._class.added_commands
+
+    @property
+    def is_reshaped(self) -> bool:
+        """Whether the class differs in any command or type from the recorded one."""
+        return self._class.is_reshaped
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a hold is in force."""
+        return self._class.is_held
+
+    @is_held.setter
+    def is_held(self, is_held: bool) -> None:
+        self._class.is_held = is_held
+
+    @property
     def has_given_up(self) -> bool:
         """Whether this process has seen the migration to its newest version fail."""
         return self._class.has_given_up
@@ -69,7 +95,7 @@ class VersionedRunner(DurableRunner):
         self.commit()
 
     def _version_in_force(self) -> ClassVersion:
-        return self.describe(self.version)._replace(schema=self.schema)
+        return self.logged
 
     def _adopt_version(self, version: ClassVersion | None) -> None:
         if version is None:

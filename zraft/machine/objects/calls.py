@@ -245,8 +245,7 @@ def decode_result(kind: type, method: AnyMethod, body: bytes) -> Any:
         steps = ["install the same class on every node, then: zraft cluster restart"]
         if details == own:
             why += " too, but with other methods or arguments"
-            # Without that, the restart would stop the nodes: their log has the old commands.
-            steps.insert(0, f"first mark a new or changed command: @command(version={own + 1})")
+            steps = ["install the same class on every host, then: zraft cluster deploy"]
         raise Unsupported(
             f"the cluster cannot run this call of {called}; nothing changed",
             why=why,

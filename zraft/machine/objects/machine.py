@@ -16,6 +16,10 @@ Levels 1 to 4 convert values to their declared types (`values`). From level 5 on
 as it was or is refused (`exact`, `keys`), methods resolve as in Python (`classes.in_force`), and
 the log records the signatures and initial values of the class (`schema`, `initial`). From level 6
 on, a value that cannot come back as it was may come back as an equal one (`equal`).
+
+The log's table of commands decides what runs, not the installed class. A command that only the
+class has is unsupported. From level 8 on, the log can record the same version again, with that
+command, or with other signatures during a hold (`zraft.machine.holds`).
 """
 
 from __future__ import annotations
@@ -57,9 +61,11 @@ from zraft.machine.objects.schema import (
     Initial,
     Node,
     Schema,
+    commands_in,
     decode_schema,
     describe_class,
     find_change,
+    without_commands,
 )
 from zraft.machine.objects.values import MISFITS, ValueCodec, to_bytes
 from zraft.machine.objects.views import Changes
@@ -71,6 +77,10 @@ CHUNK_ROWS = 500
 CHUNK_BYTES = 256 << 10
 
 _MASK = (1 << 64) - 1
+
+# A node cannot tell whether its own class was edited, or the one that the others run.
+_INSTALL = "if the other members run a newer class: install it on this host, and start the node"
+_UNDO = "if the class was edited on this host: undo that change; no data was lost"
 
 
 class _Header(msgspec.Struct, array_like=True):
@@ -94,6 +104,13 @@ class ObjectMachine:
         self.version = 0
         self.newest_version = newest_version(kind)
         self.schema = b""
+        self.is_held = False
+        """Whether a hold is in force, which the replica sets."""
+        self.added_commands: set[str] = set()
+        """The commands that the class has at the version in force, and the log does not."""
+        self.is_reshaped = False
+        """Whether the class differs in any command or type from the recorded one."""
+        self._commands: dict[str, int] = {}  # the log's table
         self._on_error: OnError | None = None
         if not [method.signature for method in methods_of(kind)]:  # which checks them all
             raise ConfigError(
@@ -158,6 +175,8 @@ class ObjectMachine:
                 name
             )
             if method is None or method.writes != writes or needs > version:
+                return pack((calls.UNSUPPORTED, version))
+            if name in self.added_commands:
                 return pack((calls.UNSUPPORTED, version))
             signature = method.signature
             if not signature.required <= given.keys() <= signature.parameters.keys():
@@ -274,7 +293,7 @@ class ObjectMachine:
         if recorded is None:
             return self._fields[name].initial
         rows = self._own_rows(name, recorded) if recorded.rows is None else recorded.rows
-        assert rows is not None, "`_check` has compared the checksums"
+        assert rows is not None, "`check` has compared the checksums"
         return rows
 
     def _own_rows(self, name: str, recorded: Initial) -> Changes | None:
@@ -310,22 +329,34 @@ class ObjectMachine:
 
     # Versions: see `zraft.machine.levels.Versioned`
 
+    @property
+    def logged(self) -> ClassVersion:
+        """The version in force, as the log has recorded it."""
+        return ClassVersion(self.version, self._commands, self.schema)
+
     def describe(
         self, number: int, *, with_schema: bool = False, level: int = WITH_STRICT_OBJECTS
     ) -> ClassVersion:
         """Return which commands the installed class runs at a version; see `Versioned`."""
-        methods = sorted(in_force_before_level_5(self.kind, number).items())
-        commands = {name: one.version for name, one in methods if one.writes}
         if not with_schema:
-            return ClassVersion(number, commands)
+            return ClassVersion(number, self._own_commands(number))
+        if number != self.version or not self.schema:
+            return self.describe_installed(number, level)
+        # Other nodes may lack a field or a command that this class has gained without a version.
+        fields = {name: self._fields_at(level)[name] for name in self._recorded}
+        initial = record_initial(fields, self._recorded, has_old_data=False)
+        return self.logged._replace(schema=pack(Schema(decode_schema(self.schema).nodes, initial)))
+
+    def describe_installed(self, number: int, level: int) -> ClassVersion:
+        """Return a version with all that the installed class has, even if it is in force."""
         has_old_data = self.version > 0 and not self.schema
-        fields, nodes = self._fields_at(level), self._nodes(number)
-        if number == self.version and self.schema:
-            # Other nodes may lack a field that this class has gained without a new version.
-            fields = {name: fields[name] for name in self._recorded}
-            nodes = decode_schema(self.schema).nodes
-        initial = record_initial(fields, self._recorded, has_old_data=has_old_data)
-        return ClassVersion(number, commands, pack(Schema(nodes, initial)))
+        initial = record_initial(self._fields_at(level), self._recorded, has_old_data=has_old_data)
+        schema = pack(Schema(self._nodes(number), initial))
+        return ClassVersion(number, self._own_commands(number), schema)
+
+    def _own_commands(self, number: int) -> dict[str, int]:
+        methods = sorted(in_force_before_level_5(self.kind, number).items())
+        return {name: method.version for name, method in methods if method.writes}
 
     def shape(self) -> bytes:
         """Return what members must share: the newest version, its commands and its types.
@@ -344,48 +375,83 @@ class ObjectMachine:
         """Put a version in force, or add its schema, unless the log has done so before.
 
         Level 6 repeats the schema, with the initial values that level 5 refused and it accepts.
+        From level 8 on, a repeated version may have another shape.
         """
         has_final_schema = bool(self.schema) and not self._takes_equal
         if (version.number, bool(version.schema)) <= (self.version, has_final_schema):
             return
-        self._adopt(version, self._check(version))
+        self._adopt(version, self.check(version, held=self.is_held))
         for name, recorded in self._recorded.items():
             if name not in self._changed and self._own_rows(name, recorded) is None:
                 what = f"the initial value of {name} differs from the one in the log, which is used"
                 self._report(ctx, ValueError(what))
 
     def _adopt(self, version: ClassVersion, recorded: dict[str, Initial]) -> None:
-        self.version, self.schema, self._recorded = version.number, version.schema, recorded
+        self.version = version.number
+        self.schema = version.schema
+        self._commands = version.commands
+        self._recorded = recorded
         self._initial.clear()
+        self.added_commands = set()
+        self.is_reshaped = False
+        if version.schema:
+            logged = decode_schema(version.schema).nodes
+            own = self._nodes(version.number)
+            self.added_commands = commands_in(own) - commands_in(logged)
+            self.is_reshaped = bool(find_change(logged, own) or find_change(own, logged))
 
-    def _check(self, version: ClassVersion) -> dict[str, Initial]:
+    def check(self, version: ClassVersion, *, held: bool) -> dict[str, Initial]:
         """Stop a node whose class would answer the log's commands differently from the others.
+
+        The class may have commands that the version lacks. If it is `held`, no command runs before
+        the log has recorded them all again, so only the stored data must fit.
 
         Returns:
             The initial values that the version records.
+
+        Raises:
+            LevelError: the class does not fit.
         """
-        number, name = version.number, self.kind.__name__
-        logged, own = version.commands.items(), self.describe(number).commands.items()
+        number = version.number
         schema = decode_schema(version.schema) if version.schema else None
-        later = f"@command(version={max(self.newest_version, number + 1)})"
+        try_: tuple[str, ...]
         if number > self.newest_version:
             why = f"the class on this host has version {self.newest_version}"
-            try_ = "install the newer class on this host, then start the node again"
-        elif missing := sorted(logged - own):
-            command, since = missing[0]
-            why = f"the class on this host does not run version {since} of {command} there"
-            try_ = f'keep the old code: @command(name="{command}", version={since})'
-        elif added := sorted(own - logged):
-            why = f"the class on this host adds {added[0][0]} to that version"
-            try_ = f"mark it as new: {later}"
-        elif schema is None:
-            return {}
-        elif change := find_change(schema.nodes, self._nodes(number)) or self._lost_value(schema):
+            try_ = ("install the newer class on this host, then start the node again",)
+        elif schema is not None and (change := self._changed_data(schema, number)):
             why = f"the class on this host has changed: {change}"
-            try_ = f"undo that change; no data was lost. Add a new field or a {later} instead"
+            try_ = _INSTALL, f"{_UNDO}. Add a new field or a new migration instead"
+        elif not held and (why := self._changed_commands(version, schema)):
+            try_ = _INSTALL, f"{_UNDO}. Then make the change with: zraft cluster deploy"
+        elif schema is None and (added := self._own_commands(number).keys() - version.commands):
+            # Below level 5, the log cannot record a command later.
+            why = f"the class on this host adds {min(added)} to that version"
+            try_ = (f"mark it as new: @command(version={max(self.newest_version, number + 1)})",)
         else:
-            return schema.initial
-        raise LevelError(f"the log needs version {number} of {name}", why=why, try_=try_)
+            return {} if schema is None else schema.initial
+        what = f"the log needs version {number} of {self.kind.__name__}"
+        raise LevelError(what, why=why, try_=try_)
+
+    def _changed_data(self, schema: Schema, number: int) -> str | None:
+        """Name a change of the fields or the migrations."""
+        logged = without_commands(schema.nodes, commands_in(schema.nodes))
+        own = self._nodes(number)
+        own = without_commands(own, commands_in(own))
+        return find_change(logged, own) or self._lost_value(schema)
+
+    def _changed_commands(self, version: ClassVersion, schema: Schema | None) -> str:
+        """Say how this class would not run the commands of a version; "" if it would."""
+        logged = version.commands.items()
+        own = self._own_commands(version.number).items()
+        if missing := sorted(logged - own):
+            command, since = missing[0]
+            return f"the class on this host does not run version {since} of {command} there"
+        if schema is None:
+            return ""
+        nodes = self._nodes(version.number)
+        nodes = without_commands(nodes, commands_in(nodes) - commands_in(schema.nodes))
+        change = find_change(schema.nodes, nodes)
+        return f"the class on this host has changed: {change}" if change else ""
 
     def _lost_value(self, schema: Schema) -> str | None:
         """Name an initial value that was too large for the log, and that this class lacks."""
@@ -402,7 +468,7 @@ class ObjectMachine:
 
     def snapshot(self) -> Iterable[bytes]:
         """Return the current state in chunks; commands may be applied between two of them."""
-        head = self.version, self.describe(self.version).commands, self.digest()
+        head = self.version, self._commands, self.digest()
         header = pack((FORMAT, *head, self.schema) if self.schema else (1, *head))
         fields = [_chunks(name, rows.freeze()) for name, rows in sorted(self._changed.items())]
         return chain([header], *fields)
@@ -421,7 +487,7 @@ class ObjectMachine:
                 why=f"this zraft reads formats up to {FORMAT}",
             )
         version = ClassVersion(header.version, header.commands, header.schema)
-        recorded = self._check(version)
+        recorded = self.check(version, held=self.is_held)
         changed: dict[str, Rows] = {}
         for chunk in rest:
             name, rows = read(_decode_chunk, chunk, "a snapshot")

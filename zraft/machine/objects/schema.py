@@ -12,7 +12,7 @@ so a schema is a list of nodes that name each other by position.
 from __future__ import annotations
 
 import reprlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from inspect import Parameter
 
@@ -24,6 +24,9 @@ from zraft.machine.objects.exact import constraints_of, default_of, has_hooks
 from zraft.machine.objects.values import MISFITS, to_bytes
 from zraft.machine.objects.views import Changes
 from zraft.protocol.entries import pack, read
+
+_COMMAND = "command "
+"""The start of a command's label among the parts of a class."""
 
 _COMPUTED = b""
 """A default that is not a constant, or cannot be encoded."""
@@ -80,8 +83,22 @@ def describe_class(
     }
     for name, method in methods.items():
         if method.writes:
-            parts[f"command {name}"] = Part(nodes.add_command(method))
+            parts[_COMMAND + name] = Part(nodes.add_command(method))
     return [*nodes.nodes, Node("class", parts)]
+
+
+def commands_in(nodes: list[Node]) -> set[str]:
+    """Return the names of a class's commands."""
+    labels = nodes[-1].parts
+    return {label.removeprefix(_COMMAND) for label in labels if label.startswith(_COMMAND)}
+
+
+def without_commands(nodes: list[Node], names: Iterable[str]) -> list[Node]:
+    """Return the nodes of a class that lacks these commands."""
+    *types, own = nodes
+    labels = {_COMMAND + name for name in names}
+    parts = {label: part for label, part in own.parts.items() if label not in labels}
+    return [*types, Node(own.kind, parts)]
 
 
 class _Nodes:

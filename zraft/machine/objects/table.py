@@ -90,10 +90,7 @@ class ObjectTable:
 
     def fingerprint(self) -> int:
         """Return a hash of the loaded classes' names, versions and types; 0 if there are none."""
-        if not self.loaded:
-            return 0
-        shapes = [(name, self.loaded[name].shape()) for name in sorted(self.loaded)]
-        return int.from_bytes(blake2b(pack(shapes), digest_size=7).digest()) + 1
+        return fingerprint_of(self.loaded)
 
     # Entries and queries
 
@@ -166,7 +163,9 @@ class ObjectTable:
         frozen = [(name, snapshot_safely(self.loaded[name])) for name in sorted(self._digests)]
         return (pack((FORMAT, name, data)) for name, chunks in frozen for data in chunks)
 
-    def thawed(self, chunks: Iterable[bytes], index: int) -> Steps[ObjectTable]:
+    def thawed(
+        self, chunks: Iterable[bytes], index: int, *, is_held: bool = False
+    ) -> Steps[ObjectTable]:
         """Return a new table with the state of a snapshot at `index`. Only files change in place.
 
         Raises:
@@ -175,6 +174,8 @@ class ObjectTable:
         """
         kinds = [machine.kind for machine in self.loaded.values()]
         table = ObjectTable(kinds, self._on_error, self._durable)
+        for machine in table.loaded.values():
+            machine.is_held = is_held
         for name, group in groupby(map(_decoded, chunks), attrgetter("name")):
             if name in table._digests:
                 raise DecodeError(f"a snapshot has the class {name} twice")
@@ -185,6 +186,14 @@ class ObjectTable:
     def pieces(self) -> list[object]:
         """Return the containers of the state, so that a node can free them one by one."""
         return [piece for machine in self.loaded.values() for piece in machine.pieces()]
+
+
+def fingerprint_of(classes: Mapping[str, ObjectMachine]) -> int:
+    """Return a hash of the names, versions and types of classes; 0 if there are none."""
+    if not classes:
+        return 0
+    shapes = [(name, classes[name].shape()) for name in sorted(classes)]
+    return int.from_bytes(blake2b(pack(shapes), digest_size=7).digest()) + 1
 
 
 def _machine_of(kind: type) -> ObjectMachine:

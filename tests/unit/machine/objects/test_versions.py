@@ -122,10 +122,10 @@ def test_the_old_code_runs_until_every_node_has_the_new() -> None:
     assert call(bench, Old, "sell", 10) == OldItem(17)
 
 
-def test_a_caller_whose_new_command_has_no_version_is_told_to_give_it_one():
+def test_a_caller_of_a_command_that_the_cluster_lacks_is_told_to_deploy():
     with pytest.raises(zraft.Unsupported) as caught:
         call(cluster_of(Old), Unmarked, "refund")
-    assert "@command(version=2)" in caught.value.try_[0]
+    assert "zraft cluster deploy" in caught.value.try_[0]
 
 
 def test_a_member_that_is_down_keeps_the_old_version() -> None:
