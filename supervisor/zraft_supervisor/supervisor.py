@@ -14,6 +14,7 @@ import contextlib
 import os
 import secrets
 import signal
+import sys
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -46,6 +47,7 @@ from zraft.protocol.supervisor import (
     Act,
     AddMember,
     AskToJoin,
+    CheckClasses,
     Down,
     DownReply,
     DropMember,
@@ -87,6 +89,7 @@ from zraft.transport.control import failure_of
 from zraft.transport.listeners import Listeners, raise_limit
 from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram
+from zraft_supervisor.class_checks import PendingCheck
 from zraft_supervisor.control import ControlSocket, Requester, stopped_meanwhile, stopping
 from zraft_supervisor.disk_retry import DiskRetry
 from zraft_supervisor.etcd_settings import with_etcd
@@ -316,6 +319,8 @@ class Supervisor:
             self._instance_id,
             self._doubt(),
             self._host,
+            environment=sys.prefix,
+            is_service=self._stay,
         )
 
     def _doubt(self) -> str:
@@ -551,6 +556,10 @@ class Supervisor:
                 return self._faults.renew(lease)
             case AskToJoin():
                 self._waiting.append(WaitingRequest(requester, self._offer(request)))
+            case CheckClasses():
+                self._require_cluster()
+                check = PendingCheck(self._poller, self.dirs.directory, request)
+                self._waiting.append(WaitingRequest(requester, check))
             case Serve(http=http):
                 if http != self._require_cluster().http_address:
                     wanted = msgspec.structs.replace(self._require_cluster(), http=http)
@@ -710,7 +719,7 @@ class Supervisor:
             )
         if self._waiting:
             raise SupervisorError("the supervisor is busy", try_="again", exit_code=EXIT_LOCKED)
-        self._exit_reason = "a newer supervisor takes over"
+        self._exit_reason = "another supervisor takes over"
         return RetireReply()
 
     def _begin_down(self, *, now: bool, purge: bool) -> None:
@@ -719,7 +728,7 @@ class Supervisor:
             forget_move(self.dirs.directory)
         for waiting in self._waiting:  # not `stopping`: a retry would undo the stop
             self._control.send(waiting.requester, failure_of(stopped_meanwhile(self.dirs.name)))
-        self._close_offers()
+        self._close_waiting()
         self._waiting.clear()
         with contextlib.suppress(StorageError):  # then a node that stays blocked is killed
             self._faults.heal(HealFaults(kind="disk-slow"))
@@ -729,10 +738,10 @@ class Supervisor:
             self._down.stop_nodes(now=now)
         self._fleet.end_hold()
 
-    def _close_offers(self) -> None:
-        """Close connections to joining hosts; an open socket would block `Context.term`."""
+    def _close_waiting(self) -> None:
+        """End checks, and connections to joining hosts, which would block `Context.term`."""
         for waiting in self._waiting:
-            if isinstance(waiting.pending, PendingOffer):
+            if isinstance(waiting.pending, PendingOffer | PendingCheck):
                 waiting.pending.close()
 
     def _answer(self) -> None:
@@ -818,7 +827,7 @@ class Supervisor:
         for requester, request in self._control.receive():  # these arrived too late to be handled
             if not isinstance(request, Hello):
                 self._control.send(requester, failure_of(stopping(self.dirs.name)))
-        self._close_offers()
+        self._close_waiting()
         self._telemetry.close()
         self._helpers.close()
         self._faults.close()

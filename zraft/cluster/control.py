@@ -30,6 +30,7 @@ from zraft.cluster.injection.faults import TRACK_MS, Faults
 from zraft.cluster.injection.renewal import stop_renewing
 from zraft.cluster.lifecycle import aliases
 from zraft.cluster.lifecycle.listing import ClusterSummary, list_clusters
+from zraft.cluster.lifecycle.preflight import check_restart
 from zraft.cluster.lifecycle.restarts import (
     RestartEvent,
     RestartResult,
@@ -258,6 +259,7 @@ class Cluster(ClusterView):
         """Restart all nodes: one after another, the leader last, or all together by SIGKILL."""
         if rolling:
             return self.rolling_restart(timeout_ms=timeout_ms)
+        self.check_classes()
         return kill_and_restart_all(self, self.act, timeout_ms)
 
     def rolling_restart(
@@ -272,11 +274,21 @@ class Cluster(ClusterView):
         caught up. A `failure` ends the restart; `left` lists the nodes that were not restarted.
 
         Raises:
-            ConfigError: this host's TLS files for the etcd API are unusable (exit 78).
+            ConfigError: this host's TLS files for the etcd API are unusable, or `check_classes`
+                fails (exit 78).
             Unavailable: no leader, no quorum without the next node, or not in time (exit 6).
             SupervisorError: no supervisor in time (exit 75).
         """
+        self.check_classes()
         return RollingRestart(self, self.act, timeout_ms, progress).run()
+
+    def check_classes(self) -> None:
+        """Load the installed classes on every host, as a restarted node would. Changes nothing.
+
+        Raises:
+            ConfigError: a node could not start with them (exit 78).
+        """
+        check_restart(self, self._ask_owners)
 
     # --------------------------------------------------------------------------------- membership
 

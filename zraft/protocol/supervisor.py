@@ -234,6 +234,12 @@ class Retire(msgspec.Struct, tag="retire", frozen=True):
     """Exit and leave the nodes running, so that a newer supervisor can take over."""
 
 
+class CheckClasses(msgspec.Struct, tag="check-classes", frozen=True, kw_only=True):
+    """Load the installed classes in a new process, as the next node would. Changes nothing."""
+
+    timeout_ms: int = 60_000
+
+
 class AddMember(msgspec.Struct, tag="add-member", frozen=True, kw_only=True):
     """Record a node, create its directory and start it. It is not a Raft member yet.
 
@@ -368,6 +374,7 @@ SupervisorRequest = (
     | Serve
     | RecordBackup
     | Retire
+    | CheckClasses
     | MemberRequest
     | PutFault
     | HealFaults
@@ -396,6 +403,8 @@ class HelloReply(msgspec.Struct, tag="hello-reply", frozen=True):
     life: str = ""  # a random id, unique to this process
     doubt: str = ""  # why its directory may be a copy of a host's; empty if nothing suggests that
     host: str = ""  # the address of `host run --host`
+    environment: str = ""  # `sys.prefix`, also of the nodes that it starts; empty before 0.8.0
+    is_service: bool = False  # it is `host run`
 
 
 class TableReply(msgspec.Struct, tag="table-reply", frozen=True):
@@ -457,6 +466,12 @@ class SettingsReply(msgspec.Struct, tag="settings-reply", frozen=True):
     """The settings of a host, by section."""
 
     settings: dict[str, dict[str, object]]
+
+
+class ClassesReply(msgspec.Struct, tag="classes-reply", frozen=True, kw_only=True):
+    """The classes can be loaded."""
+
+    environment: str  # `sys.prefix`
 
 
 class RetireReply(msgspec.Struct, tag="retire-reply", frozen=True):
@@ -556,6 +571,7 @@ SupervisorReply = (
     | MemberReply
     | DownReply
     | RetireReply
+    | ClassesReply
     | FaultsReply
     | FlippedBit
     | ShortenedLog

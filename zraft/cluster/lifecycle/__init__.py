@@ -1,9 +1,12 @@
 """Starting, restarting and listing clusters.
 
-up         the `up` operation: start the nodes and wait for a leader
-restarts   rolling and full restarts
-readiness  waiting for started nodes to apply their logs
-catchup    waiting until started nodes have caught up with the leader
-aliases    telling a cluster from other names for it, and from copies of it
-listing    the list of a user's clusters
+up            the `up` operation: start the nodes and wait for a leader
+restarts      rolling and full restarts
+preflight     trying the installed classes on every host
+class_check   the process that tries them on one host
+environments  moving a host's nodes into another Python environment
+readiness     waiting for started nodes to apply their logs
+catchup       waiting until started nodes have caught up with the leader
+aliases       telling a cluster from other names for it, and from copies of it
+listing       the list of a user's clusters
 """

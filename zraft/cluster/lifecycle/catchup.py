@@ -14,6 +14,7 @@ from zraft.errors import EXIT_DATA, EXIT_LOCKED, Unavailable
 from zraft.protocol.node import ControlFailure, NodeStatus
 
 if TYPE_CHECKING:
+    from zraft.cluster.access.view import ClusterView
     from zraft.cluster.control import Cluster
     from zraft.cluster.health.conditions import Statuses
     from zraft.protocol.supervisor import ActionResult, NodeRow
@@ -125,7 +126,7 @@ def with_late_failures(
     silent = {one.name for one in caught if not one.done and one.role is None}
     rows = _table_after_exits(cluster, silent) if silent else {}
     failures = {
-        name: _failure(cluster, rows[name])
+        name: late_failure(cluster, rows[name])
         for name in silent & rows.keys()
         if rows[name].state == "fatal"
     }
@@ -148,7 +149,8 @@ def _table_after_exits(cluster: Cluster, silent: set[str]) -> dict[str, NodeRow]
         clock.pause(POLL_MS)
 
 
-def _failure(cluster: Cluster, row: NodeRow) -> ControlFailure:
+def late_failure(cluster: ClusterView, row: NodeRow) -> ControlFailure:
+    """Return the failure of a node that has exited after it was ready."""
     code = (row.last_exit and row.last_exit.code) or 1
     is_refused = code in {EXIT_DATA, EXIT_LOCKED}
     advice = lost_data_advice(row.name, cluster.statuses()) if is_refused else []

@@ -2,14 +2,16 @@
 
 Rolling: followers restart first. The leader is last, and transfers leadership before it stops. A
 node stops only while the others are a majority of the voters, and only after the previous one
-follows the leader again and has applied what was committed when it came back. After Ctrl-C, every
-node is running or starting.
+follows the leader again and has settled what was committed when it came back. If a restarted node
+exits, as it does when its code computes other results, no further node is stopped. After Ctrl-C,
+every node is running or starting.
 
 Simultaneous: every node gets SIGKILL, then all are started. Every acknowledged write must survive.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal, Protocol
 
@@ -24,13 +26,16 @@ from zraft.cluster.health.conditions import (
     leader_status,
     leadership,
     majority,
+    may_recover,
     unmet,
 )
+from zraft.cluster.health.failures import has_failed
+from zraft.cluster.lifecycle.catchup import late_failure
 from zraft.cluster.lifecycle.readiness import wait_for_replay
 from zraft.cluster.members.leadership import transfer
 from zraft.errors import ZraftError
 from zraft.protocol.node import NodeStatus
-from zraft.protocol.supervisor import Action, ActionResult
+from zraft.protocol.supervisor import ALIVE, Action, ActionResult
 from zraft.transport.deadlines import Deadline
 
 TRANSFER_MS = 5_000
@@ -83,6 +88,10 @@ def ignore(_event: RestartEvent) -> None:
     """Discard a progress event."""
 
 
+class _NodeExited(Exception):
+    """A restarted node has exited, and its result now says so."""
+
+
 class RollingRestart:
     """One rolling restart. `results` has what was done, also when `run` raises."""
 
@@ -104,7 +113,10 @@ class RollingRestart:
         self._act = act
         self._deadline = Deadline(timeout_ms)
         self._report = progress or ignore
-        self.left = [name for name, row in cluster.table().items() if row.desired != "down"]
+        rows = cluster.table()
+        self.left = [name for name, row in rows.items() if row.desired != "down"]
+        # A node that has failed goes first. It may fail again, and then the others must not stop.
+        self.left.sort(key=lambda name: not has_failed(rows[name]))
         _check_gateways(cluster, self.left)
         self.results: list[ActionResult] = []
         self.handovers_ms: list[int] = []
@@ -116,17 +128,8 @@ class RollingRestart:
             Unavailable: no leader, no quorum without the next node, or not in time (exit 6).
             SupervisorError: no supervisor in time (exit 75).
         """
-        while self.left:
-            name = self._next()
-            self._wait_until_dispensable(name)
-            self._report(RestartEvent(kind="stopping", name=name))
-            (result,) = self._act("restart", [name], timeout_ms=self._deadline.step_ms)
-            self._deadline.on_progress()
-            self.results.append(result)
-            self.left.remove(name)
-            if result.failure is not None:
-                break  # do not take down a second node
-            self._wait_until_caught_up(name)
+        with contextlib.suppress(_NodeExited):
+            self._restart_each()
         leader = leader_status(self._cluster.statuses())
         return RestartResult(
             results=self.results,
@@ -136,6 +139,19 @@ class RollingRestart:
             term=leader.term if leader is not None else None,
             elapsed_ms=self._deadline.elapsed_ms,
         )
+
+    def _restart_each(self) -> None:
+        while self.left:
+            name = self._next()
+            self._wait_until_dispensable(name)
+            self._report(RestartEvent(kind="stopping", name=name))
+            (result,) = self._act("restart", [name], timeout_ms=self._deadline.step_ms)
+            self._deadline.on_progress()
+            self.results.append(result)
+            self.left.remove(name)
+            if result.failure is not None:
+                return  # do not take down a second node
+            self._wait_until_caught_up(name)
 
     def _next(self) -> str:
         """Return the next node: the leader only when it is the last one, and no longer leads."""
@@ -215,14 +231,38 @@ class RollingRestart:
         until: Callable[[Statuses], NotYet | None],
         waiting: Callable[[str], None] | None = None,
     ) -> None:
+        def check(statuses: Statuses) -> NotYet | None:
+            return self._check_restarted(statuses) or until(statuses)
+
         done = [result.name for result in self.results]
         self._cluster.watch(
-            until,
+            check,
             self._deadline,
             f"only {_names(done)} restarted" if done else "no node restarted",
             try_=("zraft cluster status", f"zraft node restart {name}    one at a time"),
             waiting=waiting,
         )
+
+    def _check_restarted(self, statuses: Statuses) -> NotYet | None:
+        """Wait for a restarted node that is silent: it may be about to exit.
+
+        Raises:
+            _NodeExited: it has exited, and its supervisor will not start it again.
+        """
+        silent = [result for result in self.results if statuses.get(result.name) is None]
+        rows = self._cluster.table() if silent else {}
+        for result in silent:
+            row = rows.get(result.name)
+            if row is None:  # it was removed
+                continue
+            if row.state not in ALIVE and not may_recover(row, self._deadline.left_ms):
+                failure = late_failure(self._cluster, row)
+                failed = msgspec.structs.replace(result, changed=False, failure=failure)
+                self.results[self.results.index(result)] = failed
+                raise _NodeExited
+            if row.desired == "up" and row.state != "unknown":
+                return NotYet(f"{result.name} does not answer")
+        return None
 
 
 def _check_gateways(cluster: ClusterView, names: Iterable[str]) -> None:

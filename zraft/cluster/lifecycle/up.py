@@ -26,6 +26,7 @@ from zraft.cluster.health.conditions import leader_status, unmet
 from zraft.cluster.health.failures import has_failed, why_not_serving
 from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.lifecycle.aliases import started_as
+from zraft.cluster.lifecycle.environments import move_here
 from zraft.cluster.lifecycle.listing import list_clusters
 from zraft.cluster.lifecycle.readiness import wait_for_level, wait_for_objects, wait_for_replay
 from zraft.cluster.supervisors.launch import (
@@ -237,6 +238,7 @@ class UpOperation:
         self._sockets = ControlSockets(Path(os.path.realpath(self._link)))
         self._silent: list[str] = []
         self._spawned: subprocess.Popen[bytes] | None = None  # the supervisor, if it is ours
+        self._existing: ClusterFile | None = None
         self._others: ClusterFile | None = None  # a cluster that has nodes elsewhere
         self._data = Path(spec.directory) if spec.directory is not None else None
         self._up = Up(
@@ -263,6 +265,7 @@ class UpOperation:
         with contextlib.suppress(NotRunning):
             cluster = read_cluster(self._link)
             check_same(self._up, cluster)
+            self._existing = cluster
             self._others = cluster if cluster.elsewhere else None
 
     def run(self) -> UpResult:
@@ -271,8 +274,11 @@ class UpOperation:
             directory = Path(os.path.realpath(self._data or self._link))
             if self._owned and greet(self._sockets, directory) is not None:
                 raise self._not_ours()
+            note = self._existing and move_here(self._link, self._existing, self._environ)
             pending = self._start_remote()
             reply, own = self._start_local()
+            if note:
+                reply.warnings.append(note)
             with _stopped_if_it_fails(own):
                 return self._finish(self._with_others(reply, pending), own)
 

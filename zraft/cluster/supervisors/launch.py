@@ -100,7 +100,7 @@ def ensure_supervisor(
         else:
             found = greet(sockets, directory)
             if found is not None and _is_older(found):
-                _retire(sockets, found, deadline_ms)
+                retire(sockets, found, deadline_ms)
                 continue
         if found is not None:
             _check_version(found)
@@ -186,7 +186,7 @@ def retire_supervisor(link: Path, deadline_ms: int) -> None:
     directory = Path(os.path.realpath(link))
     with ControlSockets(directory) as sockets:
         while (found := _greet_patiently(sockets, link, deadline_ms)) is not None:
-            _retire(sockets, found, deadline_ms)
+            retire(sockets, found, deadline_ms)
 
 
 def wait_for_end(pid: int, timeout_ms: int) -> bool:
@@ -312,11 +312,16 @@ def _is_older(found: SupervisorHandle) -> bool:
     )
 
 
+def is_newer(hello: HelloReply) -> bool:
+    """Return whether a supervisor runs a later version of zraft than this process."""
+    return _version_tuple(hello.version) > _version_tuple()
+
+
 def _version_tuple(version: str = __version__) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".") if part.isdigit())
 
 
-def _retire(sockets: ControlSockets, found: SupervisorHandle, deadline_ms: int) -> None:
+def retire(sockets: ControlSockets, found: SupervisorHandle, deadline_ms: int) -> None:
     """Ask a supervisor to retire, retrying while it is busy, and wait for it to exit."""
     with contextlib.suppress(SupervisorGone):
         while True:
@@ -330,7 +335,7 @@ def _retire(sockets: ControlSockets, found: SupervisorHandle, deadline_ms: int) 
     wait_for_end(found.running.pid, max(1, deadline_ms - clock.now_ms()))
     if clock.now_ms() >= deadline_ms:
         raise SupervisorError(
-            f"the older supervisor (pid {found.running.pid}) does not retire",
+            f"the supervisor (pid {found.running.pid}) does not retire",
             try_="the same command again",
             exit_code=EXIT_LOCKED,
         )

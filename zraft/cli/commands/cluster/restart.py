@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from contextlib import closing
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -47,7 +49,8 @@ def restart(
     """Restart all nodes while the cluster keeps serving requests.
 
     They restart one after the other: each must have caught up before the next one stops. The leader
-    hands over first. Nodes that you stopped stay down.
+    hands over first. Nodes that you stopped stay down. If a host cannot import your classes, no
+    node is stopped.
     """
     if rolling and at_once:
         raise ControlError(
@@ -55,7 +58,21 @@ def restart(
         )
     code = _all_at_once(run) if at_once else _rolling(run)
     warn_of_unused_settings(run)
+    _warn_of_other_environment(run)
     return code
+
+
+def _warn_of_other_environment(run: Run) -> None:
+    from zraft.cluster.access.view import ClusterView
+    from zraft.cluster.lifecycle.environments import is_elsewhere
+
+    with closing(ClusterView(run.directory, run.cluster_file(), run.environ)) as view:
+        hello = view.supervisor()
+    if hello is not None and is_elsewhere(hello):
+        run.out.warning(
+            f"this host's nodes run in {hello.environment}, not in {sys.prefix};"
+            f" to move them: zraft cluster up{run.suffix}, then restart them again"
+        )
 
 
 def _rolling(run: Run) -> int:
@@ -70,6 +87,7 @@ def _rolling(run: Run) -> int:
     )
     try:
         with run.out.working("restarting"):
+            cluster.check_classes()
             result = rolling.run()
     except KeyboardInterrupt:
         done = [one.name for one in rolling.results]

@@ -1,0 +1,51 @@
+"""A rolling restart halts at the first node that does not come back."""
+
+import pytest
+
+from tests.unit.cluster.lifecycle.scripted import Scripted
+
+LONG_MS = 60_000  # a test that waits for it has failed
+
+
+def nothing():
+    pass
+
+
+def failures(result):
+    return {one.name: one.failure for one in result.results if one.failure}
+
+
+def test_a_node_that_exits_while_it_catches_up_ends_the_restart_with_its_reason():
+    cluster = Scripted(3)
+    cluster.after_restart["n1"] = [lambda: cluster.exit("n1")]
+    result = cluster.rolling_restart(timeout_ms=LONG_MS)
+    assert (cluster.restarted, result.left) == (["n1"], ["n2", "n3"])
+    assert failures(result)["n1"].exit_code == 78
+    assert "the reason" in failures(result)["n1"].why
+
+
+@pytest.mark.parametrize("count", [3, 5])
+def test_no_further_node_stops_after_one_that_had_caught_up_has_exited(count):
+    cluster = Scripted(count)
+    cluster.after_restart["n1"] = [nothing, lambda: cluster.exit("n1")]
+    result = cluster.rolling_restart(timeout_ms=LONG_MS)
+    assert (cluster.restarted, [*failures(result)]) == (["n1"], ["n1"])
+
+
+def test_a_node_that_its_supervisor_starts_again_is_awaited():
+    cluster = Scripted(3)
+    running = cluster.rows["n1"]
+    cluster.after_restart["n1"] = [
+        lambda: cluster.exit("n1", code=1, state="backoff"),
+        lambda: cluster.rows.update(n1=running),
+    ]
+    cluster.after_restart["n2"] = [lambda: cluster.exit("n2")]
+    assert [*failures(cluster.rolling_restart(timeout_ms=LONG_MS))] == ["n2"]
+
+
+def test_a_node_that_has_failed_before_is_tried_first():
+    cluster = Scripted(5)
+    cluster.exit("n3")
+    cluster.after_restart["n3"] = [lambda: cluster.exit("n3")]
+    cluster.rolling_restart(timeout_ms=LONG_MS)
+    assert cluster.restarted == ["n3"]

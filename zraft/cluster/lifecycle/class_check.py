@@ -1,0 +1,121 @@
+"""Loads a cluster's classes as a node would, in a process of its own.
+
+A supervisor runs this before a restart or a deploy, while the nodes still run the code that they
+loaded earlier. It takes a new process to see what is installed now, and the user's code may crash
+or hang.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Mapping
+from contextlib import ExitStack
+from pathlib import Path
+
+import msgspec
+
+from zraft.cluster.supervisors.launch import child_environment
+from zraft.cluster.supervisors.record import recorded_config
+from zraft.config import BUILT_IN_MACHINE, Machine
+from zraft.errors import ConfigError, ZraftError
+from zraft.protocol.node import ControlFailure
+from zraft.protocol.supervisor import CheckClasses, ClassesReply
+from zraft.storage.private import disk_errors
+from zraft.system.signals import end_with_parent
+from zraft.topology.paths import ClusterFile, read_cluster
+from zraft.transport.control import failure_of
+
+PROGRAM = "zraft.cluster.lifecycle.class_check"
+OUTPUT_TAIL_BYTES = 1000
+
+
+class _Job(msgspec.Struct):
+    """The arguments of the child process."""
+
+    directory: bytes
+    request: CheckClasses
+    parent: int
+    reply_fd: int
+
+
+def has_users_code(cluster: ClusterFile) -> bool:
+    """Return whether this host's nodes load anything but the built-in store."""
+    machine = recorded_config(cluster).machine
+    return machine.name != BUILT_IN_MACHINE or bool(machine.objects)
+
+
+class ClassCheck:
+    """A running check. Close it when done."""
+
+    def __init__(self, directory: Path, request: CheckClasses, environ: Mapping[str, str]) -> None:
+        """Start the child with this process's Python. Raises StorageError if the system refuses."""
+        self._timeout_ms = request.timeout_ms
+        with ExitStack() as files, disk_errors(directory):
+            self._reply = files.enter_context(tempfile.TemporaryFile())
+            self._output = files.enter_context(tempfile.TemporaryFile())
+            job = _Job(os.fsencode(directory), request, os.getpid(), self._reply.fileno())
+            self.process = subprocess.Popen(
+                [sys.executable, "-P", "-m", PROGRAM, msgspec.json.encode(job).decode()],
+                stdin=subprocess.DEVNULL,
+                stdout=self._output,
+                stderr=self._output,
+                pass_fds=[job.reply_fd],
+                cwd="/",
+                env=child_environment(environ),
+            )
+            self._files = files.pop_all()
+
+    def result(self) -> ClassesReply | ControlFailure:
+        """Return the child's answer. Call this once the child has ended, or its time is up."""
+        code = self.process.poll()
+        self._reply.seek(0)
+        if code == 0 and (reply := self._reply.read()):
+            found: ClassesReply | ControlFailure
+            found = msgspec.json.decode(reply, type=ClassesReply | ControlFailure)
+            return found
+        if code is None:
+            what = f"importing the classes takes more than {self._timeout_ms} ms"
+        else:
+            how = f"signal {-code}" if code < 0 else f"exit code {code}"
+            what = f"importing the classes ends the process with {how}"
+        size_bytes = self._output.seek(0, os.SEEK_END)
+        self._output.seek(max(0, size_bytes - OUTPUT_TAIL_BYTES))
+        why = self._output.read().decode(errors="replace").strip()
+        advice = 'put what a module does when it runs below: if __name__ == "__main__":'
+        return failure_of(ConfigError(what, why=why, try_=advice))
+
+    def close(self) -> None:
+        """End the child if it still runs. This is idempotent."""
+        self.process.kill()
+        self.process.wait()
+        self._files.close()
+
+
+def _check(directory: Path, request: CheckClasses) -> ClassesReply:
+    from zraft.machine.load import load_machine  # only the child needs these
+    from zraft.machine.object_settings import load_objects
+
+    settings: Machine = recorded_config(read_cluster(directory)).machine
+    load_machine(settings.name, settings.directory)
+    load_objects(settings)
+    return ClassesReply(environment=sys.prefix)
+
+
+def _run_child(job: _Job) -> None:
+    if not end_with_parent(job.parent):
+        return
+    reply: ClassesReply | ControlFailure
+    try:
+        reply = _check(Path(os.fsdecode(job.directory)), job.request)
+    except ZraftError as error:
+        reply = failure_of(error)
+    with open(job.reply_fd, "wb") as file:
+        file.write(msgspec.json.encode(reply))
+    os._exit(0)  # A thread that an import has started must not keep this process alive.
+
+
+if __name__ == "__main__":
+    _run_child(msgspec.json.decode(sys.argv[1], type=_Job))

@@ -1,0 +1,88 @@
+"""Moving a host's nodes into the Python environment of the command that the user has typed.
+
+A supervisor starts nodes with its own Python. So the supervisor is replaced, and each node follows
+at its next start. If the nodes could not run in the new environment, they stay where they are.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+from collections.abc import Mapping
+from importlib.util import find_spec
+from pathlib import Path
+
+from zraft import clock
+from zraft.cluster.checks.gateways import check_gateways
+from zraft.cluster.lifecycle.class_check import ClassCheck, has_users_code
+from zraft.cluster.supervisors.launch import (
+    START_TIMEOUT_MS,
+    LaunchOptions,
+    ensure_supervisor,
+    greet,
+    is_newer,
+    retire,
+)
+from zraft.cluster.supervisors.record import recorded_config
+from zraft.errors import ConfigError
+from zraft.protocol.node import ControlFailure
+from zraft.protocol.supervisor import CheckClasses, HelloReply
+from zraft.topology.paths import ClusterFile
+from zraft.transport.control import ControlSockets
+
+
+def is_elsewhere(hello: HelloReply) -> bool:
+    """Return whether a supervisor of this host runs in another environment than this process."""
+    return os.path.realpath(hello.environment or sys.prefix) != os.path.realpath(sys.prefix)
+
+
+def move_here(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> str:
+    """Replace a supervisor from another environment. Return what the user should know, if any.
+
+    Raises:
+        SupervisorError: it does not retire, or no other one starts (exit 75).
+    """
+    directory = Path(os.path.realpath(link))
+    with ControlSockets(directory) as sockets:
+        found = greet(sockets, directory)
+        if found is None or found.hello is None or not is_elsewhere(found.hello):
+            return ""
+        old = found.hello.environment
+        obstacle = _why_kept(found.hello) or _why_unfit(directory, cluster, environ)
+        if obstacle:
+            return f"this host's nodes stay in {old}, not in {sys.prefix}: {obstacle}"
+        retire(sockets, found, clock.now_ms() + START_TIMEOUT_MS)
+        ensure_supervisor(sockets, LaunchOptions(link), environ)
+    return f"this host's nodes now start in {sys.prefix}; keep {old} until all have restarted"
+
+
+def _why_kept(hello: HelloReply) -> str:
+    """Return why this command must not replace a supervisor; empty if it may."""
+    if hello.is_service:
+        return "a service runs them; point it to the new environment, and reload it"
+    if hello.foreground:
+        return "they end with the program that started them"
+    return f"it has the newer zraft {hello.version}" if is_newer(hello) else ""
+
+
+def _why_unfit(directory: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> str:
+    """Return what this environment lacks to run the host; empty if nothing."""
+    if cluster.http not in {"", "off"} and find_spec("uvicorn") is None:
+        return "this zraft was installed without its web part"
+    if cluster.etcd_listen:
+        try:
+            check_gateways(cluster, recorded_config(cluster))
+        except ConfigError as error:
+            return error.what
+    if not has_users_code(cluster):
+        return ""
+    request = CheckClasses()
+    with contextlib.closing(ClassCheck(directory, request, environ)) as check:
+        with contextlib.suppress(subprocess.TimeoutExpired):  # the result says so
+            check.process.wait(request.timeout_ms / 1000)
+        reply = check.result()
+    if isinstance(reply, ControlFailure):
+        return f"{reply.message} ({reply.why})" if reply.why else reply.message
+    return ""
