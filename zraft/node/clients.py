@@ -51,7 +51,7 @@ from zraft.errors import DecodeError, VersionError
 from zraft.faults import crashpoints
 from zraft.faults.links import LinkFaultSet
 from zraft.node.discovery.access import NodeAccess
-from zraft.node.server.ports import ForwardBatch, RequestBatch
+from zraft.node.server.ports import ForwardBatch, KeyedClient, RequestBatch
 from zraft.protocol.client import FLAG_BITS, USER_SHIFT, Code, Consistency, Flag, Reply, Request
 from zraft.protocol.wire import (
     MAX_CLIENT_FRAME_BYTES,
@@ -85,6 +85,7 @@ _MORE_FOLLOWS = int(zmq.NOBLOCK | zmq.SNDMORE)  # `send_multipart` would compute
 
 _NOBLOCK = int(zmq.NOBLOCK)
 _USERS, _FORBIDDEN = int(Flag.USERS), int(Flag.FORBIDDEN)
+_NEEDS_KEY = int(Flag.WAIT)  # see `KeyedClient`
 _HOST, _READER, _USER = Role.HOST, Role.READER, Role.USER  # looking up a member of an enum is slow
 _body_of, _flags_of = attrgetter("body"), attrgetter("flags")
 
@@ -270,9 +271,14 @@ class ClientSockets:
         if cluster not in self._clusters:
             self._garbage.count("client", "cluster")
             return None
-        if role is not _HOST:
-            requests = self._limited(requests, role, key)
-        return new_record(RequestBatch, (parts[0], requests))
+        if role is _HOST:
+            return new_record(RequestBatch, (parts[0], requests))
+        client = parts[0]
+        requests = self._limited(requests, role, key)
+        if any(map(_NEEDS_KEY.__and__, map(_flags_of, requests))):
+            client = KeyedClient(client)
+            client.key = key
+        return new_record(RequestBatch, (client, requests))
 
     def _limited(self, requests: list[Request], role: Role | None, key: bytes) -> list[Request]:
         """Return requests with the flags that their key gives them. Only a host may name a user."""

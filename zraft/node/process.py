@@ -24,7 +24,7 @@ import random
 import secrets
 import signal
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -142,6 +142,7 @@ class RecoveredNode(NamedTuple):
     raft: Raft
     marker: Marker
     promises: PromiseFile
+    user_changes: Sequence[tuple[int, bytes]]  # see `Released`
 
 
 class PeerSide(NamedTuple):
@@ -359,7 +360,9 @@ class NodeProcess:
             incarnation=self.incarnation,
             earlier_promise_ms=promises.earlier_ms,
         )
-        return RecoveredNode(storage, store, raft, marker, promises)
+        return RecoveredNode(
+            storage, store, raft, marker, promises, recovered.released.user_changes
+        )
 
     # 6: the state machine, the other sockets, and the parts that use them
 
@@ -621,6 +624,7 @@ class NodeProcess:
         self._stack.callback(server.replica.close)
         server.routing.trace = RequestTrace(telemetry, self.plan.name_of, clock.now_ms)
         server.routing.witnessed.process_id = this_process
+        server.routing.user_changes.add_released(durable.user_changes)
         self._stack.callback(server.snapshots.sending.close)
         telemetry.context = lambda: self._event_context(server)
         return server

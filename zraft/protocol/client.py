@@ -177,12 +177,17 @@ def with_request_ids(replies: Iterable[Reply], request_ids: Iterable[int]) -> li
     return [*map(new_record, repeat(Reply), fields)]
 
 
-class Part(msgspec.Struct, frozen=True, array_like=True):
-    """One reply to a subscription. Parts are numbered from 1, so that a client detects a gap."""
+class Part(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """One reply to a subscription. Parts are numbered from 1, so that a client detects a gap.
+
+    `rights_digest` changes with the node's users and access keys, and is 0 while it has had none.
+    A gateway shares a subscription between callers, and checks them again whenever this changes.
+    """
 
     number: Natural
     is_last: bool
     body: bytes
+    rights_digest: Natural = 0
 
 
 class KeepAlive(msgspec.Struct, frozen=True, array_like=True):

@@ -534,6 +534,8 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     strangers: list[str] = []  # IP addresses from which an unknown key keeps trying to connect
     auth_version: int = 0  # how often users or roles have changed
     auth_enabled: bool = False  # etcd's calls need credentials at every gateway
+    auth_outdated: bool | None = None  # the log may have replaced those rights; None before 0.8.0
+    rights_digest: int = 0  # changes with the users and the access keys; 0 before 0.8.0
     hold: HoldStatus | None = None  # None unless the commands of the user's code are held
     grown_timeouts: GrownTimeouts | None = None
 

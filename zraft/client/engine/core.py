@@ -94,6 +94,8 @@ class ClientCore:
         self.nodes = NodeTable(members, rng)
         self.unanswered = 0
         """How many requests have failed because the cluster could not serve them."""
+        self.rights_digest = 0
+        """That of the latest reply to a subscription; see `Part`."""
         self.cluster = cluster
         self.counters: Counter[str] = Counter()
         self.witnesses = Witnesses(self.nodes, self._new_id, self.counters)
@@ -604,6 +606,7 @@ class ClientCore:
         if part.number != subscription.received + 1:  # the node dropped one: our socket was full
             self._delay(pending, now_ms)
             return
+        self.rights_digest = part.rights_digest
         subscription.progress = None
         subscription.received += 1
         answer = reply._replace(code=_OK, body=part.body)

@@ -128,6 +128,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         removed=raft.is_removed,
         auth_version=server.replica.users.version,
         auth_enabled=server.replica.users.is_enabled,
+        auth_outdated=server.routing.user_changes.affect_gateway(),
+        rights_digest=server.replica.rights_digest,
         sessions=len(server.replica.sessions),
         level=server.replica.level.number,
         newest_level=state.settings.level,

@@ -31,6 +31,15 @@ class ForwardPort(Protocol):
         ...
 
 
+class KeyedClient(bytes):
+    """The identity of a client, with the access key of its connection.
+
+    The key is checked when a frame arrives. A watch outlasts that moment, so it keeps the key.
+    """
+
+    key: bytes
+
+
 class RequestBatch(NamedTuple):
     """The requests of one frame, and their sender: the identity that the ROUTER assigned."""
 

@@ -94,6 +94,7 @@ class RequestRouter:
         self._me = raft.state.me
         self._replica = replica
         self._users = UserChecks(raft, replica)
+        self.user_changes = self._users.unapplied
         self._levels = levels
         self._renewals = renewals
         self._replies = replies
@@ -242,7 +243,10 @@ class RequestRouter:
             return False
         if request.flags & _WAIT:
             may_wait = request.consistency == Consistency.LINEARIZABLE
-            if not is_watched_query(request) and self._watch(ticket, is_final=not may_wait):
+            must_wait = is_watched_query(request) or (
+                request.flags >= _USERS and self._users.is_outdated(request)
+            )
+            if not must_wait and self._watch(ticket, is_final=not may_wait):
                 return False
             ticket.deadline_ms = max(ticket.deadline_ms, now_ms + MIN_READ_MS)
         self._admission.enter(ticket)
@@ -266,6 +270,8 @@ class RequestRouter:
         if request.consistency == _STALE and self.reading.is_recent(request, now_ms):
             if not self._levels.settled and self._levels.is_early_query(request):
                 return False
+            if request.flags >= _USERS and self._users.is_outdated(request):
+                return False
             if self._replica.durables is not None and self._replica.awaits_files(request.body):
                 return False  # a read index is past all that the files have
             self._raft.on_client(now_ms)
@@ -280,10 +286,10 @@ class RequestRouter:
 
     def _watch(self, ticket: Ticket, *, is_final: bool = True) -> bool:
         """Register or refuse a watch or a watched query. For `is_final`, see `_query`."""
-        if refusal := self._users.admit_watch(ticket.request):
+        if refusal := self._users.admit_watch(ticket):
             if not is_final:
                 return False
-            self.outcomes.answer(ticket, Code.INVALID, refusal, index=self._replica.applied.index)
+            self.outcomes.answer(ticket, *refusal, index=self._replica.applied.index)
             return True
         ticket.deadline_ms = min(ticket.deadline_ms, ticket.taken_ms + ticket.request.deadline_ms)
         (self._watch_query if is_watched_query(ticket.request) else self._watch_keys)(ticket)
@@ -596,7 +602,8 @@ class RequestRouter:
         if self._users.has_news:
             for ticket, refusal in self._users.revoked([*watching.waiting(), *queries.pending]):
                 self.outcomes.finish(ticket)
-                self.outcomes.answer(ticket, Code.INVALID, refusal, index=index)
+                self.outcomes.answer(ticket, *refusal, index=index)
+            watching.note_rights(self._users.rights_digest)
         answers, has_more = [], False
         if watching:
             answers = watching.answers(now_ms, self.reading.proven_ms, clock_ns)

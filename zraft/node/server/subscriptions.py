@@ -39,6 +39,8 @@ class Subscriptions:
     """The watches that are subscriptions. `WatchRegistry` has their positions."""
 
     def __init__(self) -> None:
+        self.rights_digest = 0
+        """What the next parts say of the users and access keys; see `Part`."""
         self._sent: dict[Ticket, _Sent] = {}
         self._connections: dict[bytes, _Connection] = {}
         self._kept_until_ms: dict[bytes, int] = {}  # by connection, the earliest first
@@ -76,7 +78,7 @@ class Subscriptions:
         sent.parts += 1
         sent.size_bytes += len(body)
         is_spent = sent.parts >= MAX_PARTS or sent.size_bytes >= MAX_PARTS_BYTES
-        return Part(sent.parts, is_spent or is_expired, body)
+        return Part(sent.parts, is_spent or is_expired, body, self.rights_digest)
 
     def parts_sent(self, ticket: Ticket) -> int:
         """Return how many replies a subscription has had."""

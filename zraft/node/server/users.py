@@ -1,29 +1,34 @@
 """What a node does about the user of a request, outside the log (docs/adr/0036).
 
 A write is checked when it is applied, so its entry names the user. A read is checked against the
-state that answers it. A watch is checked when it begins, and whenever its user's rights change.
+state that answers it. A watch is checked when it begins, and whenever users or access keys change.
+
+While the log holds a change of users that is not applied, the table is outdated. Stale reads and
+new watches then wait for a read index, as linearizable reads do.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from zraft.core.model import EntryType
 from zraft.core.raft import Raft
 from zraft.errors import DecodeError
 from zraft.machine.levels import WITH_USERS
 from zraft.machine.replica import Replica
 from zraft.machine.rights.ranges import Rights
+from zraft.node.server.ports import KeyedClient
 from zraft.node.server.tickets import Ticket
+from zraft.node.server.user_changes import UnappliedChanges
 from zraft.protocol.client import ANONYMOUS, Code, Consistency, Flag, Request
-from zraft.protocol.entries import type_of
 from zraft.protocol.watched_queries import decode_watched_query
 
 BELOW_LEVEL = f"users need level {WITH_USERS}: not all members run a version that knows them"
+KEY_REVOKED = b"the access key of this connection was revoked"
+
+Refusal = tuple[Code, bytes]
 
 _USERS, _QUERY, _KEEP_ALIVE = int(Flag.USERS), int(Flag.QUERY), int(Flag.KEEP_ALIVE)
 _SEVERAL = Rights(())  # of no user, so it counts as changed
-_CHANGE = int(EntryType.USERS)
 
 
 def is_watched_query(request: Request) -> bool:
@@ -35,13 +40,15 @@ class UserChecks:
     """Serves `RequestRouter` for the requests that name a user, or that are about users."""
 
     def __init__(self, raft: Raft, replica: Replica) -> None:
+        self.unapplied = UnappliedChanges(raft.state.log, replica)
+        self.rights_digest = 0
+        """Of the users and the access keys, when `revoked` last looked."""
         self._raft = raft
         self._replica = replica
         self._guard = replica.guard
         self._changed_at = 0  # no later entry of this leader's log changes users
         self._term = 0  # for which that holds
         self._watchers: dict[int, Rights | None] = {}  # what their watches were checked against
-        self._version = 0  # of the table, when `revoked` last looked
 
     # Writes
 
@@ -70,17 +77,18 @@ class UserChecks:
     def _is_table_final(self) -> bool:
         """Return whether this leader's next entry will find the table as it is now."""
         if self._term != self._raft.term:
-            self._term, self._changed_at = self._raft.term, self._last_change()
+            self._term = self._raft.term
+            self._changed_at = self._raft.last_id.index if self.unapplied.affect_users() else 0
         return self._replica.applied.index >= self._changed_at
 
-    def _last_change(self) -> int:
-        """Search the unapplied entries for a change. Any that is not in memory counts as one."""
-        log = self._raft.state.log
-        floor = max(self._replica.applied.index, log.released_index, log.compacted.index)
-        indices = range(log.last_index, floor, -1)
-        return next((at for at in indices if type_of(log.payload(at)) == _CHANGE), floor)
-
     # Reads and watches
+
+    def is_outdated(self, request: Request) -> bool:
+        """Return whether the log may have replaced the rights of a request's user."""
+        user = request.user
+        if user == ANONYMOUS:
+            return self.unapplied.affect_anonymous()
+        return user != 0 and self.unapplied.affect_users()
 
     def query(self, request: Request) -> tuple[Code, bytes]:
         """Answer or refuse a read."""
@@ -90,8 +98,18 @@ class UserChecks:
             return Code.INVALID, refusal
         return self._replica.query(request.body)
 
-    def admit_watch(self, request: Request) -> bytes:
+    def admit_watch(self, ticket: Ticket) -> Refusal | None:
         """Return why a request may not wait for changes. If it may, `revoked` follows its user."""
+        if self._has_revoked_key(ticket):
+            return Code.UNAVAILABLE, KEY_REVOKED
+        refusal = self._watch_refusal(ticket.request)
+        return (Code.INVALID, refusal) if refusal else None
+
+    def _has_revoked_key(self, ticket: Ticket) -> bool:
+        client = ticket.client
+        return type(client) is KeyedClient and self._replica.keys.is_revoked(client.key)
+
+    def _watch_refusal(self, request: Request) -> bytes:
         user, query = request.user, request.body
         if not user:
             return b""
@@ -112,14 +130,18 @@ class UserChecks:
     @property
     def has_news(self) -> bool:
         """Whether to call `revoked`, before any watch gets another reply."""
-        return self._guard.table.version != self._version
+        return self._replica.rights_digest != self.rights_digest
 
-    def revoked(self, watches: Iterable[Ticket]) -> list[tuple[Ticket, bytes]]:
+    def revoked(self, watches: Iterable[Ticket]) -> list[tuple[Ticket, Refusal]]:
         """Return the watches that have lost their right, each with its refusal."""
         table = self._guard.table
-        self._version = table.version
+        self.rights_digest = self._replica.rights_digest
         changed = {user for user, old in self._watchers.items() if table.rights_of(user) is not old}
         for user in changed:
             del self._watchers[user]
-        suspects = [one for one in watches if one.request.user in changed] if changed else []
-        return [(one, why) for one in suspects if (why := self.admit_watch(one.request))]
+        suspects = [
+            watch
+            for watch in watches
+            if watch.request.user in changed or self._has_revoked_key(watch)
+        ]
+        return [(watch, refusal) for watch in suspects if (refusal := self.admit_watch(watch))]

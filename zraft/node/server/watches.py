@@ -101,6 +101,10 @@ class WatchRegistry:
         self._asked_ms = now_ms
         return True
 
+    def note_rights(self, digest: int) -> None:
+        """Tell subscriptions from now on of these users and access keys; see `Part`."""
+        self._subscriptions.rights_digest = digest
+
     # Registration
 
     def add(self, ticket: Ticket) -> None:

@@ -4,15 +4,18 @@ import pytest
 
 from tests.support.server_bench import ServerBench
 from tests.support.users import ENABLE, tenant, under
-from zraft.core.model import Settings
+from zraft.core.model import Command, EntryType, Settings
+from zraft.machine.access import RevokeKey
 from zraft.machine.kv import commands as kv
 from zraft.machine.rights import messages as m
 from zraft.machine.rights.refusals import NO_RIGHT, NO_USER
 from zraft.machine.session_ops import SessionOp, encode_op
-from zraft.node.server.ports import Limits
-from zraft.protocol.client import ANONYMOUS, Code, Consistency, Flag, as_user
+from zraft.node.server.ports import KeyedClient, Limits
+from zraft.node.server.users import KEY_REVOKED
+from zraft.protocol.client import ANONYMOUS, Code, Consistency, Flag, Request, as_user
 from zraft.protocol.entries import pack, unpack
 from zraft.protocol.watched_queries import WatchedQuery, decode_query_news
+from zraft.protocol.wire import decode_part
 
 APP, OTHER = as_user(2), as_user(4)
 PUT, GET, WATCH = (
@@ -183,3 +186,94 @@ def test_users_wait_for_the_level():
     asked = *change(bench, m.AddUser("app")), bench.request(bench.leader(), PUT, flags=APP)
     assert all("users need level 7" in text for text in refusals(bench, *asked))
     assert refusals(bench, bench.request(1, PUT, flags=as_user(ANONYMOUS))) == [""]
+
+
+# A table that the node's own log has replaced
+
+ANYONE = as_user(ANONYMOUS)
+
+
+def back_alone(before, after):
+    """Return a bench and its only live node, with a snapshot between two lists of changes."""
+    bench = started()
+    change(bench, *before)
+    bench.request(bench.leader(), PUT)
+    bench.run_for(60)
+    node = bench.follower()
+    bench.servers[node].snapshots.request()
+    bench.run_for(200)
+    change(bench, *after)
+    bench.run_for(60)
+    bench.down = {*bench.ids} - {node}
+    bench.restart(node)
+    return bench, node
+
+
+def stale_codes(bench, node, *callers):
+    asked = [bench.request(node, GET, consistency=Consistency.STALE, flags=who) for who in callers]
+    bench.run_for(700)
+    return [bench.only_answer(request).code for request in asked]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "serves_users", "serves_anonymous"),
+    [
+        ((), (), True, True),
+        ((), (m.DeleteRole("other"),), False, True),
+        ((), ENABLE, False, False),
+        (ENABLE[:2], ENABLE[2:], False, False),
+        ((), ENABLE[2:], False, True),  # without root, it was refused
+        (ENABLE, (), True, False),
+    ],
+)
+def test_a_node_that_is_back_alone_serves_no_replaced_right(
+    before, after, serves_users, serves_anonymous
+):
+    bench, node = back_alone(before, after)
+    expected = [
+        Code.OK if is_served else Code.UNAVAILABLE
+        for is_served in (True, serves_users, serves_anonymous)
+    ]
+    assert stale_codes(bench, node, Flag.NONE, APP, ANYONE) == expected
+    watches = [
+        bench.request(node, WATCH, consistency=READ, flags=who | Flag.WAIT)
+        for who in (Flag.NONE, APP, ANYONE)
+    ]
+    bench.run_for(700)
+    assert [bench.only_answer(watch).code for watch in watches] == expected
+
+
+def test_a_read_that_waits_for_the_log_gets_the_rights_that_follow():
+    bench, node = back_alone((), (m.DeleteRole("app"), m.GrantRights("other", (under(b"a"),))))
+    asked = [
+        bench.request(node, GET, consistency=Consistency.STALE, flags=who) for who in (APP, OTHER)
+    ]
+    bench.down = set()
+    assert refusals(bench, *asked) == [NO_RIGHT, ""]
+
+
+def test_a_change_counts_from_its_append_until_a_leader_replaces_it():
+    bench = started()
+    old = bench.leader()
+    change(bench, m.DeleteRole("app"))
+    bench.cut = {old}
+    assert stale_codes(bench, old, APP, ANYONE) == [Code.UNAVAILABLE, Code.OK]
+    bench.cut = set()
+    bench.run_for(200)
+    bench.cut = {old}
+    assert stale_codes(bench, old, APP) == [Code.OK]
+
+
+def test_a_revoked_access_key_ends_its_watch_before_the_next_event():
+    bench, keys = started(1), [bytes([number]) * 32 for number in (1, 2)]
+    server = bench.servers[1]
+    for number, key in enumerate(keys, 1000):
+        client = KeyedClient(b"%d" % number)
+        client.key = key
+        watch = Request(number, 0, 0, 0, 5000, READ, Flag.WAIT | Flag.SUBSCRIBE, WATCH)
+        server.on_requests(client, [watch], now_ms=bench.now_ms)
+    server.raft.propose([Command(pack(RevokeKey(keys[0])), EntryType.ACCESS)], now_ms=bench.now_ms)
+    bench.request(1, PUT)
+    bench.settle()
+    assert bench.only_answer(1000).body == KEY_REVOKED
+    assert decode_part(bench.only_answer(1001).body).rights_digest == server.replica.rights_digest

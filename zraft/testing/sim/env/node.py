@@ -226,6 +226,7 @@ class SimNode:
             self.storage, storage.before_read = storage, self._before_read
             self.raft = make_core(self, recovered)
             self.server = make_server(self, self.raft, storage, store)  # a durable machine writes
+            self.server.routing.user_changes.add_released(recovered.released.user_changes)
         except Stopped:
             self._reach("crash_in_start")
             self._die(power=self.crash_trigger.power, how="in start")
