@@ -17,7 +17,7 @@ from tests.etcd.test_certificates_over_ipc import port  # noqa: F401
 from tests.etcd.users import PASSWORD, add_tenant, enable, grant, log_in, prefix_of, revoke
 from tests.support.etcd_server import etcd
 from zraft.etcd.access.auth import AUTH_FAILED, NOT_ENABLED
-from zraft.etcd.rpc.errors import INVALID_TOKEN, PERMISSION_DENIED, USER_EMPTY
+from zraft.etcd.rpc.errors import INVALID_TOKEN, LOG_IN_AGAIN, PERMISSION_DENIED, USER_EMPTY
 from zraft.etcd.rpc.messages import pb
 from zraft.etcd.services.watch import DENIED
 from zraft.topology.passwords import hash_password
@@ -82,6 +82,22 @@ def test_a_revocation_ends_the_watches_that_it_concerns_and_no_other(root, app):
         assert response.watch_id == kept.watch_id
 
 
+def test_no_stream_gets_a_value_that_was_written_after_its_revocation(root, app):
+    put = pb.PutRequest(key=b"/news/1", value=b"known")
+    news = {"key": b"/news/", "range_end": b"/news0"}
+    for _ in range(5):
+        grant(root, "app", "READ", **news)
+        root.call(put)
+        create(watch := app.watch(), **news)
+        observer = app.open("/v3electionpb.Election/Observe", pb.LeaderResponse)
+        observer.send(pb.LeaderRequest(name=b"/news"), is_last=True)
+        assert observer.receive().kv.value == b"known"
+        revoke(root, "app", **news)
+        root.call(pb.PutRequest(key=put.key, value=b"secret"))
+        assert watch.receive().cancel_reason == DENIED
+        assert status_of(observer.receive) == NESTED_DENIAL
+
+
 def test_a_revocation_ends_waiting_calls_and_takes_them_out_of_the_queue(root, app):
     def queued(count):
         found = root.call(pb.RangeRequest(**prefix_of("app"))).count
@@ -111,7 +127,8 @@ def test_a_token_works_at_each_gateway_until_its_own_password_changes(shared, ro
         assert status_of(app.call, get, token=wrong) == INVALID_TOKEN
     hashed = base64.b64encode(hash_password(b"new"))
     root.call(pb.AuthUserChangePasswordRequest(name="app", hashedPassword=hashed))
-    assert status_of(app.call, get) == status_of(stream.receive) == INVALID_TOKEN
+    assert status_of(app.call, get) == status_of(app.watch().receive) == INVALID_TOKEN
+    assert status_of(stream.receive) == LOG_IN_AGAIN
     assert status_of(log_in, app, "app") == AUTH_FAILED
     assert post(shared["n2"], "auth/authenticate", {"name": "app", "password": "new"})[0] == 200
 
@@ -188,7 +205,8 @@ def test_the_flag_holds_at_the_other_gateway_at_once(shared, root):
             assert status_of(root.call, put) == INVALID_TOKEN
             log_in(root, "root")
             assert status_of(anyone.call, put, **root.metadata) is None
-            assert status_of(stream.receive) == USER_EMPTY
+            assert status_of(stream.receive) == LOG_IN_AGAIN
+            assert status_of(anyone.watch().receive) == USER_EMPTY
 
 
 @pytest.mark.needs("openssl")

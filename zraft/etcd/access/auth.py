@@ -26,6 +26,7 @@ from zraft.cluster.provision.etcd_credentials import (
 )
 from zraft.core.records import new_record
 from zraft.etcd.access.logins import TOKEN, Logins
+from zraft.etcd.access.long_calls import LongCalls
 from zraft.etcd.http.connection import Connection, Exchange
 from zraft.etcd.methods import AUTH_SERVICE, Access, Method
 from zraft.etcd.rpc.call import Call
@@ -43,6 +44,7 @@ from zraft.etcd.rpc.errors import (
 from zraft.etcd.rpc.limits import Limits
 from zraft.etcd.rpc.messages import ONEOF, Message, pb
 from zraft.etcd.store.monitor import NodeMonitor
+from zraft.etcd.store.users import RETRY_S, Users, is_outdated
 from zraft.etcd.wire.grpc import metadata_of
 from zraft.machine.rights.messages import ROOT
 from zraft.protocol.client import ANONYMOUS
@@ -128,7 +130,7 @@ class Authenticator:
         self._logins = logins
         if logins is not None:
             logins.users.on_change = self._on_users
-        self._changed = asyncio.Event()  # set at the next change of either table
+        self.long_calls = LongCalls(monitor, self._read_tables)
         self._monitor = monitor
         self._limits = limits
         self._is_ipc = is_ipc
@@ -143,11 +145,7 @@ class Authenticator:
         self._logins.forget_ended()
         self.is_required = self._is_protected or self._logins.users.state.is_enabled
         self._wanted.set()
-        self._announce()
-
-    def _announce(self) -> None:
-        self._changed.set()
-        self._changed = asyncio.Event()
+        self.long_calls.on_change()
 
     async def run(self) -> NoReturn:
         """Keep the copy up to date, until cancelled. If the node is silent, the last one holds."""
@@ -159,7 +157,7 @@ class Authenticator:
             try:
                 if (access := await self._read_table()) != self._access:
                     self._access = access
-                    self._announce()
+                    self.long_calls.on_change()
                 self._is_current = True
             except RpcError:
                 self._is_current = False
@@ -185,21 +183,32 @@ class Authenticator:
             by_prefix[prefix] = min(access, by_prefix.get(prefix, access))
         return rows | by_prefix
 
+    async def _read_tables(self) -> None:
+        """Bring both copies up to what the node has now; RpcError."""
+        if self._logins is not None:
+            await self._logins.users.read_table()
+        if self.is_required and not self._is_replaying:  # until then, no row admits a call
+            self._wanted.set()
+            await self._next_read.wait()
+            if not self._is_current:
+                raise RpcError(*TIMED_OUT)
+
     async def admit(self, exchange: Exchange, method: Method, call: Call) -> Credential | None:
         """Check a call before its request is read; return its credential if it needs one."""
-        if method is self.method and self.is_required:
+        if method is self.method and self.is_required and not self._has_users:
             await self._wait_for_table(call)
         if method.access is Access.PUBLIC:
             return None
         credential = _credential_of(exchange.connection, exchange.headers)
-        if self._is_replaying and self.is_required:
-            # Operators need Status most without a leader, and it tells no more than /metrics.
-            if method.request_type is pb.StatusRequest and exchange.connection.certificate:
-                return None
-            await self._wait_for_table(call)
+        if method.request_type is pb.StatusRequest and await self._is_status_open(credential):
+            return None
         needed = Access.READ if _is_txn(method) else method.access
+        if self._is_replaying and self.is_required and not credential.token:
+            await self._wait_for_table(call)
         if self._logins is not None and self._is_in_doubt(credential, needed, method):
-            await self._logins.users.catch_up(call)
+            await self._settle_doubt(self._logins.users, call, credential, needed, method)
+            if self._is_replaying and self.is_required and not credential.token:
+                await self._wait_for_table(call)  # authentication has turned out to be enabled
         try:
             caller = await self._verify(exchange.connection, credential)
         except RpcError as error:
@@ -213,16 +222,50 @@ class Authenticator:
         call.user = caller.user
         return credential
 
+    @property
+    def _has_users(self) -> bool:
+        return self._logins is not None and self._logins.users.state.version > 0
+
+    async def _is_status_open(self, credential: Credential) -> bool:
+        """Return whether a call of Status is served although its credential cannot be checked yet.
+
+        Operators need Status most without a leader, and it tells no more than /metrics.
+        """
+        if credential.common_name is not None and self._is_replaying and self.is_required:
+            return True
+        if self._logins is None or not (credential.token or credential.common_name):
+            return False
+        is_trusted = credential.common_name is not None or not self._is_protected
+        return is_trusted and is_outdated(await self._monitor.status())
+
     def _is_in_doubt(self, credential: Credential, needed: Access, method: Method) -> bool:
         """Return whether a change of the users that the copy lacks could decide about a call."""
         caller = self._find(credential)
         if caller is None:
             return bool(credential.token or credential.common_name) or not self._is_protected
-        is_checked_by_node = needed < Access.ADMIN or method.name.startswith(AUTH_SERVICE)
-        if caller.user == ANONYMOUS and method.request_type is pb.SnapshotRequest:
-            is_checked_by_node = True  # by its first read, which works without a quorum too
-        is_safe = is_checked_by_node and caller.access >= needed
-        return caller.user != 0 and (not is_safe or self._may_be_user(caller, credential))
+        if not caller.user:
+            return False
+        if caller.access < needed or not _is_checked_later(caller, needed, method):
+            return True
+        # A stream that begins with an ended token is refused. Later, it is told to log in again.
+        return self._may_be_user(caller, credential) or bool(method.streaming and self._has_users)
+
+    async def _settle_doubt(
+        self, users: Users, call: Call, credential: Credential, needed: Access, method: Method
+    ) -> None:
+        """Bring the copy of the users as far as the decision about a call needs it; RpcError."""
+        if await users.try_to_catch_up(call):
+            return
+        caller = self._find(credential)
+        if caller is None and credential.keys:  # it may be a row's, which needs no leader
+            await self._wait_for_table(call)
+            self._wanted.set()
+            await self._next_read.wait()
+            caller = self._find(credential)
+        if caller is None or (caller.user and caller.access < needed):
+            await users.prepare_refusal(call)
+        elif caller.user and not _is_checked_later(caller, needed, method):
+            await users.catch_up(call)
 
     def _may_be_user(self, caller: Caller, credential: Credential) -> bool:
         """Return whether an anonymous caller is a user, if authentication was just enabled."""
@@ -264,11 +307,32 @@ class Authenticator:
         if self._logins is not None and credential.keys[0] not in self._access:
             if connection.failed_logins.count >= self._limits.failed_logins_per_s:
                 raise RpcError(*TOO_MANY_REQUESTS)
-            await self._logins.users.catch_up(call)
-            if self.is_required and self._logins.users.by_name:
-                call.user = await self._logins.verify(call, request.name, request.password.encode())
+            users = self._logins.users
+            is_current = await users.try_to_catch_up(call)
+            call.user = await self._verify_password(self._logins, call, request)
+            if not (call.user or is_current) and self.is_required:
+                await self._wait_for_table(call)
+                if credential.keys[0] not in self._access:
+                    version = users.state.version
+                    await users.prepare_refusal(call)
+                    if users.state.version > version:
+                        call.user = await self._verify_password(self._logins, call, request)
         if not call.user:
+            if self.is_required:
+                await self._wait_for_table(call)
             await self._verify(connection, credential)
+
+    async def _verify_password(self, logins: Logins, call: Call, request: Message) -> int:
+        """Return the id of a login's password; 0 if the login is no user's."""
+        while self.is_required and logins.users.by_name:
+            password_id = await logins.verify(call, request.name, request.password.encode())
+            if not password_id:
+                break
+            # The hash takes a while. If the password was set again meanwhile, its id has ended.
+            await logins.users.read_table()
+            if password_id in logins.users.by_id:
+                return password_id
+        return 0
 
     async def admit_scrape(self, exchange: Exchange) -> None:
         """Raise RpcError unless a request has a credential, or any certificate of the CA."""
@@ -294,12 +358,19 @@ class Authenticator:
     ) -> NoReturn:
         """Raise RpcError once a long call lacks this access, and tell it of its changing rights."""
         while True:
-            changed = self._changed
+            changed, generation = self.long_calls.changed, self.long_calls.generation
             call.user = self._require(credential, needed).user
             if self._logins is not None:
-                rights = await self._logins.users.rights_of(call.user)
+                try:
+                    rights = await self._logins.users.rights_of(call.user)
+                except RpcError as error:
+                    if error.code not in {Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED}:
+                        raise
+                    await asyncio.sleep(RETRY_S)  # the call gets no new data meanwhile
+                    continue
                 if call.on_rights is not None:
                     call.on_rights(rights)
+            self.long_calls.note_checked(call, generation)
             await changed.wait()
 
     async def _authenticate(self, call: Call, request: Message) -> Message:
@@ -384,6 +455,13 @@ def _credential_of(connection: Connection, headers: Mapping[bytes, bytes]) -> Cr
 def _certified(certificate: bytes, common_name: str) -> Credential:
     by_name = (name_prefix(common_name),) if common_name else ()
     return Credential((certificate_key(certificate), *by_name), PERMISSION_DENIED, b"", common_name)
+
+
+def _is_checked_later(caller: Caller, needed: Access, method: Method) -> bool:
+    """Return whether a call that is admitted by an old copy of the users is still refused."""
+    if caller.user == ANONYMOUS and method.request_type is pb.SnapshotRequest:
+        return True  # its first read names the caller, and works without a quorum too
+    return needed < Access.ADMIN or method.name.startswith(AUTH_SERVICE)
 
 
 def _is_txn(method: Method) -> bool:

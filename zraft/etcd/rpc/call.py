@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from math import inf
 from typing import Protocol
 
@@ -26,6 +26,7 @@ class Call:
         "_budget",
         "_deadline_ms",
         "_held_bytes",
+        "confirm_rights",
         "dialed",
         "ends_ms",
         "on_rights",
@@ -42,6 +43,8 @@ class Call:
         """The id that nodes check its requests against; 0: they check nothing."""
         self.on_rights: Callable[[Rights], None] | None = None
         """Gets a long call's rights when they may have changed. It may raise RpcError."""
+        self.confirm_rights: Callable[[int], Awaitable[None]] | None = None
+        """Ends a long call if it had lost its rights by a revision. For unchecked data."""
         self.dialed: tuple[str, int] | None = None
         """The host and port at which the client reached this gateway; only for MemberList."""
         self._budget = budget

@@ -97,6 +97,12 @@ USER_EMPTY = Code.INVALID_ARGUMENT, "etcdserver: user name is empty"
 INVALID_TOKEN = Code.UNAUTHENTICATED, "etcdserver: invalid auth token"
 PERMISSION_DENIED = Code.PERMISSION_DENIED, "etcdserver: permission denied"
 
+# Go's client gives up a watch after `NO_LEADER`, `USER_EMPTY` and `INVALID_TOKEN`. After these two,
+# it logs in again and resumes.
+NOT_READY = Code.UNAVAILABLE, "zraft: this node has not caught up yet; try again"
+LOG_IN_AGAIN = Code.UNAVAILABLE, "zraft: the credentials of this stream have ended; log in again"
+LOGGED_OUT = frozenset({USER_EMPTY, INVALID_TOKEN})
+
 _WITH_ETCDS_TEXT = {
     Code.INVALID_ARGUMENT: (of_users.USER_EMPTY, of_users.ROLE_EMPTY, of_users.LOCKS_OUT),
     Code.FAILED_PRECONDITION: (

@@ -7,7 +7,7 @@ import ipaddress
 import re
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 
 from zraft.errors import ZraftError
@@ -18,7 +18,17 @@ from zraft.etcd.intercept.intercepting import Interception
 from zraft.etcd.methods import Access, Method, unimplemented
 from zraft.etcd.routes.call_counts import CANCELED, OK, CallCounts, make_counts
 from zraft.etcd.rpc.call import Call, Stream
-from zraft.etcd.rpc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS, Code, RpcError, translate
+from zraft.etcd.rpc.errors import (
+    LOG_IN_AGAIN,
+    LOGGED_OUT,
+    NO_LEADER,
+    NOT_READY,
+    TIMED_OUT,
+    TOO_MANY_REQUESTS,
+    Code,
+    RpcError,
+    translate,
+)
 from zraft.etcd.rpc.limits import Limits, MemoryBudget
 from zraft.etcd.rpc.long_response import LongResponse
 from zraft.etcd.rpc.messages import Message, pb
@@ -26,6 +36,7 @@ from zraft.etcd.server.running import RunningCalls
 from zraft.etcd.store.backend import Backend
 from zraft.etcd.wire import grpc, json_api
 from zraft.etcd.wire.body import BodyReader
+from zraft.protocol.client import ANONYMOUS
 from zraft.topology.hostnames import is_ip_address
 from zraft.topology.paths import ALL_INTERFACES
 
@@ -65,6 +76,7 @@ class Gateway:
         """Without an `authenticator`, the port is open. `any_host` drops the check of `Host`."""
         self._any_host = any_host
         self.auth = authenticator or Authenticator(backend.monitor, Limits(), required=False)
+        backend.enforce_rights = self.auth.long_calls.enforce
         methods = [*methods, self.auth.method]
         self.running = RunningCalls()
         self.interception = Interception()
@@ -184,12 +196,7 @@ class Gateway:
                 await self.backend.require_level(call)
             if method.streaming is not None:
                 call.take_deadline_s()
-                async with self._guarded(
-                    method, call, credential, requires_leader=call.requires_leader
-                ):
-                    with self.strangers.expendable(exchange, call):
-                        await self.interception.stream(exchange, method, call, stream)
-                return None
+                return await self._run_stream(exchange, method, call, credential, stream)
             assert method.unary is not None
             if (request := await stream.receive()) is None:
                 return RpcError(Code.INTERNAL, "grpc: the call has no request")
@@ -216,9 +223,44 @@ class Gateway:
                 raise  # its client has gone
             return RpcError(*status)
         except Exception as error:  # noqa: BLE001  # the client must get a status
-            return as_rpc_error(error)
+            return self.error_for(error, method, call)
         finally:
             self.running.remove(call)
+        return None
+
+    def error_for(self, cause: Exception, method: Method, call: Call) -> RpcError:
+        """Return the error that ends a call. It says `no leader` only where a client must know."""
+        error, monitor = as_rpc_error(cause), self.backend.monitor
+        if error.status != NO_LEADER:
+            return error
+        if method.request_type is pb.WatchRequest:  # Go's client would give up all its watches
+            is_told = call.requires_leader and monitor.leader_lost.is_set()
+        else:
+            is_plain = call.user == ANONYMOUS and method.streaming is None  # as it always was
+            is_told = is_plain or self.interception.is_on or not monitor.health.knows_leader
+        return error if is_told else RpcError(*NOT_READY)
+
+    async def _run_stream(
+        self,
+        exchange: Exchange,
+        method: Method,
+        call: Call,
+        credential: Credential | None,
+        stream: Stream,
+    ) -> RpcError | None:
+        """Run a stream that was admitted. If its token ends, tell its client to log in again."""
+        try:
+            async with self._guarded(
+                method, call, credential, requires_leader=call.requires_leader
+            ):
+                with self.strangers.expendable(exchange, call):
+                    await self.interception.stream(exchange, method, call, stream)
+        except ExceptionGroup as group:
+            error = as_rpc_error(group)
+            can_resume = call.user != 0 and method.request_type is not pb.SnapshotRequest
+            if can_resume and error.status in LOGGED_OUT:
+                return RpcError(*LOG_IN_AGAIN)
+            return self.error_for(error, method, call)
         return None
 
     async def _admit(self, exchange: Exchange, method: Method, call: Call) -> Credential | None:
@@ -260,16 +302,18 @@ class Gateway:
         requires_leader: bool = False,
     ) -> AsyncIterator[None]:
         """End a long call with RpcError if it loses its rights, or a leader that it needs."""
-        async with asyncio.TaskGroup() as tasks:
-            guards: list[asyncio.Task[None]] = []
-            if requires_leader:
-                guards.append(tasks.create_task(self._fail_without_leader()))
-            if credential is not None:
-                revoked = self.auth.fail_when_revoked(call, credential, method.access)
-                guards.append(tasks.create_task(revoked))
-            yield
-            for guard in guards:
-                guard.cancel()
+        # The call is followed until all its tasks have ended, so none sends after a revocation.
+        with nullcontext() if credential is None else self.auth.long_calls.following(call):
+            async with asyncio.TaskGroup() as tasks:
+                guards: list[asyncio.Task[None]] = []
+                if requires_leader:
+                    guards.append(tasks.create_task(self._fail_without_leader()))
+                if credential is not None:
+                    revoked = self.auth.fail_when_revoked(call, credential, method.access)
+                    guards.append(tasks.create_task(revoked))
+                yield
+                for guard in guards:
+                    guard.cancel()
 
     async def _fail_without_leader(self) -> None:
         await self.backend.monitor.leader_lost.wait()

@@ -19,7 +19,7 @@ from zraft.etcd.routes.call_counts import CANCELED, OK
 from zraft.etcd.rpc.call import REQUEST_TIMEOUT_MS, Call
 from zraft.etcd.rpc.errors import RpcError
 from zraft.etcd.rpc.messages import Message
-from zraft.etcd.server.app import CALL_BYTES, Gateway, as_rpc_error, is_cross_site
+from zraft.etcd.server.app import CALL_BYTES, Gateway, is_cross_site
 from zraft.etcd.services.one_key import KeyPlan
 from zraft.etcd.store.backend import LEVEL, STALE, WRITE
 from zraft.etcd.store.client import GatewayClient
@@ -174,7 +174,7 @@ class _ShortCall:
             self._connection.answer(self._stream_id, SUCCESS, body)
 
     def _fail(self, cause: Exception) -> None:
-        error = as_rpc_error(cause)
+        error = self._gateway.error_for(cause, self._method, self._call)
         if self._end(error.code):
             grpc.respond_with_status(self._connection.hand_back(self._stream_id), error)
 

@@ -89,6 +89,8 @@ class ElectionService:
         """Yield the values of the current leader, or else of the next one, each with a revision."""
         found = await self._queue.read(call, owner(name))
         revision = found.header.revision
+        if call.confirm_rights is not None and not call.user:
+            await call.confirm_rights(revision)
         if found.kvs:
             item = found.kvs[0]
         else:

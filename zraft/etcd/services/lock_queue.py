@@ -120,7 +120,7 @@ class LockQueue:
             if not permits(rights, needs):
                 raise RpcError(Code.UNKNOWN, errors.PERMISSION_DENIED[1])  # see `as_nested_call`
 
-        check(await self._backend.users.current_rights(call))
+        check(await self._backend.users.current_rights(call, needs))
         call.on_rights = check
 
     async def _enter(self, user: int, key: bytes, lease: int, value: bytes) -> Ticket:

@@ -63,7 +63,7 @@ class SnapshotService:
             await self._catch_up(call)
             await self._have_node_save()
             async with _exporting(self._paths) as output:
-                await self._send(output, stream)
+                await self._send(call, output, stream)
         finally:
             self._running -= 1
 
@@ -115,10 +115,12 @@ class SnapshotService:
             await asyncio.sleep(poll_s)
             poll_s = min(2 * poll_s, LONGEST_POLL_S)
 
-    async def _send(self, output: asyncio.StreamReader, stream: Stream) -> None:
+    async def _send(self, call: Call, output: asyncio.StreamReader, stream: Stream) -> None:
         revision, left_bytes = export.PREAMBLE.unpack(
             await output.readexactly(export.PREAMBLE.size)
         )
+        if call.confirm_rights is not None:
+            await call.confirm_rights(revision)
         while left_bytes:
             blob = await output.readexactly(min(left_bytes, BLOB_BYTES))
             left_bytes -= len(blob)

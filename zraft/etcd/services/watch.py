@@ -21,6 +21,7 @@ from itertools import count
 
 from zraft.etcd.rpc.call import Call, Stream
 from zraft.etcd.rpc.errors import (
+    LOGGED_OUT,
     PERMISSION_DENIED,
     TOO_MANY_REQUESTS,
     Code,
@@ -51,6 +52,8 @@ EMPTY_RANGE = "mvcc: watcher range is empty"
 DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
 DENIED = f"rpc error: code = PermissionDenied desc = {PERMISSION_DENIED[1]}"
 FEED_FAILED = Code.UNAVAILABLE, "zraft: the gateway has lost its subscription"  # clients resume
+
+_PASSING = LOGGED_OUT | {TOO_MANY_REQUESTS}  # a logged-out stream soon ends as a whole
 
 
 class WatchService:
@@ -140,9 +143,11 @@ class _WatchStream:
         revision = applied = await self._revision_for(request)
         if not request.start_revision:  # a node that lags may lack writes of this very port
             revision = max(revision, reported)
+        needs, rights = needs_of(Watch(request.key or b"\0", range_end(request), 0)), ADMIN
+        if self._call.user:
+            rights = await self._backend.users.current_rights(self._call, needs)
         # Nothing is awaited after this, so `end_denied` hears of every later change.
-        rights = await self._backend.users.current_rights(self._call) if self._call.user else ADMIN
-        if reason := self._refusal(request, rights):
+        if reason := self._refusal(request) if permits(rights, needs) else DENIED:
             refusal = pb.WatchResponse(created=True, canceled=True, cancel_reason=reason)
             refusal.watch_id = NO_WATCH
             self._send(refusal, revision)
@@ -173,10 +178,8 @@ class _WatchStream:
             return self._backend.revision
         return await self._backend.current_revision(self._call)
 
-    def _refusal(self, request: Message, rights: Rights) -> str:
+    def _refusal(self, request: Message) -> str:
         start, end = request.key or b"\0", range_end(request)
-        if not permits(rights, needs_of(Watch(start, end, 0))):
-            return DENIED
         if end and start >= end:
             return EMPTY_RANGE
         if request.watch_id and request.watch_id in self._watchers:
@@ -279,7 +282,7 @@ class _WatchStream:
             except RpcError as error:
                 if isinstance(error, NoMemoryError):
                     await self._settle_memory(watcher)
-                elif error.code is not Code.UNAVAILABLE and error.status != TOO_MANY_REQUESTS:
+                elif error.code is not Code.UNAVAILABLE and error.status not in _PASSING:
                     self._fail(watcher, error)
                 await asyncio.sleep(RETRY_S)
 
@@ -313,7 +316,10 @@ class _WatchStream:
         await self._stream.drain()
         query = encode_watch(watcher.position)
         async with self._backend.page_slot(self._call, is_local=True):
+            is_checked_by_node = self._call.user != 0
             answer = await self._backend.read_local(self._call, query, decode_changes_result)
+            if answer.events and not is_checked_by_node and self._call.confirm_rights is not None:
+                await self._call.confirm_rights(answer.events[-1].revision)
         self._deliver(watcher, answer, ceiling)
         return answer.revision
 

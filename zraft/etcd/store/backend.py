@@ -89,6 +89,9 @@ class Backend:
         """Work that outlives its call. A gateway that stops waits for it."""
         self.later_pages = asyncio.Semaphore(MAX_LATER_PAGES)
         """Held to read any page but the first, so that few stand before a call at the node."""
+        self.enforce_rights: Callable[[int], Awaitable[None]] | None = None
+        """Gets each new `Part.rights_digest`, and returns once all watches obey those rights."""
+        self._rights_digest = 0
         self._has_caught_up = False  # with what earlier gateways at this port have reported
         self._client = client
         self._applied = 0  # by the node, as the reads that wait for it have last seen
@@ -278,13 +281,18 @@ class Backend:
     async def subscribe(self, watch: Watch) -> AsyncGenerator[ChangesResult]:
         """Yield the changes after a position, in a few answers; then subscribe again.
 
-        No rights are checked here.
+        The node checks no rights here, so an answer waits for `enforce_rights`.
         """
         answers = self._client.subscribe(
             encode_watch(watch), wait_ms=SUBSCRIPTION_MS, timeout=REQUEST_TIMEOUT_MS / 1000
         )
         try:
             async for answer in answers:
+                if self.enforce_rights is not None:
+                    digest = self._client.core.rights_digest  # of this answer, or of a later one
+                    if digest != self._rights_digest:
+                        await self.enforce_rights(digest)
+                        self._rights_digest = digest
                 yield self.take(answer, decode_changes_result, STALE)  # it may have waited long
         except ZraftError as error:
             raise translate(error) from error
