@@ -257,6 +257,7 @@ def test_a_change_counts_from_its_append_until_a_leader_replaces_it():
     old = bench.leader()
     change(bench, m.DeleteRole("app"))
     bench.cut = {old}
+    bench.run_for(700)  # while its lease lasts, no other leader can have committed the change
     assert stale_codes(bench, old, APP, ANYONE) == [Code.UNAVAILABLE, Code.OK]
     bench.cut = set()
     bench.run_for(200)
