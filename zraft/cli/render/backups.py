@@ -90,6 +90,16 @@ def settings_lines(changes: Sequence[Difference] | None, suffix: str) -> list[st
     return ["Settings that differ (backup → new cluster):", *lines]
 
 
+def revision_note(beginning: Beginning) -> str:
+    """Return where revisions continue, and when that is not enough for fencing tokens."""
+    start = f"at {beginning.revision}" if beginning.revision else "far above those of the backup"
+    return (
+        f"Revisions and lock tokens continue {start}. A backup cannot know of later restores. If"
+        " there was one, clients may have seen higher tokens: then restore again with"
+        " --revision-above N, where N is the highest."
+    )
+
+
 def revision_warnings(beginning: Beginning | None) -> list[str]:
     """Return what an operator should know about the revisions of a restored store."""
     from zraft.cluster.backup.revisions import EXACT_IN_LUA

@@ -39,9 +39,10 @@ class Lock(WaitQueueEntry):
 
     Not guaranteed: a process can be paused between a `check` and its next action, and a message can
     be delayed. By then, another client may hold the lock. Only the fencing `token` protects against
-    that: each holder's token is larger than all earlier ones, even after a restore. Send it with
-    each request, and have the receiver refuse a token below the largest that it has seen. If the
-    receiver is the store itself, check in a transaction that you still hold the lock:
+    that: each holder's token is larger than all earlier ones of its cluster. (A restore from a
+    backup may need `--revision-above` to keep that order.) Send the token with each request, and
+    have the receiver refuse a token below the largest that it has seen. If the receiver is the
+    store itself, check in a transaction that you still hold the lock:
 
         t.check(t.created(lock.key) == lock.token)
     """

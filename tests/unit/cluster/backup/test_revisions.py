@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from zraft.cli.render.backups import revision_warnings
+from zraft.cli.render.backups import revision_note, revision_warnings
 from zraft.cluster.backup.revisions import EPOCH_NS, SavedStore, choose_beginning, saved_store
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
@@ -99,3 +99,13 @@ def test_the_store_begins_there_once_and_no_leader_advances_it(tmp_path, level, 
     for query in encode_get(b"k", revision - 1), encode_watch(Watch(b"k", None, revision - 2)):
         assert new.query(query)[0] == Code.INVALID
     assert level == 3 or new.query(encode_watch(Watch(b"k", None, revision - 1)))[0] == Code.OK
+
+
+def test_a_backup_from_before_other_restores_begins_lower_and_names_the_flag_that_helps():
+    first = choose_beginning(NEW, year(2027))
+    second = choose_beginning(SavedStore(leap(NEW.log_index), first.revision, 7), year(2027))
+    older_again = choose_beginning(NEW, year(2027) + SECOND)
+    assert older_again.revision < second.revision
+    assert f"at {older_again.revision}." in revision_note(older_again)
+    assert "--revision-above" in revision_note(older_again)
+    assert choose_beginning(NEW, year(2027), above=second.revision).revision > second.revision

@@ -23,6 +23,7 @@ from zraft.cli.render.backups import (
     backup_document,
     key_documents,
     print_revived_keys,
+    revision_note,
     revision_warnings,
     settings_lines,
 )
@@ -318,6 +319,7 @@ def print_restored(
     warnings = [*result.warnings, *(etcd_warnings(etcd) if etcd else ())]
     warnings += revision_warnings(beginning)
     revision = beginning.revision if beginning else 0
+    note = revision_note(beginning) if beginning else None
     had_credentials = etcd.snapshot.has_auth if etcd else any(key.role != "join" for key in keys)
     has_auth = etcd.has_users and etcd.snapshot.has_auth if etcd else enables_auth(backup)
     if not has_auth:
@@ -336,6 +338,7 @@ def print_restored(
         "leader": result.leader,
         "term": result.term,
         "revision": revision or None,
+        "revision_note": note,
         "elapsed_ms": result.elapsed_ms,
         "changed_settings": None if changes is None else [one._asdict() for one in changes],
         "keys": key_documents(keys),
@@ -360,14 +363,12 @@ def print_restored(
             out.lines(settings_lines(changes, run.suffix))
         else:
             out.line(f"Left out: {left_out(etcd)}.")
-            out.line(
-                f"Revisions continue at {revision}. If clients have seen higher ones, as after a"
-                " restore by zraft 0.6.0, restore with --revision-above N."
-            )
             if not cluster.settings.get("etcd", {}).get("listen"):
                 out.line(f"To serve etcd's clients: zraft cluster up --etcd{run.suffix}")
         if changes and not with_settings:
             out.line(WITH_SETTINGS)
+        if note:
+            out.line(note)
         print_revived_keys(run, keys, cluster)
         if invitation:
             out.line("On each further machine, within the hour:")
