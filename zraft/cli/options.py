@@ -27,13 +27,12 @@ from zraft.cli.parameters import add_parsers, convert_directly
 from zraft.cli.words import flags_behind_program, switch_before, with_lists_joined
 from zraft.errors import ControlError, Unavailable, ZraftError, did_you_mean
 from zraft.inputs.text import printable
+from zraft.topology.advice import Advisor
 from zraft.topology.paths import DEFAULT_CLUSTER, ClusterFile, check_cluster_name, cluster_dir
 
 P = ParamSpec("P")
 
 SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
-_QUOTED = re.compile(r"""\$'(?:\\.|[^'\\])*'|'[^']*'|"[^"]*\"""")
-_COMMAND = re.compile(r"(?:^|then:? )zraft(?= )")
 
 
 def _global_flags(
@@ -130,6 +129,11 @@ class Run(typer.Context):
         """Return the ` -C NAME` that a suggested command needs to reach this cluster."""
         usual = self.environ.get("ZRAFT_CLUSTER") or DEFAULT_CLUSTER
         return "" if self.cluster == usual else f" -C {self.cluster}"
+
+    @property
+    def advisor(self) -> Advisor:
+        """Return what makes suggested commands reach this cluster."""
+        return Advisor.of(self.directory, self.environ)
 
     def timeout_ms(self, default_ms: int) -> int:
         """Return `--timeout`, or the default of the command."""
@@ -240,7 +244,7 @@ class ZraftCommand(typer.core.TyperCommand):
 
                 if (advice := diagnose(ctx.directory)) is not None:
                     advice.add_to(error)
-            error.try_ = tuple(for_cluster(suggestion, ctx.suffix) for suggestion in error.try_)
+            ctx.advisor.complete_error(error)
             raise
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
@@ -312,13 +316,7 @@ class GroupWithDefault(ZraftGroup):
 
 def for_cluster(suggestion: str, suffix: str) -> str:
     """Return a suggestion with the flag `suffix` in each command that names no cluster."""
-    # Users' text, in quotes or after --, may look like a flag or a command.
-    own = _QUOTED.sub(lambda text: "_" * len(text[0]), suggestion).partition(" -- ")[0]
-    ends = [found.end() for found in _COMMAND.finditer(own)]
-    for end, following in reversed([*zip(ends, [*ends[1:], None], strict=False)]):
-        if " -C " not in own[end:following]:
-            suggestion = suggestion[:end] + suffix + suggestion[end:]
-    return suggestion
+    return Advisor(suffix.removeprefix(" -C ")).complete(suggestion) if suffix else suggestion
 
 
 def _parse(

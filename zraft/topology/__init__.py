@@ -1,6 +1,7 @@
 """The layout of a cluster: its directories, network addresses, host names and CURVE keys.
 
 paths      the state and run directories, and `cluster.toml`
+advice     makes advised commands name their cluster and host
 addresses  tcp addresses and endpoints, and `known.json`
 hostnames  host names, and `names.json`, the cache of their IP addresses
 resolver   DNS lookups with a timeout

@@ -292,7 +292,7 @@ def test_the_suggested_watch_continues_with_the_same_command(zraft, client, tmp_
     ("line", "code", "advice"),
     [
         ("kv get tmp/", 4, "try: zraft kv get tmp/ --prefix"),
-        ("kv rm tmp/*", 4, "try: zraft kv delete tmp/ --prefix"),
+        ("kv rm tmp/*", 4, " kv delete tmp/ --prefix"),
         ("kv rm --prefix tmp/*", 0, "no wildcard"),
         ("kv ls tmp/*", 0, "no wildcard"),
         ("kv count tmp/*", 0, "no wildcard"),

@@ -181,23 +181,41 @@ def adopt_entry(directory: Path, hosts: HostsFile, me: HostEntry, absent: Sequen
             why="each host's key belongs to one cluster; nothing was changed",
             try_=(
                 "zraft cluster up    without the hosts file, starts this machine's cluster",
-                "there: zraft cluster down --here --purge    deletes its part of the other one",
+                *purge_advice(hosts, me, absent),
             ),
         )
     with DiskStep("write", directory):
         write_key_pair(directory, me.key_pair)
 
 
+def purge_advice(hosts: HostsFile, me: HostEntry, absent: Sequence[str]) -> list[str]:
+    """Return how to free each other host that has a cluster, under the name that it has there."""
+    lines = []
+    for host, reply in _greet(hosts, me, absent).items():
+        if reply is not None and has_cluster(reply):
+            name = Path(reply.directory).name if isinstance(reply, HelloReply) else "NAME"
+            purge = f"zraft cluster down --here --purge -C {quoted(name)}"
+            lines.append(f"on {host.name}: {purge}    deletes its part of that cluster")
+    return lines
+
+
 def _who_has_a_cluster(
     hosts: HostsFile, me: HostEntry, absent: Sequence[str]
 ) -> dict[HostEntry, bool | None]:
     """Ask each other host whether it has a cluster; None for one that does not answer."""
+    replies = _greet(hosts, me, absent)
+    return {host: None if reply is None else has_cluster(reply) for host, reply in replies.items()}
+
+
+def _greet(
+    hosts: HostsFile, me: HostEntry, absent: Sequence[str]
+) -> dict[HostEntry, SupervisorReply | None]:
     others = [host for host in hosts.without(absent) if host is not me]
     endpoints = supervisors_of(others, look_up((host.address for host in others), ASK_MS))
     with ControlSockets(keys=me.key_pair) as sockets:
         pending = sockets.ask_supervisors(dict.fromkeys(endpoints, Hello(__version__)))
         answers = pending.finish(ASK_MS)
-    found = {endpoints[endpoint]: has_cluster(answer) for endpoint, answer in answers.items()}
+    found = {endpoints[endpoint]: answer for endpoint, answer in answers.items()}
     return {host: found.get(host) for host in others}
 
 

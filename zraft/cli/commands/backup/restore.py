@@ -231,11 +231,13 @@ def _claim_first_host(
     """Take this host's key, address and port from the file, if no other host has a cluster."""
     place = bootstrap_address(run, hosts, address, absent)
     if place is None:
+        from zraft.cluster.provision.bootstrap import purge_advice
+
         raise Conflict(
             "a host of the file has a cluster already; nothing was restored",
             why="a backup becomes a new cluster, and each host's key belongs to one cluster",
             try_=(
-                "there: zraft cluster down --here --purge    deletes its part of that cluster",
+                *purge_advice(hosts, hosts.find(address), absent),
                 "zraft host keys NAME:PORT…    makes a file for another cluster beside it",
             ),
         )

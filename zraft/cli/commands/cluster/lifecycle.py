@@ -17,7 +17,7 @@ from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, app
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_DEGRADED, EXIT_NO_QUORUM, EXIT_OK
-from zraft.cli.options import Run, command, for_cluster
+from zraft.cli.options import Run, command
 from zraft.cli.output import Cell, Output, join_and
 from zraft.cli.render.up import home_short
 from zraft.errors import NotRunning
@@ -113,7 +113,7 @@ def _advise_if_alone(run: Run, answering: set[str], file: ClusterFile) -> None:
 
     is_alone = not any(member.name in answering for member in file.elsewhere)
     if is_alone and not run.out.machine and (advice := diagnose(run.directory)) is not None:
-        steps = [f"  try: {for_cluster(step, run.suffix)}" for step in advice.try_]
+        steps = [f"  try: {run.advisor.complete(step)}" for step in advice.try_]
         run.out.message("\n".join([advice.why or "no node on another host answers", *steps]))
 
 

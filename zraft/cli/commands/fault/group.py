@@ -61,7 +61,7 @@ def report_fault(run: Run, goal: ResolvedTargets, fault: FaultView, what: str, t
     if fault.calls is not None:
         words = [EACH_HOST] if goal.cluster.file.elsewhere and not fault.calls.lease else []
     elif fault.nodes:
-        words = explain_node_fault(fault, goal.leader, settings)
+        words = [*map(run.advisor.complete, explain_node_fault(fault, goal.leader, settings))]
     else:
         words = explain(fault, goal.nodes, goal.leader, settings.get("timing", {}))
     document = {
