@@ -88,6 +88,11 @@ class Counters:
         except OSError:
             return b""
 
+    def read_notes(self, pattern: str) -> list[bytes]:
+        """Return the notes whose names match a pattern, in the order of their names."""
+        paths = sorted(self._directory.glob(self._prefix + pattern))
+        return [self.read_note(path.name.removeprefix(self._prefix)) for path in paths]
+
 
 def remove_counters(directory: Path, *, keep: Collection[str]) -> None:
     """Delete the counters of all faults except those with these ids."""

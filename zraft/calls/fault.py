@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property
 from pathlib import Path
 
 from zraft import clock
-from zraft.calls.call import ProgramCall
+from zraft.calls.call import Holder, ProgramCall
 from zraft.calls.counters import Counters
 from zraft.calls.kinds import call_names
+from zraft.calls.places import RECIPES, Place, counts_places, note_place
 from zraft.calls.plan import Series, strikes
 from zraft.calls.strikes import RUN_OWNER, Strike, note_strike, read_restriction, subject_of
 from zraft.protocol.node import FaultRule, FaultStatus
@@ -28,6 +30,11 @@ class CallFault:
         self._in_force = in_force
         self._directory = directory
         self._is_of_run = rule.by == RUN_OWNER and self.seed is not None
+
+    @cached_property
+    def is_of_search(self) -> bool:
+        """Whether it counts the places of an exhaustive search, instead of following its seed."""
+        return self._is_of_run and counts_places(self._directory)
 
     def is_healed(self) -> bool:
         """Return whether the fault has ended, as it may while a call waits."""
@@ -83,6 +90,37 @@ class CallFault:
             return None
         return Strike(kind, number, series, self.counters.add(f"{series}.turns"), subject, nth)
 
+    def due_at_place(
+        self,
+        series: Series,
+        subject: int,
+        call: ProgramCall,
+        keys: Sequence[bytes],
+        holder: Holder | None = None,
+    ) -> Strike | None:
+        """Count a place of a search; return its strike if that is due, and list it if none is."""
+        nth = self.counters.add(f"{series}.{subject}")
+        strike = Strike(self.rule.kind, nth, series, turn=1, subject=subject, nth=nth)
+        if only := read_restriction(self._directory):
+            return strike if strike in only else None
+        key, lease = holder or (b"", call.lease)
+        note_place(self._directory, Place(strike, call.name, [*keys], call.method, key, lease))
+        return None
+
+    def due_at_events(self, call: ProgramCall, *, has_puts: bool) -> Strike | None:
+        """Count the events of a delivery; return the strike that is due.
+
+        A seed spares deliveries without a put: those wake the waiters for a lock. A search spares
+        only the events of zraft's own recipes, which depend on timing and never reach the program.
+        """
+        if self.is_of_search:
+            keys = [key for key in call.keys if call.api == "etcd" or not key.startswith(RECIPES)]
+            due = [self.due_at_place("events", subject_of(key), call, [key]) for key in keys]
+            return next(filter(None, due), None)
+        if self.seed is not None and not has_puts:
+            return None
+        return self.due_at("events", call.key, self.count_keys(call.keys))
+
     def strikes_at(self, call: ProgramCall) -> int:
         """Count a call if it matches; return its number if the fault strikes it, or else 0.
 
@@ -93,7 +131,11 @@ class CallFault:
         series: Series = "writes" if call.writes_plain_keys else "leases"
         if self.rule.kind == "outage":
             series = "calls"
-        strike = self.due_at(series, call.key, call=call.method or call.name)
+        name = call.method or call.name
+        if self.is_of_search:
+            strike = self.due_at_place(series, subject_of(call.key, name), call, call.keys)
+        else:
+            strike = self.due_at(series, call.key, call=name)
         if self.seed is not None and call.fault is not None and call.fault.kind == "expire":
             return 0
         return strike.number if strike and self.claim(strike) else 0

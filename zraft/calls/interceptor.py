@@ -114,18 +114,16 @@ class Interceptor:
     async def on_events(self, call: ProgramCall, first_revision: int, *, has_puts: bool) -> None:
         """Return when events may be sent to a watch. `call.keys` has the key of each.
 
-        A seeded fault spares deliveries without a put: those wake the waiters for a lock.
-
         Raises:
             Lost: the watch must end without them.
             FellBehind: they are compacted.
         """
         await self.wait_out(call, None)
-        faults = [fault for fault in self.faults() if has_puts or fault.seed is None]
+        faults = self.faults()
         due = [
             (fault, strike)
             for fault in _of_kind(faults, "compact-watch") + _of_kind(faults, "cut-watch")
-            if (strike := fault.due_at("events", call.key, fault.count_keys(call.keys)))
+            if (strike := fault.due_at_events(call, has_puts=has_puts))
         ]
         missed = f"before the events from revision {first_revision} on were sent"
         for fault, strike in due:

@@ -21,12 +21,14 @@ from zraft import clock
 from zraft.calls.call import Holder, ProgramCall
 from zraft.calls.fault import CallFault
 from zraft.calls.host import ASK_MS, Host, wait_until
+from zraft.calls.places import RECIPES
 from zraft.calls.plan import draw_ms
 from zraft.calls.store import Store, lock_prefixes, queue_prefix
-from zraft.calls.strikes import Strike
+from zraft.calls.strikes import Strike, subject_of
 from zraft.errors import ZraftError
 
 RIVAL_MS = 1_000  # how long a call waits for the next holder
+SHORT_RIVAL_MS = 500  # the same, in a search: after a second, zraft's client would ask again
 POLL_MS = 2  # a block may last only a few milliseconds
 IN_THE_BLOCK_MS = 5, 300
 AT_THE_GRANT = "had its reply delayed"
@@ -49,15 +51,30 @@ class EarlyExpiry:
 
     async def before(self, fault: CallFault, call: ProgramCall) -> None:
         """Strike at a write that a holder is likely to have sent."""
-        last = _holder_if_protected(fault, call)
-        if last is None or not (strike := fault.due_at("writes", last.key)):
-            return
         written = fault.counters.value("written")
         with suppress(ZraftError):
-            holder = await self._store.current_holder(last)
-            if holder is not None and _claim(fault, strike):
+            if (due := await self._due_at_write(fault, call)) is None:
+                return
+            strike, holder = due
+            if _claim(fault, strike):
                 with _sparing(fault):
                     await self._end(fault, call, holder, "was delayed", ("written", written))
+
+    async def _due_at_write(
+        self, fault: CallFault, call: ProgramCall
+    ) -> tuple[Strike, Holder] | None:
+        """Count a write under a lock; return the strike that is due, and the lock's holder."""
+        if fault.is_of_search:
+            for last in _last_holders(fault):
+                if _protects(last, call) and (holder := await self._store.current_holder(last)):
+                    subject = subject_of(holder.key)
+                    if strike := fault.due_at_place("writes", subject, call, call.keys, holder):
+                        return strike, holder
+        elif (latest := _holder_if_protected(fault, call)) is not None:
+            strike = fault.due_at("writes", latest.key)
+            if strike and (holder := await self._store.current_holder(latest)):
+                return strike, holder
+        return None
 
     async def after(self, fault: CallFault, call: ProgramCall) -> None:
         """Strike at a call that has made its client a holder."""
@@ -66,9 +83,14 @@ class EarlyExpiry:
         with suppress(ZraftError):
             if (holder := await self._new_holder(fault, call)) is None:
                 return
-            fault.counters.write_note("holder", b"%d %s" % (holder.lease, holder.key))
+            _note_holder(fault, holder)
             granted = fault.counters.add("granted")
-            if not (strike := fault.due_at("holders", holder.key)):
+            if fault.is_of_search:
+                subject = subject_of(holder.key)
+                strike = fault.due_at_place("holders", subject, call, [holder.key], holder)
+            else:
+                strike = fault.due_at("holders", holder.key)
+            if strike is None:
                 return
             if fault.seed is not None and strike.turn % 3 == 0:
                 delay_ms = draw_ms(fault.seed, strike.number, *IN_THE_BLOCK_MS)
@@ -84,7 +106,7 @@ class EarlyExpiry:
             return None
         if queue_prefix(holder) is None:
             return holder if call.is_write else None
-        if not call.is_write and holder == _last_holder(fault):
+        if not (_learns_of_its_turn if fault.is_of_search else _is_news)(fault, call, holder):
             return None
         return holder if await self._store.current_holder(holder) == holder else None
 
@@ -120,10 +142,11 @@ class EarlyExpiry:
         def is_over() -> bool:
             return fault.counters.value(counter) > value or fault.is_healed()
 
+        most_ms = SHORT_RIVAL_MS if fault.is_of_search and call.api == "zraft" else RIVAL_MS
         revision = await self._store.revoke(holder.lease)
         call.ended = holder
         try:
-            await wait_until(self._host, is_over, RIVAL_MS, poll_ms=POLL_MS)
+            await wait_until(self._host, is_over, most_ms, poll_ms=POLL_MS)
         finally:  # also if its client leaves meanwhile
             ended = f"meanwhile the lease of the lock's holder was ended at revision {revision}"
             call.touch(fault.rule, f"{held} by {clock.host_now_ms() - began_ms} ms, and {ended}")
@@ -151,8 +174,46 @@ def _is_about(fault: CallFault, key: bytes) -> bool:
     return bool(fault.count_keys([key])) or key.startswith(tuple(lock_prefixes(fault.calls.key)))
 
 
+def _is_news(fault: CallFault, call: ProgramCall, head: Holder) -> bool:
+    """Return whether a call has put this key of a wait queue, or is the first to read it."""
+    return call.is_write or head != _last_holder(fault)
+
+
+def _learns_of_its_turn(fault: CallFault, call: ProgramCall, head: Holder) -> bool:
+    """Return whether a reply may tell its client that it leads a wait queue.
+
+    zraft's client reads the queue after its put. If its lease has ended before that, it just lines
+    up again. So only its own read counts.
+    """
+    if call.api == "etcd" or not head.key.startswith(RECIPES) or call.name == "txn":
+        return call.is_write or head not in _last_holders(fault)
+    waiter = f"waiter.{head.lease}"
+    if call.is_write:
+        fault.counters.write_note(waiter, call.client.encode())
+        return False
+    is_own = fault.counters.read_note(waiter) == call.client.encode()
+    return is_own and head not in _last_holders(fault)
+
+
+def _note_holder(fault: CallFault, holder: Holder) -> None:
+    """Remember the last holder. A search remembers that of each lock, because locks may nest."""
+    note = b"%d %s" % (holder.lease, holder.key)
+    fault.counters.write_note("holder", note)
+    if fault.is_of_search:
+        fault.counters.write_note(f"holder-of.{subject_of(holder.key)}.note", note)
+
+
 def _last_holder(fault: CallFault) -> Holder | None:
-    lease, _, key = fault.counters.read_note("holder").partition(b" ")
+    return _parse_holder(fault.counters.read_note("holder"))
+
+
+def _last_holders(fault: CallFault) -> list[Holder]:
+    """Return the last holder of each lock, in a search."""
+    return [*filter(None, map(_parse_holder, fault.counters.read_notes("holder-of.*.note")))]
+
+
+def _parse_holder(note: bytes) -> Holder | None:
+    lease, _, key = note.partition(b" ")
     return Holder(key, int(lease)) if key else None
 
 
@@ -160,6 +221,11 @@ def _holder_if_protected(fault: CallFault, call: ProgramCall) -> Holder | None:
     """Return the last holder, if a seeded fault counts this call as a write under its lock."""
     if fault.seed is None or not call.writes_plain_keys or (last := _last_holder(fault)) is None:
         return None
-    prefix, key = queue_prefix(last), call.key
-    is_release = key == last.key or (prefix is not None and key.startswith(prefix))
-    return None if is_release else last
+    return last if _protects(last, call) else None
+
+
+def _protects(holder: Holder, call: ProgramCall) -> bool:
+    """Return whether a call writes data, and does not release this holder's lock."""
+    prefix, key = queue_prefix(holder), call.key
+    is_release = key == holder.key or (prefix is not None and key.startswith(prefix))
+    return call.writes_plain_keys and not is_release

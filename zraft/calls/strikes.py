@@ -12,6 +12,7 @@ import zlib
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
@@ -27,6 +28,8 @@ _ONLY = "calls.only"
 _WORD = re.compile(rb"[0-9A-Za-z]+")
 _ID = re.compile(rb"\d|^[a-f]{4,}$")
 
+T = TypeVar("T")
+
 
 class Strike(msgspec.Struct, frozen=True, omit_defaults=True):
     """One strike of a fault. `number` and `turn` are those of the seed, and decide its details."""
@@ -39,9 +42,14 @@ class Strike(msgspec.Struct, frozen=True, omit_defaults=True):
     nth: int = 0  # among what the series has counted of that subject
 
 
+def without_ids(key: bytes) -> bytes:
+    """Return a key without the words that look like ids."""
+    return _WORD.sub(lambda word: b"" if _ID.search(word[0]) else word[0], key)
+
+
 def subject_of(key: bytes, call: str = "") -> int:
     """Return a hash of a call and its key's directory, without the ids that differ in each run."""
-    pattern = _WORD.sub(lambda word: b"" if _ID.search(word[0]) else word[0], key)
+    pattern = without_ids(key)
     return zlib.crc32(b"%s %s" % (call.encode(), pattern.rpartition(b"/")[0] or pattern)) % SUBJECTS
 
 
@@ -52,7 +60,7 @@ def note_strike(directory: Path, strike: Strike) -> None:
 
 def read_strikes(directory: Path) -> list[Strike]:
     """Return the strikes that have happened, in their order."""
-    return _read(directory / _STRUCK) or []
+    return read_lines(directory / _STRUCK, Strike) or []
 
 
 def restrict(directory: Path, only: Iterable[Strike]) -> None:
@@ -62,11 +70,12 @@ def restrict(directory: Path, only: Iterable[Strike]) -> None:
 
 def read_restriction(directory: Path) -> list[Strike] | None:
     """Return the only strikes of the run; None if its seed chooses them."""
-    return _read(directory / _ONLY)
+    return read_lines(directory / _ONLY, Strike)
 
 
-def _read(path: Path) -> list[Strike] | None:
+def read_lines(path: Path, kind: type[T]) -> list[T] | None:
+    """Return the whole lines of a file that others append to; None if it cannot be read."""
     with suppress(OSError, msgspec.MsgspecError):
         whole_lines, _, _ = path.read_bytes().rpartition(b"\n")
-        return msgspec.json.Decoder(Strike).decode_lines(whole_lines)
+        return msgspec.json.Decoder(kind).decode_lines(whole_lines)
     return None

@@ -197,6 +197,14 @@ class Output:
         """Change the text that `working` shows."""
         self._progress = text
 
+    def show_progress(self, text: str) -> None:
+        """Replace the last line of the terminal at once, for work that needs the timer itself."""
+        if self.interactive and not (self.quiet or self.machine):
+            # A line that wraps could not be cleared, so the terminal is told to cut it.
+            self.stderr.write(f"\r\x1b[K\x1b[?7l{text}\x1b[?7h")
+            self.stderr.flush()
+            self._progress_shown = True
+
     def clear_progress(self) -> None:
         """Clear the line of `working`. It reappears if the wait continues."""
         if self._progress_shown:

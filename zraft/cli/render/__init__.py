@@ -11,6 +11,7 @@ entries      Raft log entries and configurations
 faults       fault arguments, active faults and their expected effects
 node_faults  the same for faults of disks and clocks
 runs         the summary of `zraft run`
+searches     the verdict of `zraft run --exhaustive`
 verdict      the verdicts of the checkers, with counterexamples
 judgement    the verdict on the answer to an exercise
 prose        line breaks for English and Chinese

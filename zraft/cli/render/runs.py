@@ -14,12 +14,14 @@ from zraft.inputs.text import printable, quoted
 from zraft.testing.live.run.findings import Narrator, Weight, ranked
 
 if TYPE_CHECKING:
+    from zraft.calls.places import Place
     from zraft.calls.strikes import Strike
     from zraft.cli.commands.lock.runner import ExitStatus
     from zraft.testing.live.run.calls import KeptCalls, Touched
 
 SHOWN = 6
 SHOWN_OF_A_KIND = 3  # in the JSON
+FEW_CALLS = 200  # for which an exhaustive search takes minutes
 FENCING = (
     "zraft ended the lease early, as a long stall would. Its holder goes on without knowing,\n"
     "so a write must be fenced, or safe to repeat: docs/guide/locks.md#fencing-tokens"
@@ -38,6 +40,7 @@ class Result(NamedTuple):
     struck: Sequence[Strike] = ()
     in_cluster: Sequence[str] = ()  # the faults of nodes and links
     is_restricted: bool = False  # to the faults that shrinking has left
+    places: Sequence[Place] = ()  # if the run has listed them
 
 
 class Shrunk(msgspec.Struct, kw_only=True):
@@ -63,11 +66,7 @@ def write_summary(
     """Write the summary of the last of `runs` runs. A replay needs `flags` again."""
     code, seed, directory = result.ended.code, result.seed, result.directory
     if out.mode == "json":
-        document = {"schema": "zraft.run/1", "ok": code == 0, "exit": code, "seed": seed}
-        document |= {"faults": result.faults, "directory": str(directory), "runs": runs}
-        document |= _about_calls(result.calls)
-        document |= {"findings": [*_findings(result)], "shrunk": msgspec.to_builtins(shrunk)}
-        out.stderr.write(to_json(document) + "\n")
+        out.stderr.write(to_json(run_document(result, runs, shrunk)) + "\n")
         return
     struck = sum(result.faults.values())
     if code and (result.faults or shrunk):
@@ -80,9 +79,9 @@ def write_summary(
             out.message(_about_shrinking(shrunk))
         elif shrunk and shrunk.before:
             out.message("If it usually passes, an earlier run may have left files or other state.")
-            out.message(f"the first failure: {quoted(_shortened(Path(shrunk.first_directory)))}")
+            out.message(f"the first failure: {quoted(shortened(Path(shrunk.first_directory)))}")
         repeat = ["--repeat", "10"] if shrunk and shrunk.replays_failed < shrunk.replays else []
-        words = " ".join(map(quoted, [_shortened(directory), *repeat, *flags, "--", *program]))
+        words = replay_words(directory, [*repeat, *flags], program)
         out.message(f"again: zraft run --replay {words}")
         if struck > 1 and not (shrunk and shrunk.ended == "done"):
             out.message(f"find the cause: zraft run --shrink --replay {words}")
@@ -93,16 +92,33 @@ def write_summary(
     out.message(f"zraft run: exit code {code}, seed {seed}; faults: {counts or 'none'}")
     if (kept := len(result.calls.calls)) < result.calls.total:
         out.message(f"zraft run: the recording holds {kept} of {result.calls.total} calls")
+    is_seeded_pass = result.faults and not (code or result.is_restricted or result.is_interrupted)
+    if is_seeded_pass and 0 < result.calls.total <= FEW_CALLS:
+        out.message("zraft run: a seed spares most calls of a short test; --exhaustive tries each")
     out.message(f"recording: zraft dashboard export run.html --from {quoted(directory)}")
     if not (shrunk or result.is_interrupted) and (caveat := _caveat(result)):
         out.message(f"zraft run: {caveat}")
+
+
+def run_document(result: Result, runs: int, shrunk: Shrunk | None = None) -> dict[str, object]:
+    """Return the summary for `--json`."""
+    code = result.ended.code
+    document = {"schema": "zraft.run/1", "ok": code == 0, "exit": code, "seed": result.seed}
+    document |= {"faults": result.faults, "directory": str(result.directory), "runs": runs}
+    document |= _about_calls(result.calls)
+    return document | {"findings": [*_findings(result)], "shrunk": msgspec.to_builtins(shrunk)}
+
+
+def replay_words(directory: Path, flags: Sequence[str], program: Sequence[str]) -> str:
+    """Return what follows `--replay` in the command that repeats a run."""
+    return " ".join(map(quoted, [shortened(directory), *flags, "--", *program]))
 
 
 def _caveat(result: Result) -> str:
     """Return what a run has not tested."""
     calls = result.calls.calls
     if not result.faults:
-        return "no fault struck, because none was chosen; try --nemesis client"
+        return "no fault struck, because none was chosen; try --exhaustive, or --nemesis client"
     if not any(result.faults.values()):
         made = plural(result.calls.total, "call")
         return f"no fault struck, so this run says nothing about faults; the command made {made}"
@@ -123,7 +139,7 @@ def _about_calls(calls: KeptCalls) -> dict[str, object]:
 
 
 def _headline(program: Sequence[str], result: Result, shrunk: Shrunk | None) -> str:
-    ended, calls = f"{_name_of(program)} exited {result.ended.code}", result.calls
+    ended, calls = f"{name_of(program)} exited {result.ended.code}", result.calls
     if shrunk and not shrunk.after:
         return f"{ended} without any fault, so there is nothing to shrink."
     if shrunk and (shrunk.after < shrunk.before or shrunk.after == 1):
@@ -173,12 +189,13 @@ def _newest_of_each_kind(touched: Sequence[Touched]) -> list[Touched]:
     return newest[::-1]
 
 
-def _name_of(program: Sequence[str]) -> str:
+def name_of(program: Sequence[str]) -> str:
     """Return `go test` for `go test ./...`, and `sh` for `/bin/sh -c ...`."""
     words = [program[0], *(word for word in program[1:2] if not word.startswith("-"))]
     return " ".join(quoted(Path(word).name or word) for word in words)
 
 
-def _shortened(path: Path) -> str:
+def shortened(path: Path) -> str:
+    """Return a path relative to the current directory, if it lies below that."""
     here = Path.cwd()
     return str(path.relative_to(here) if path.is_relative_to(here) else path)

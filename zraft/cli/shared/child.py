@@ -21,6 +21,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
+from typing import IO
 
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
@@ -63,9 +64,15 @@ class Child:
     """A running command, and the processes that it started."""
 
     def __init__(
-        self, program: Sequence[str], variables: Mapping[bytes, bytes], mask: Collection[int]
+        self,
+        program: Sequence[str],
+        variables: Mapping[bytes, bytes],
+        mask: Collection[int],
+        output: IO[bytes] | None = None,
     ) -> None:
         """Start it, with more environment variables, and with these signals blocked.
+
+        With `output`, it writes to that file, and has no standard input.
 
         Raises:
             ControlError: it could not be started (exit code 126).
@@ -82,6 +89,9 @@ class Child:
         start = partial(
             subprocess.Popen,
             env={**_original_environment(), **variables},
+            stdin=None if output is None else subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
             close_fds=False,  # zraft's own are closed by exec
             process_group=None if self.shares_group else 0,
             preexec_fn=partial(_prepare, os.getpid(), set(mask), self._ignored_before),

@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
+from typing import IO, NamedTuple
 
 from zraft import clock
 from zraft.cli.commands.lock.runner import ExitStatus
+from zraft.cli.durations import format_ms
 from zraft.cli.output import Output
 from zraft.cli.shared.child import Child
 from zraft.errors import ZraftError
@@ -18,6 +20,14 @@ from zraft.system.reaper import GRACE_S, Reaper
 from zraft.testing.live.run.program import ProgramFaults
 
 POLL_MS = 50  # for the end of leftover processes
+EXIT_HUNG = 124  # as from timeout(1)
+
+
+class Unattended(NamedTuple):
+    """Where the output of a run goes, and after how long its command is ended."""
+
+    output: IO[bytes]
+    limit_ms: int
 
 
 def run_under_faults(
@@ -28,6 +38,7 @@ def run_under_faults(
     out: Output,
     *,
     ends_leftovers: bool,
+    unattended: Unattended | None = None,
 ) -> tuple[ExitStatus, bool]:
     """Run the command to its end; return how it ended, and whether zraft was told to stop.
 
@@ -36,10 +47,11 @@ def run_under_faults(
     """
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _Waiter.SIGNALS)
     try:
-        child = Child(program, {os.fsencode(k): os.fsencode(v) for k, v in variables.items()}, mask)
+        encoded = {os.fsencode(name): os.fsencode(value) for name, value in variables.items()}
+        child = Child(program, encoded, mask, unattended.output if unattended else None)
         try:
             reaper.note_command(child.pid)
-            waiter = _Waiter(child, faults.stop_pausing)
+            waiter = _Waiter(child, faults.stop_pausing, unattended)
             try:
                 while waiter.wait(faults.next_step_ms()) is None:
                     faults.step(child.pid)
@@ -82,26 +94,44 @@ class _Waiter:
     FOR_THE_COMMAND = frozenset({signal.SIGUSR1, signal.SIGUSR2})
     SIGNALS = FOR_THE_GROUP | FOR_THE_COMMAND | {signal.SIGCHLD, signal.SIGALRM}
 
-    def __init__(self, child: Child, on_interrupt: Callable[[], None]) -> None:
+    def __init__(
+        self, child: Child, on_interrupt: Callable[[], None], unattended: Unattended | None
+    ) -> None:
         """`on_interrupt` is called before a signal that asks the command to end is forwarded."""
         self._on_interrupt = on_interrupt
         self.is_interrupted = False
         self._child = child
         self._saw_ctrl_c = False
+        self._unattended = unattended
+        self._began_ms = clock.now_ms()
+        self._has_hung = False
 
     def wait(self, duration_ms: int) -> ExitStatus | None:
         """Return how the command ended, or None if it still runs after `duration_ms`."""
         end_ms = clock.now_ms() + duration_ms
         while (code := self._child.poll()) is None:
             if (left_ms := end_ms - clock.now_ms()) <= 0:
+                self._end_if_hung()
                 return None
             # Not sigtimedwait: after SIGSTOP and SIGCONT, Python's may return an unset result.
             signal.setitimer(signal.ITIMER_REAL, left_ms / 1000)
             self._forward(receive_signal(self.SIGNALS))
         while late := signal.sigpending() & self.FOR_THE_GROUP:  # the command got Ctrl-C first
             self._forward(receive_signal(late))
+        if self._has_hung:
+            return ExitStatus(EXIT_HUNG)
         by_ctrl_c = self._saw_ctrl_c and code == -signal.SIGINT
         return ExitStatus(code if code >= 0 else 128 - code, by_ctrl_c)
+
+    def _end_if_hung(self) -> None:
+        if self._unattended is None or self._has_hung:
+            return
+        output, limit_ms = self._unattended
+        if clock.now_ms() - self._began_ms >= limit_ms:
+            self._has_hung = True
+            _end_leftovers(self._child)
+            text = f"the command seemed to hang, and was ended after {format_ms(limit_ms)}"
+            os.write(output.fileno(), f"\nzraft run: {text}\n".encode())
 
     def _forward(self, received: Received) -> None:
         number, is_from_terminal = received.number, received.is_from_kernel

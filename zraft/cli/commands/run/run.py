@@ -18,6 +18,7 @@ from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 
 if TYPE_CHECKING:
+    from zraft.cli.commands.run.child import Unattended
     from zraft.cli.render.runs import Result
     from zraft.local import LocalCluster
     from zraft.testing.live.run.replay import Replay
@@ -79,7 +80,25 @@ ShrinkRuns = Annotated[
     int | None,
     typer.Option("--shrink-runs", metavar="N", min=1, help="Shrink in up to N runs (default: 40)."),
 ]
+Exhaustive = Annotated[
+    bool,
+    typer.Option(
+        "--exhaustive",
+        help="Run once for each place where a request, a reply, a lease or an event can be lost.",
+    ),
+]
+ExhaustiveRuns = Annotated[
+    int | None,
+    typer.Option(
+        "--exhaustive-runs", metavar="N", min=1, help="Search in up to N runs (default: 500)."
+    ),
+]
+Prefix = Annotated[
+    str | None,
+    typer.Option("--prefix", metavar="PREFIX", help="With --exhaustive: strike only these keys."),
+]
 
+EXHAUSTIVE_RUNS = 500
 SHRINK_RUNS = 40
 SHRINK_REPLAYS = 3  # until the failure of a recording comes again
 DEFAULT_NODES = 3
@@ -90,6 +109,7 @@ NEEDS_ONE_NODE = frozenset({"kill", "pause", "disk", "power", "clock", "snapshot
     app,
     "run",
     examples=[
+        "zraft run -n 1 --exhaustive -- pytest tests/test_orders.py",
         "zraft run --etcd --nemesis kill,partition -- go test ./...",
         "zraft run --etcd --nemesis client --repeat 10 -- go test ./...",
         "zraft run -n 5 --nemesis pause --seed 7 -- python worker.py",
@@ -113,6 +133,9 @@ def run(
     no_values: NoValues = False,
     shrink: Shrink = False,
     shrink_runs: ShrinkRuns = None,
+    exhaustive: Exhaustive = False,
+    exhaustive_runs: ExhaustiveRuns = None,
+    prefix: Prefix = None,
 ) -> int:
     """Run a command against a temporary cluster under faults, and exit with its exit code.
 
@@ -120,23 +143,38 @@ def run(
     ends; its logs, the faults and the calls are kept as a recording. zraft writes only to stderr.
     Settings come from variables and --config, never from ./zraft.toml.
     """
+    import os
     import secrets
     import shutil
 
     from msgspec.structs import replace
 
+    from zraft.cli.commands.run.searching import Searching
     from zraft.cli.commands.run.shrinking import Shrinking
     from zraft.cli.render.runs import write_summary
+    from zraft.cli.render.searches import write_verdict
     from zraft.cli.shared.child import find_program
+    from zraft.cluster.checks.gateways import INSECURE
     from zraft.testing.live.run.replay import Replay
 
     if not program:
         raise ControlError('"zraft run" needs a command', try_="zraft run -- make test")
     etcd = etcd or etcd_insecure
+    shrink = shrink or shrink_runs is not None
+    exhaustive = exhaustive or exhaustive_runs is not None
+    if exhaustive:
+        _refuse_beside_search({"--replay": replay, "--repeat": repeat > 1, "--shrink": shrink})
+    elif prefix is not None:
+        raise ControlError(
+            "--prefix needs --exhaustive",
+            why="a seed strikes all keys",
+            try_="add --exhaustive; or put -- before your command, if the flag is meant for it",
+        )
     if replay is None:
         seed = secrets.randbits(32) if seed is None else seed
         nodes = nodes or DEFAULT_NODES
-        plan = Replay(seed=seed, kinds=_parse_kinds(nemesis, nodes), nodes=nodes, etcd=etcd)
+        kinds = _parse_search_kinds(nemesis) if exhaustive else _parse_kinds(nemesis, nodes)
+        plan = Replay(seed=seed, kinds=kinds, nodes=nodes, etcd=etcd, is_of_search=exhaustive)
     else:
         plan = _plan_of(run, replay, seed, nodes, nemesis)
         plan = replace(plan, etcd=plan.etcd or etcd)
@@ -151,16 +189,29 @@ def run(
         *(["--no-values"] if no_values else []),
     ]
 
-    shrink, shrunk = shrink or shrink_runs is not None, None
-
-    def run_once(plan: Replay, *, is_quiet: bool = True) -> Result:
-        options = {"values": not no_values, "is_quiet": is_quiet, "ends_leftovers": shrink}
-        return _run_once(run, program, plan, settings, out, **options)
+    def run_once(
+        plan: Replay, unattended: Unattended | None = None, *, is_quiet: bool = True
+    ) -> Result:
+        options = {
+            "values": not no_values,
+            "is_quiet": is_quiet,
+            "ends_leftovers": shrink or exhaustive,
+        }
+        return _run_once(run, program, plan, settings, out, unattended=unattended, **options)
 
     def tell(text: str) -> None:
         if run.out.mode != "json":
             run.out.message(f"zraft run: {text}")
 
+    if exhaustive:
+        if etcd_insecure:
+            tell(INSECURE)
+        budget = exhaustive_runs or EXHAUSTIVE_RUNS
+        search = Searching(plan, budget, run_once, run.out, tell).run(os.fsencode(prefix or ""))
+        with suppress(OSError):  # the exit code has to arrive, even if the text cannot
+            write_verdict(run.out, search, program, again)
+        return search.status().repeat()
+    shrunk = None
     if shrink and replay is not None:
         repeat = max(repeat, SHRINK_REPLAYS)
     for number in range(1, repeat + 1):
@@ -242,6 +293,7 @@ def _run_once(
     values: bool,
     is_quiet: bool,
     ends_leftovers: bool,
+    unattended: Unattended | None,
 ) -> Result:
     """Run the command against a new cluster, and keep its recording in a new directory."""
     from msgspec.structs import replace
@@ -269,14 +321,22 @@ def _run_once(
             variables["ETCDCTL_ENDPOINTS"] = ",".join(cluster.etcd_urls)
         if not is_quiet:
             kinds = ", ".join(plan.kinds) or "none"
-            if plan.only is not None:
+            if plan.only is not None and plan.is_of_search:
+                kinds = ", ".join(f"one {strike.kind}" for strike in plan.only) or "none"
+            elif plan.only is not None:
                 kinds = f"shrunk to {len(plan.only)}"
             where = f"cluster {cluster.name} of {plural(plan.nodes, 'node')}"
             run.out.message(f"zraft run: {where}, seed {plan.seed}; faults: {kinds}")
             if etcd and etcd_insecure:
                 run.out.message(f"zraft run: {INSECURE}")
         ended, is_interrupted = run_under_faults(
-            program, variables, faults, reaper, run.out, ends_leftovers=ends_leftovers
+            program,
+            variables,
+            faults,
+            reaper,
+            run.out,
+            ends_leftovers=ends_leftovers,
+            unattended=unattended,
         )
         with interrupt_later():
             calls = faults.keep(ended.code, values=values)
@@ -290,6 +350,7 @@ def _run_once(
         faults.struck,
         [*faults.in_cluster.values()],
         plan.only is not None,
+        faults.places,
     )
 
 
@@ -315,6 +376,32 @@ def _parse_kinds(nemesis: str, nodes: int) -> list[str]:
                 try_="-n 3",
             )
     return kinds
+
+
+def _parse_search_kinds(nemesis: str) -> list[str]:
+    """Return the kinds that a search tries. `client` and `none` do not narrow them."""
+    from zraft.testing.live.faults.nemesis import parse_nemeses
+    from zraft.testing.live.run.places import KINDS
+
+    words = [word.strip().lower() for word in nemesis.split(",")]
+    named = parse_nemeses(",".join(word for word in words if word != "client"), has_program=True)
+    if others := [kind for kind in named if kind not in KINDS]:
+        raise ControlError(
+            f'--exhaustive cannot try "{others[0]}"',
+            why=f"its faults are {', '.join(KINDS)}",
+            try_=f"let a seed choose instead: zraft run --nemesis {others[0]} -- COMMAND",
+        )
+    return [*KINDS] if "client" in words or not named else named
+
+
+def _refuse_beside_search(flags: dict[str, object]) -> None:
+    for flag, is_given in flags.items():
+        if is_given:
+            raise ControlError(
+                f"{flag} contradicts --exhaustive",
+                why="a search chooses its own runs, each with a single fault",
+                try_="leave out one of the two",
+            )
 
 
 @contextmanager

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zraft.calls.strikes import Strike
+from zraft.cli.commands.run.progress import Progress
 from zraft.cli.output import plural
 from zraft.cli.render.runs import Result, Shrunk
 from zraft.errors import ZraftError
@@ -41,6 +42,7 @@ class Shrinking:
         self._budget = budget
         self._run_once = run_once
         self._tell = tell
+        self._progress = Progress()
         self._shrunk = Shrunk(before=len(failed.struck), first_directory=str(failed.directory))
 
     def run(self) -> Shrunk:
@@ -62,27 +64,31 @@ class Shrinking:
         if not self.best.struck:
             return
         self._tell(f"first {WITHOUT_FAULTS} runs without faults, in case it fails by itself")
-        if any(self._fails([]) for _ in range(WITHOUT_FAULTS)):
-            return
         found = Narrator(self.best.calls).findings()
         suspected = {one.kind for one in found if one.weight is Weight.HAZARD}
         shrinker = Shrinker(self.best.struck, suspected)
+        for left in reversed(range(WITHOUT_FAULTS)):
+            if self._fails([], left + shrinker.runs_left() + 1 + REPLAYS):
+                return
         while faults := shrinker.propose():
-            if self._fails(faults):
+            if self._fails(faults, max(0, shrinker.runs_left() - 1) + 1 + REPLAYS):
                 shrinker.on_failed(self.best.struck)
             else:
                 shrinker.on_passed(faults)
         # If a run has left broken state behind, all later ones have failed, whatever their faults.
         if self.best is not self._first and self.best.struck:
             self._tell("checking the result: it should pass without faults, and fail with these")
-            self._fails([])
-        for _ in range(min(REPLAYS, self._budget - self._shrunk.runs)):
+            self._fails([], REPLAYS)
+        for left in reversed(range(min(REPLAYS, self._budget - self._shrunk.runs))):
             if self.best.struck:
-                self._shrunk.replays_failed += self._fails([*self.best.struck])
+                self._shrunk.replays_failed += self._fails([*self.best.struck], left)
                 self._shrunk.replays += 1
 
-    def _fails(self, faults: list[Strike]) -> bool:
-        """Run the command under these faults. Another exit code is another failure."""
+    def _fails(self, faults: list[Strike], runs_left: int) -> bool:
+        """Run the command under these faults. Another exit code is another failure.
+
+        `runs_left` is how many runs are expected after this one.
+        """
         if self._shrunk.runs == self._budget:
             raise _OutOfRuns
         result = self._run_once(replace(self._plan, only=faults))
@@ -103,4 +109,6 @@ class Shrinking:
             f"shrinking, run {self._shrunk.runs} of at most {self._budget}: it {verdict} with "
             f"{plural(len(result.struck), 'fault')}; the fewest that fail: {len(self.best.struck)}"
         )
+        if runs_left := min(runs_left, self._budget - self._shrunk.runs):
+            self._tell(self._progress.bar(self._shrunk.runs, runs_left))
         return fails

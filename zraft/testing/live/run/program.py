@@ -11,6 +11,7 @@ from pathlib import Path
 from zraft import clock
 from zraft.calls.counters import Counters
 from zraft.calls.interceptor import is_out
+from zraft.calls.places import Place, count_places, read_places
 from zraft.calls.records import CallRecord, count_calls, read_calls
 from zraft.calls.strikes import RUN_OWNER, Strike, read_strikes, restrict
 from zraft.cluster.control import Cluster
@@ -38,10 +39,15 @@ class ProgramFaults:
         """The faults that had an effect, by kind; `keep` fills it in."""
         self.struck: list[Strike] = []
         """The same faults, one by one."""
+        self.places: list[Place] = []
+        """Where a fault could have struck, if the plan asks for that."""
         self._directory = directory
         self._records = cluster.faults.record_calls()
         self._faults = cluster.faults
         kinds = plan.kinds if plan.only is None else [strike.kind for strike in plan.only]
+        if plan.is_of_search:
+            count_places(self._records)
+            kinds = kinds or plan.kinds
         of_calls = [kind for kind in CALL_FAULTS if kind in kinds]
         if plan.only is not None:
             restrict(self._records, plan.only)
@@ -116,6 +122,7 @@ class ProgramFaults:
         list_faults(self._directory, [*touched, *pauses])
         self.struck = [*read_strikes(self._records), *self.in_cluster]
         self.struck += [strike for source in self._pauses for strike in source.struck]
+        self.places = read_places(self._records)
         counts = Counter(strike.kind for strike in self.struck)
         self.counts = {kind: counts[kind] for kind in self.counts}
         return kept

@@ -21,7 +21,8 @@ REPLAY = "replay.json"
 class Replay(msgspec.Struct, frozen=True, kw_only=True, tag_field="schema", tag="zraft.replay/1"):
     """The parameters of a run. `version` is that of the zraft that ran it.
 
-    After shrinking, `only` has the strikes that are left.
+    After shrinking, `only` has the strikes that are left. If the run `is_of_search`, `only` has
+    a place of `--exhaustive`; without one, the run lists all places.
     """
 
     seed: int
@@ -30,6 +31,7 @@ class Replay(msgspec.Struct, frozen=True, kw_only=True, tag_field="schema", tag=
     etcd: bool
     version: str = __version__
     only: list[Strike] | None = None
+    is_of_search: bool = False
 
     def save(self, directory: Path) -> None:
         """Write them into a run directory."""

@@ -7,7 +7,9 @@ Bayes' rule makes them more likely, but not certain: a failure need not come eve
 
 from __future__ import annotations
 
+import copy
 import math
+import random
 from collections import Counter
 from collections.abc import Collection, Sequence
 
@@ -17,6 +19,7 @@ RECURS = 0.7  # how often a failure is assumed to come, if all that it needs is 
 CERTAIN = 0.95
 SUSPECT = 10  # how much more likely a suspected kind is than another
 LEFT_OUT = 0.6  # how many needed faults a run is expected to leave out
+GUESSES = 5  # at the cause, for an estimate of the runs that are left
 
 
 class Shrinker:
@@ -48,6 +51,19 @@ class Shrinker:
                 break
             left_out.add(strike)
         return [strike for strike in self._needed if strike not in left_out] if left_out else None
+
+    def runs_left(self) -> int:
+        """Estimate the proposals that are left, by playing them for a few likely causes."""
+        chance = random.Random(0)
+        causes = chance.choices(self.best, [*self._needed.values()], k=GUESSES) if self.best else []
+        runs = 0
+        for cause in causes:
+            trial = copy.copy(self)
+            trial._needed = dict(self._needed)
+            while faults := trial.propose():
+                (trial.on_failed if cause in faults else trial.on_passed)(faults)
+                runs += 1
+        return round(runs / GUESSES)
 
     def on_failed(self, struck: Sequence[Strike]) -> None:
         """Learn that these faults were enough."""

@@ -145,6 +145,12 @@ def test_the_last_line_says_if_a_run_has_tested_nothing(tmp_path):
     assert summary(tmp_path, deposits(), code=0)[-1].startswith("recording: ")
 
 
+def test_a_seeded_run_that_passes_with_few_calls_names_the_exhaustive_search(tmp_path):
+    assert "--exhaustive" in "".join(summary(tmp_path, deposits(), code=0))
+    assert "--exhaustive" not in "".join(summary(tmp_path, deposits(), total=201, code=0))
+    assert "--exhaustive" not in "".join(summary(tmp_path, deposits(), code=1))
+
+
 def test_a_long_run_keeps_its_ends_and_what_faults_touched():
     total = 3 * MAX_CALLS
     calls = [call(number, key="other") for number in range(1, total + 1)]

@@ -62,6 +62,7 @@ def test_it_shows_its_progress_and_ends_with_the_command_that_replays_the_cause(
     assert main([*WORDS, "--", "true"]) == 3
     told = capsys.readouterr().err
     assert "run 1 of at most 40: it passes with 0 faults; the fewest that fail: 120" in told
+    assert "] about 0s left" in told
     assert "true exited 3. One fault is enough:" in told
     assert "2 of 2 replays failed again" in told
     program.runs.clear()
@@ -109,6 +110,21 @@ def test_an_early_end_keeps_the_best_result(program, capsys, how):
     assert shrunk["ended"] == ("budget" if how == "budget" else "interrupted")
     assert only == program.runs[3]
     assert 1 < shrunk["after"] == len(only) < shrunk["before"]
+
+
+def test_the_estimate_of_the_runs_is_near_their_mean_and_changes_nothing():
+    def runs_to_find(cause):
+        shrinker, runs = Shrinker(FAULTS[:30]), 0
+        while faults := shrinker.propose():
+            (shrinker.on_failed if cause in faults else shrinker.on_passed)(faults)
+            runs += 1
+        assert shrinker.runs_left() == 0
+        return runs
+
+    shrinker = Shrinker(FAULTS[:30])
+    proposal = shrinker.propose()
+    assert shrinker.runs_left() == pytest.approx(sum(map(runs_to_find, FAULTS[:30])) / 30, rel=0.3)
+    assert (shrinker.best, shrinker.propose()) == (FAULTS[:30], proposal)
 
 
 def test_a_failure_that_comes_six_times_in_ten_is_shrunk():

@@ -1,0 +1,232 @@
+"""The verdict of `zraft run --exhaustive`. It claims only what its runs have shown."""
+
+from __future__ import annotations
+
+import signal
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from zraft.calls.kinds import key_text
+from zraft.calls.places import Place
+from zraft.cli.output import Output, plural, to_json
+from zraft.cli.render.runs import FENCING, Result, name_of, replay_words, run_document, shortened
+from zraft.inputs.text import printable, quoted
+from zraft.testing.live.run.findings import Narrator, ranked
+from zraft.testing.live.run.places import describe
+
+if TYPE_CHECKING:
+    from zraft.cli.commands.lock.runner import ExitStatus
+
+Verdict = Literal["survived", "failed", "unconfirmed", "unreached", "untried"]
+
+OUTPUT_LINES = 5
+WORDS: dict[Verdict, str] = {
+    "survived": "survived",
+    "failed": "failed",
+    "unconfirmed": "failed without confirmation",
+    "unreached": "could not be reached again",
+    "untried": "not tried",
+}
+
+
+class Failure(NamedTuple):
+    """What is kept of a run that has failed. Like failures have the same `topic`."""
+
+    ended: ExitStatus
+    directory: Path
+    finding: str
+    topic: str
+    output: list[str]
+
+    @classmethod
+    def of(cls, result: Result, output: bytes) -> Failure:
+        """Describe a run with at most one fault, given the end of its output."""
+        found = ranked(Narrator(result.calls).findings())
+        finding, topic = (found[0].text, found[0].topic) if found else ("", "")
+        text = output.decode(errors="backslashreplace") if result.calls.values else ""
+        lines = [line for line in text.splitlines() if line.strip()]
+        return cls(result.ended, result.directory, finding, topic, lines[-OUTPUT_LINES:])
+
+
+@dataclass
+class Trial:
+    """A place, and what its fault did to the command."""
+
+    place: Place
+    verdict: Verdict = "untried"
+    failure: Failure | None = None
+
+
+@dataclass
+class Search:
+    """What a search has found. `first` is its run without faults."""
+
+    first: Result
+    trials: list[Trial] = field(default_factory=list)
+    runs: int = 1
+    ended: Literal["done", "budget", "interrupted", "fails-without-faults"] = "done"
+    without_faults: Failure | None = None
+    _early_end: ExitStatus | None = None
+
+    def interrupt(self, ended: ExitStatus) -> None:
+        """Note an early end. That is no success, even if the command has exited with 0."""
+        self.ended = "interrupted"
+        self._early_end = ended._replace(code=ended.code or 128 + signal.SIGINT)
+
+    def fail_without_faults(self, failure: Failure) -> None:
+        """Note a failure that no fault has caused."""
+        self.ended = "fails-without-faults"
+        self.without_faults = failure
+        self._early_end = failure.ended
+
+    def failed(self) -> list[tuple[Trial, Failure]]:
+        """Return the failures in their order, but those that were confirmed first."""
+        found = [(trial, trial.failure) for trial in self.trials if trial.failure]
+        return sorted(found, key=lambda pair: pair[0].verdict != "failed")
+
+    def status(self) -> ExitStatus:
+        """Return how zraft has to end."""
+        otherwise = self._early_end or self.first.ended
+        return next((failure.ended for _, failure in self.failed()), otherwise)
+
+
+def write_verdict(
+    out: Output, search: Search, program: Sequence[str], flags: Sequence[str]
+) -> None:
+    """Write the summary of a search. A replay needs `flags` again."""
+    report = _Report(out, search, program, flags)
+    if out.mode == "json":
+        out.stderr.write(to_json(report.document()) + "\n")
+    else:
+        for line in report.lines():
+            out.message(line)
+
+
+class _Report:
+    def __init__(
+        self, out: Output, search: Search, program: Sequence[str], flags: Sequence[str]
+    ) -> None:
+        self._out = out
+        self._search = search
+        self._program = program
+        self._flags = flags
+        self._values = search.first.calls.values
+        self._counts = Counter(trial.verdict for trial in search.trials)
+
+    def document(self) -> dict[str, object]:
+        search = self._search
+        code = search.status().code
+        counts = {verdict: self._counts[verdict] for verdict in WORDS}
+        exhaustive = {
+            "ended": search.ended,
+            "all_survived": self._have_all_survived(),
+            "counts": counts,
+            "without_faults": search.without_faults and self._about(search.without_faults),
+            "places": [*map(self._about_trial, search.trials)],
+        }
+        struck = Counter(
+            trial.place.strike.kind
+            for trial in search.trials
+            if trial.verdict not in {"unreached", "untried"}
+        )
+        return run_document(search.first, search.runs) | {
+            "ok": code == 0,
+            "exit": code,
+            "faults": {kind: struck[kind] for kind in search.first.faults},
+            "findings": [failure.finding for (_, failure), *_ in self._groups()],
+            "exhaustive": exhaustive,
+        }
+
+    def _about_trial(self, trial: Trial) -> dict[str, object]:
+        place = trial.place
+        return {
+            "fault": place.strike.kind,
+            "call": place.call,
+            "key": key_text(place.keys[0]) if place.keys and self._values else "",
+            "nth": place.strike.nth,
+            "text": describe(place, values=self._values),
+            "result": trial.verdict,
+            "failure": trial.failure and self._about(trial.failure),
+        }
+
+    def _about(self, failure: Failure) -> dict[str, object]:
+        return {
+            "exit": failure.ended.code,
+            "finding": failure.finding,
+            "output": failure.output,
+            "directory": str(failure.directory),
+            "again": self._again(failure),
+        }
+
+    def lines(self) -> Iterator[str]:
+        search = self._search
+        if unreached := [trial for trial in search.trials if trial.verdict == "unreached"]:
+            yield f"{plural(len(unreached), 'place')} could not be reached again:"
+            yield from (f"  {self._name(trial)}" for trial in unreached)
+            yield "Keys with random letters, or calls that depend on timing, cause that."
+        for (trial, failure), *others in self._groups():
+            is_confirmed = trial.verdict == "failed"
+            claim = "One fault is enough:" if is_confirmed else "That is not confirmed; it met:"
+            yield f"{self._exited(failure)}. {claim}"
+            finding = printable(failure.finding) or self._name(trial)
+            yield f"  {finding} (and {len(others)} like it)" if others else f"  {finding}"
+            yield from self._details(failure)
+            for other, its in others:
+                yield f"  also {self._name(other)}: --replay {quoted(shortened(its.directory))}"
+        if any(trial.place.holder for trial, _ in search.failed()):
+            yield FENCING
+        if alone := search.without_faults:
+            yield f"{self._exited(alone)} without any fault, so the search has stopped."
+            if search.runs > 1:
+                yield "It passed at first. It may be flaky, or a run may have left files behind."
+            yield from self._details(alone)
+        yield from self._totals()
+
+    def _groups(self) -> list[list[tuple[Trial, Failure]]]:
+        groups: dict[object, list[tuple[Trial, Failure]]] = {}
+        for trial, failure in self._search.failed():
+            like = trial.verdict, failure.ended.code, trial.place.strike.kind, failure.topic
+            groups.setdefault(like, []).append((trial, failure))
+        return [*groups.values()]
+
+    def _details(self, failure: Failure) -> Iterator[str]:
+        yield from (f"  | {printable(line)}" for line in failure.output)
+        yield f"again: {self._again(failure)}"
+
+    def _totals(self) -> Iterator[str]:
+        search = self._search
+        faults = plural(len(search.trials), "single fault")
+        runs = plural(search.runs, "run")
+        if self._have_all_survived():
+            yield f"{self._out.paint_err('✓', 'bold green')} all {faults} survived, in {runs}"
+        elif search.trials:
+            counts = (f"{self._counts[name]} {WORDS[name]}" for name in WORDS if self._counts[name])
+            yield f"zraft run: {faults}, in {runs}: {', '.join(counts)}"
+        elif search.ended == "done":
+            made = plural(search.first.calls.total, "call")
+            yield f"zraft run: no chosen fault has a place to strike; the command made {made}"
+        if search.ended == "budget":
+            yield "zraft run: --exhaustive-runs was reached; raise it, or narrow with --prefix"
+        elif search.ended == "interrupted":
+            yield "zraft run: the search was interrupted"
+        failures = [failure for _, failure in search.failed()]
+        shown = next(iter(failures), search.without_faults) or search.first
+        yield f"recording: zraft dashboard export run.html --from {quoted(shown.directory)}"
+
+    def _have_all_survived(self) -> bool:
+        return self._counts.keys() == {"survived"}
+
+    def _exited(self, failure: Failure) -> str:
+        mark = self._out.paint_err("✗", "bold red")
+        return f"{mark} {name_of(self._program)} exited {failure.ended.code}"
+
+    def _name(self, trial: Trial) -> str:
+        nth = trial.place.strike.nth
+        text = printable(describe(trial.place, values=self._values))
+        return text if nth == 1 else f"{text} (number {nth} of its kind)"
+
+    def _again(self, failure: Failure) -> str:
+        return f"zraft run --replay {replay_words(failure.directory, self._flags, self._program)}"
