@@ -247,9 +247,11 @@ class Process:
         return []
 
     def on_progress(self, now_ms: int) -> list[Effect]:
-        """The node is still loading its data: extend the deadline."""
+        """The node is still loading its data, or saving it: extend the deadline."""
         if self.state == "starting":
             self._deadline_ms = now_ms + self.policy.start_timeout_ms
+        elif self.state == "stopping" and self._deadline_ms is not None:
+            self._deadline_ms = now_ms + self.policy.stop_timeout_ms
         return []
 
     def on_ready(self, incarnation: int | None, now_ms: int) -> list[Effect]:

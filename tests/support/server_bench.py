@@ -18,6 +18,7 @@ from zraft.core.model import Configuration, MemberId, Role, Settings
 from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.machine.base import StateMachine
+from zraft.machine.durable.directories import TemporaryDirectories
 from zraft.machine.kv.store import KV
 from zraft.node.server.ports import Limits
 from zraft.node.server.server import Server
@@ -139,6 +140,7 @@ class ServerBench:
         thorough: bool = True,
         machine: Callable[[], StateMachine] = KV,
         objects: Sequence[type] = (),
+        keeps_files: bool = False,
     ) -> None:
         self.objects = objects  # of the nodes that start from now on
         self.machine = machine  # of the nodes that start from now on
@@ -157,6 +159,7 @@ class ServerBench:
         self._next_id = 1
         self._settings = Settings() if settings is None else settings
         self.disks = {me: SimulatedDisk() for me in self.ids}
+        self._directories = {me: TemporaryDirectories() for me in self.ids if keeps_files}
         for me in self.ids:
             self.disks[me].mkdir(Path(f"/n{me}"))
             self.servers[me] = self._server(me, limits or Limits(), thorough)
@@ -197,6 +200,7 @@ class ServerBench:
             clock_ns=self._clock_ns,
             wall_time_ns=clock.wall_time_ns,
             limits=limits,
+            directories=self._directories.get(me),
         )
 
     def _clock_ns(self) -> int:
@@ -246,22 +250,25 @@ class ServerBench:
 
     def settle(self) -> None:
         """Flush and deliver until nothing moves."""
-        moved = True
-        while moved:
-            for me, server in self.servers.items():
-                while me not in self.down and server.flush(now_ms=self.now_ms):
-                    if me in self.slow:
-                        break
-                server.send_commits()
-            network, self.network = self.network, []
-            forwards, self.forwards = self.forwards, []
-            moved = bool(network or forwards)
-            for message in network:
-                if self.reachable(message.src, message.dst):
-                    self.servers[message.dst].on_message(message, now_ms=self.now_ms)
-            for follower, leader, requests in forwards:
-                client = b"node%d" % follower
-                self.servers[leader].on_requests(client, requests, now_ms=self.now_ms)
+        while self.step():
+            pass
+
+    def step(self) -> bool:
+        """Flush and deliver once; return whether anything moved."""
+        for me, server in self.servers.items():
+            while me not in self.down and server.flush(now_ms=self.now_ms):
+                if me in self.slow:
+                    break
+            server.send_commits()
+        network, self.network = self.network, []
+        forwards, self.forwards = self.forwards, []
+        for message in network:
+            if self.reachable(message.src, message.dst):
+                self.servers[message.dst].on_message(message, now_ms=self.now_ms)
+        for follower, leader, requests in forwards:
+            client = b"node%d" % follower
+            self.servers[leader].on_requests(client, requests, now_ms=self.now_ms)
+        return bool(network or forwards)
 
     def run_for(self, duration_ms: int) -> None:
         """Let time pass, from deadline to deadline."""

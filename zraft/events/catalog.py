@@ -312,6 +312,19 @@ EVENTS: dict[str, EventSpec] = {
         "version {to} of the class {name} is in force",
         "Every member has loaded this class beside the store, and clients can call it.",
     ),
+    "hold.begun": _log(
+        "info",
+        "index",
+        "commands are held from entry {index} on",
+        "A deploy or a restore has paused the commands of your classes. Queries, keys and locks"
+        " go on. The node now takes a snapshot, and cuts its log.",
+    ),
+    "hold.ended": _log(
+        "info",
+        "index",
+        "the hold of entry {index} has ended",
+        "The log has recorded the classes that the nodes run now, and their commands run again.",
+    ),
     "snapshot.restored": _log(
         "info",
         "index bytes elapsed_ms",

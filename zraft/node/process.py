@@ -159,7 +159,7 @@ class PeerSide(NamedTuple):
 class NodeProcess:
     """A node that holds the lock of its directory. `run` serves until it is told to stop.
 
-    `_stack` has everything that must be closed, in order of creation.
+    `_sockets` and `_stack` have everything that must be closed, in order of creation.
     """
 
     def __init__(
@@ -182,6 +182,8 @@ class NodeProcess:
         self._ready_pipe = ready_pipe
         self._parent = parent
         self._stack = contextlib.ExitStack()
+        self._sockets = contextlib.ExitStack()
+        self._server: Server
         known = None if plan.keys is None else read_known(directory.parent)
         if known is not None and known.cluster_id != plan.cluster.cluster_id:
             known = None
@@ -250,10 +252,19 @@ class NodeProcess:
             reason = str(abandoned)
         else:
             reason = loop.run()
+            self._save(self._server)
             marker.finish()
         self.telemetry.emit("node.stopped", reason=reason, exit_code=0)
         process_files.write_exit_file(self.directory, code=0, reason=reason)
         self.close()
+
+    def _save(self, server: Server) -> None:
+        """Take the snapshot of a clean stop. It may take long, so nothing should wait for it."""
+        if server.snapshots.lacks_calls:
+            self._close_sockets()
+            self._progress.report("saving its snapshot", may_block=True)
+            for size_bytes in server.snapshots.save_at_stop(clock.now_ms()):
+                self._progress.report(f"saving its snapshot, {size_bytes >> 20} MiB")
 
     def _start(self, signals: Signals, collector: Collector) -> tuple[Loop, Marker]:
         """Do steps 5 to 8. Loading may take minutes, so a signal to stop ends it between steps."""
@@ -297,15 +308,19 @@ class NodeProcess:
 
     def close(self) -> None:
         """Close everything in the opposite order of creation; the directory's lock comes last."""
-        self._listeners.close()
+        self._close_sockets()
         self._stack.close()
+
+    def _close_sockets(self) -> None:
+        self._listeners.close()
+        self._sockets.close()
 
     # 5: the peers' sockets, the log and the newest snapshot
 
     def _connect(self) -> PeerSide:
         context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-        self._stack.callback(context.destroy, linger=0)
-        self._stack.callback(self._unlink_sockets)
+        self._sockets.callback(context.destroy, linger=0)
+        self._sockets.callback(self._unlink_sockets)
         prepare_socket_directory(Path(self.plan.cluster.socket_dir))
         garbage = InvalidFrameCounter(self.telemetry.emit)
         gate = self._make_gate(context, self._poller, garbage)
@@ -378,7 +393,7 @@ class NodeProcess:
         self._book.attach(raft, peers, bulk)
         telemetry.label = self._book.name_of
         machine = plan.machine
-        server = self._make_server(durable, peers, bulk, clients)
+        server = self._server = self._make_server(durable, peers, bulk, clients)
         server.routing.witnessed.links = links
         self._start_gossip(server, peers)
         peers.watch_flow(
@@ -422,7 +437,7 @@ class NodeProcess:
             watch=telemetry.watch,
             trust=self._trust,
         )
-        self._stack.callback(control.close, LINGER_MS)
+        self._sockets.callback(control.close, LINGER_MS)
         urgent = zmq.Poller()
         urgent.register(
             control.bind(context, poller, self._endpoints["ctl"], listeners), zmq.POLLIN
@@ -584,7 +599,7 @@ class NodeProcess:
             return None
         refused = partial(garbage.count, "gate")
         gate = ZapHandler(context, self._trust.access, refused, self._tokens.is_token)
-        self._stack.callback(gate.close)
+        self._sockets.callback(gate.close)
         poller.register(gate.socket, zmq.POLLIN)
         return gate
 
@@ -625,7 +640,7 @@ class NodeProcess:
         server.routing.trace = RequestTrace(telemetry, self.plan.name_of, clock.now_ms)
         server.routing.witnessed.process_id = this_process
         server.routing.user_changes.add_released(durable.user_changes)
-        self._stack.callback(server.snapshots.sending.close)
+        self._sockets.callback(server.snapshots.sending.close)
         telemetry.context = lambda: self._event_context(server)
         return server
 
@@ -653,7 +668,7 @@ class NodeProcess:
             trust=self._trust,
             me=self.plan.me,
         )
-        self._stack.callback(clients.close, LINGER_MS)
+        self._sockets.callback(clients.close, LINGER_MS)
         return clients
 
     def _make_peers(
@@ -677,7 +692,7 @@ class NodeProcess:
             listeners=self._listeners,
             trust=self._trust,
         )
-        self._stack.callback(peers.close)
+        self._sockets.callback(peers.close)
         peers.trace = PeerTrace(self.telemetry, self.plan.name_of)
         return peers
 
@@ -699,7 +714,7 @@ class NodeProcess:
             trust=self._trust,
             listeners=self._listeners,
         )
-        self._stack.callback(bulk.close)
+        self._sockets.callback(bulk.close)
         bulk.trace = PeerTrace(self.telemetry, self.plan.name_of)
         return bulk
 

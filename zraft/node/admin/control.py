@@ -284,8 +284,12 @@ class Control:
                 return self._introduce(known, caller)
             case TakeSnapshot():
                 return self._take_snapshot()
-            case HoldClasses() | ReleaseClasses():
-                raise ControlError(f"{self._whoami.name} cannot hold commands")
+            case HoldClasses():
+                index = self._server.holds.hold(now_ms=now_ms)
+                return Accepted(index=index, term=self._server.raft.term, message="holds")
+            case ReleaseClasses():
+                index = self._server.holds.release(now_ms=now_ms)
+                return Accepted(index=index, term=self._server.raft.term, message="releases")
             case Trace(mode, for_ms):
                 self._watch(mode, _bounded("for_ms", for_ms, 1, MAX_TRACE_MS))
                 return ControlDone(f"traces for {for_ms} ms")

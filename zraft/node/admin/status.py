@@ -24,6 +24,7 @@ from zraft.protocol.node import (
     FaultRule,
     FaultStatus,
     GrownTimeouts,
+    HoldStatus,
     NodeStatus,
     PeerStatus,
     WhoamiReply,
@@ -156,7 +157,16 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         strangers=[] if sources.gate is None else sources.gate.strangers(now_ms),
         has_digest=server.replica.has_digest,
         settings=sources.settings,
+        hold=_hold_status(server, now_ms),
     )
+
+
+def _hold_status(server: Server, now_ms: int) -> HoldStatus | None:
+    hold = server.replica.hold
+    if hold is None:
+        return None
+    elapsed_ms = server.holds.elapsed_ms(hold, now_ms)
+    return HoldStatus(index=hold.index, elapsed_ms=elapsed_ms, is_ready=server.holds.is_ready)
 
 
 def _name(sources: StatusSources, member: MemberId) -> str | None:

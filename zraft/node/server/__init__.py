@@ -26,6 +26,8 @@ The real event loop and the simulator both run this package, and inject all I/O.
     watched_queries      reads that wait until their result changes
     lessor               lease expiry and renewal on the leader
     levels               raises the cluster's level once every member supports it
+    holds                holds the commands of the user's code during a deploy
+    cuts                 cuts the log, so that new code runs no old command
     digests              detects replicas whose state has diverged
     rollbacks            stops this node if it has lost data, and refuses others that have
     watermarks           how far each other member is known to have got

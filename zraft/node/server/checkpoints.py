@@ -131,6 +131,12 @@ class Checkpointer(Snapshotter):
         self._request_full()
         return self._replica.applied.index
 
+    def save_at_stop(self, now_ms: int) -> Iterator[int]:
+        """Take a last checkpoint. A full snapshot would find no reader any more."""
+        self._wants_full = False
+        self._all_full_ms = 0
+        return super().save_at_stop(now_ms)
+
     def _request_full(self) -> None:
         self._wants_full = self._is_requested = True
         self._due_ms = 0

@@ -16,7 +16,11 @@ that reaches level 6 repeats it, because that level accepts more initial values.
 
 Classes beside the store have an entry each. Instead of a version, a member announces a fingerprint
 of all that it has loaded. A class or a version enters the log only when every member has the
-leader's fingerprint, even in a new cluster.
+leader's fingerprint, even in a new cluster. From level 8 on, the same holds for the later versions
+of a class that is the whole machine: a corrected migration keeps its number, not its fingerprint.
+
+From level 8 on, the leader also records the version in force again, if the class has gained a
+command, or has changed its commands during a hold (`zraft.node.server.holds`).
 """
 
 from __future__ import annotations
@@ -36,6 +40,7 @@ from zraft.machine.base import CommandError
 from zraft.machine.levels import (
     WITH_EQUAL_VALUES,
     WITH_GUARDED_COMMANDS,
+    WITH_HOLDS,
     WITH_OBJECTS,
     WITH_STRICT_OBJECTS,
     ClassVersion,
@@ -45,6 +50,7 @@ from zraft.machine.levels import (
     encode_level,
 )
 from zraft.machine.objects.addressed import decode_addressed, is_addressed
+from zraft.machine.objects.table import fingerprint_of
 from zraft.machine.replica import Replica
 from zraft.protocol.client import Consistency, Flag, Request
 from zraft.protocol.watched_queries import decode_watched_query
@@ -88,7 +94,8 @@ class LevelUpgrader:
         self._seen_version = 0
         self._proposed_version = 0, False  # in `_term`, and whether with its schema
         self._seen_objects: Mapping[str, int] = {}
-        self._proposed_objects = False  # in `_term`
+        self._recorded_index = 0  # of the last entry of `_record` in `_term`
+        self._announces_number = self._versioned is not None  # instead of a fingerprint
         self.newest_version = 0 if self._versioned is None else self._versioned.newest_version
         """The newest version of the replicated class that this node has; 0 if there is none."""
         if announced := self.newest_version or replica.objects.fingerprint():
@@ -110,7 +117,7 @@ class LevelUpgrader:
         if self._term != self._raft.term:
             self._term = self._raft.term
             self._proposed, self._proposed_version = 0, (0, False)
-            self._proposed_objects = False
+            self._recorded_index = 0
 
     def maybe_raise(self, *, now_ms: int) -> None:
         """Append the next level if this node leads and every member can run it."""
@@ -124,7 +131,12 @@ class LevelUpgrader:
             self._seen_version = version
             self._report("version.raised", to=version)
         self._report_objects()
+        if self._announces_number and level.number >= WITH_HOLDS:
+            self._announces_number = False
+            fingerprint = fingerprint_of(self._replica.classes)
+            raft.state.settings = raft.state.settings._replace(class_version=fingerprint)
         is_newest = version >= self.newest_version and not self._waiting_objects()
+        is_newest &= own < WITH_HOLDS or not self._may_reshape()
         self.settled = level.number >= own and is_newest
         if self._versioned is not None and own >= WITH_STRICT_OBJECTS:
             self.settled &= bool(self._versioned.schema)
@@ -149,10 +161,14 @@ class LevelUpgrader:
         elif next_level > in_log:
             body = encode_level(next_level)
         else:
-            self._maybe_add_objects(leadership, now_ms)
+            self._maybe_record_classes(leadership, now_ms)
             return
         raft.propose([Command(body, EntryType.LEVEL)], now_ms=now_ms)
         self._proposed = next_level
+
+    def _may_reshape(self) -> bool:
+        classes = self._replica.classes.values()
+        return self._replica.hold is not None or any(machine.added_commands for machine in classes)
 
     def _report_objects(self) -> None:
         versions = self._replica.objects.versions
@@ -170,24 +186,60 @@ class LevelUpgrader:
         loaded = self._replica.objects.loaded
         return [name for name in self._waiting_objects() if not _has_given_up(loaded[name])]
 
-    def _maybe_add_objects(self, leadership: Leadership, now_ms: int) -> None:
-        """Append the waiting classes and versions if every member has loaded the same classes."""
-        raft, replica, level = self._raft, self._replica, self._replica.level.number
-        if self._proposed_objects or level < WITH_OBJECTS or replica.applied.term < raft.term:
-            return  # in the last case, the log may hold them already
-        names = self._due_objects()
-        if not names or not self._lowest(self._has_own_objects, leadership, now_ms, unknown=0):
-            return
-        commands = []
-        for name in sorted(names):
-            machine = replica.objects.loaded[name]
-            version = machine.describe(machine.newest_version, with_schema=True, level=level)
+    def _due_versions(self) -> dict[str, int]:
+        """Return, by class, the version to record once the members share one fingerprint."""
+        replica = self._replica
+        can_reshape = replica.level.number >= WITH_HOLDS
+        due = {}
+        for name, machine in replica.classes.items():
+            if not name and not (can_reshape and machine.version):
+                continue  # see `_next_version`
+            differs = machine.is_reshaped if replica.hold else bool(machine.added_commands)
+            if machine.version < machine.newest_version and not _has_given_up(machine):
+                due[name] = machine.newest_version
+            elif can_reshape and (differs or not machine.schema):
+                due[name] = machine.version
+        return due
+
+    def _may_record(self) -> bool:
+        """Return False if the log may hold versions that are not applied yet."""
+        self._begin_term()
+        applied = self._replica.applied
+        return applied.term == self._raft.term and applied.index >= self._recorded_index
+
+    def _maybe_record_classes(self, leadership: Leadership, now_ms: int) -> None:
+        """Append the due versions if every member has loaded the same classes."""
+        replica = self._replica
+        if replica.level.number < WITH_OBJECTS or replica.hold or not self._may_record():
+            return  # during a hold, the release records them
+        due = self._due_versions()
+        if due and self._lowest(self._has_own_classes, leadership, now_ms, unknown=0):
+            self._record(due, now_ms)
+
+    def record_for_release(self, now_ms: int) -> bool:
+        """Append the due versions without waiting for silent members; return if none is left."""
+        if not (self._may_record() and self.is_shape_shared(now_ms)):
+            return False
+        if due := self._due_versions():
+            self._record(due, now_ms)
+        return not due and not self.awaits_first_version()
+
+    def _record(self, versions: Mapping[str, int], now_ms: int) -> None:
+        level, commands = self._replica.level.number, []
+        for name, number in sorted(versions.items()):
+            version = self._replica.classes[name].describe_installed(number, level)
             body = encode_class_version(level, version._replace(name=name))
             commands.append(Command(body, EntryType.LEVEL))
-        raft.propose(commands, now_ms=now_ms)
-        self._proposed_objects = True
+        self._raft.propose(commands, now_ms=now_ms)
+        self._recorded_index = self._raft.last_id.index
 
-    def _has_own_objects(self, announcement: object) -> bool:
+    def is_shape_shared(self, now_ms: int) -> bool:
+        """Return whether the members that answer this leader have announced its fingerprint."""
+        leadership = self._raft.state.leadership
+        assert leadership is not None, "only a leader hears from all members"
+        return bool(self._lowest(self._has_own_classes, leadership, now_ms, unknown=0, silent=1))
+
+    def _has_own_classes(self, announcement: object) -> bool:
         return bool(_VERSION(announcement) == self._raft.state.settings.class_version)
 
     def _next_version(
@@ -196,6 +248,9 @@ class LevelUpgrader:
         """Return the version of the class to put into the log at a level, if one is due."""
         if _has_given_up(machine):
             return None
+        is_renewed = max(self._replica.level.number, self._proposed) < WITH_EQUAL_VALUES <= level
+        if machine.version and level >= WITH_HOLDS and not is_renewed:
+            return None  # the members announce fingerprints instead of numbers from there on
         version = machine.newest_version
         if machine.version:
             version = max(machine.version, self._lowest(_VERSION, leadership, now_ms, unknown=0))
@@ -203,18 +258,23 @@ class LevelUpgrader:
         if with_schema and version < machine.newest_version:
             return None  # this node's class may have fields that older ones lack
         in_log = max((machine.version, bool(machine.schema)), self._proposed_version)
-        is_renewed = max(self._replica.level.number, self._proposed) < WITH_EQUAL_VALUES <= level
         if (version, with_schema) <= in_log and not is_renewed:
             return None
         return machine.describe(version, with_schema=with_schema, level=level)
 
     def _lowest(
-        self, of: Callable[[object], int], leadership: Leadership, now_ms: int, *, unknown: int
+        self,
+        of: Callable[[object], int],
+        leadership: Leadership,
+        now_ms: int,
+        *,
+        unknown: int,
+        silent: int = 0,
     ) -> int:
         """Return the highest level or version that all members can run, as they announced it.
 
-        An unresponsive member counts as 0, because it may return with an older version. `unknown`
-        is the value for members that have not responded to this leader yet.
+        An unresponsive member counts as `silent`: 0, because it may return with an older version.
+        `unknown` is the value for members that have not responded to this leader yet.
         """
         self._begin_term()
         state = self._raft.state
@@ -223,7 +283,7 @@ class LevelUpgrader:
             is_silent = now_ms - progress.last_contact_ms >= state.election_max_ms
             last = self._announced.get(peer)
             announced = of(last.answer) if last and last.progress is progress else unknown
-            lowest = min(lowest, 0 if is_silent else announced)
+            lowest = min(lowest, silent if is_silent else announced)
         return lowest
 
     def may_rise(self, now_ms: int) -> bool:
@@ -238,7 +298,7 @@ class LevelUpgrader:
         if self.awaits_first_version():
             return True
         if self._due_objects() and self._lowest(
-            self._has_own_objects, state.leadership, now_ms, unknown=1
+            self._has_own_classes, state.leadership, now_ms, unknown=1
         ):
             return True
         possible = self._lowest(_LEVEL, state.leadership, now_ms, unknown=state.settings.level)

@@ -30,6 +30,7 @@ from zraft.machine.replica import Replica
 from zraft.machine.rights.refusals import DENIED
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
 from zraft.node.server.forwards import Forwards, with_own_ids
+from zraft.node.server.holds import HELD, RETRY_MS, Holder
 from zraft.node.server.lessor import RenewalBatcher
 from zraft.node.server.levels import LevelUpgrader
 from zraft.node.server.outcomes import Outcomes
@@ -78,6 +79,7 @@ class RequestRouter:
         raft: Raft,
         replica: Replica,
         levels: LevelUpgrader,
+        holds: Holder,
         renewals: RenewalBatcher,
         replies: ReplyPort,
         forwards: ForwardPort,
@@ -96,6 +98,7 @@ class RequestRouter:
         self._users = UserChecks(raft, replica)
         self.user_changes = self._users.unapplied
         self._levels = levels
+        self._holds = holds
         self._renewals = renewals
         self._replies = replies
         self._report = report
@@ -422,6 +425,8 @@ class RequestRouter:
         if not self._levels.settled:
             writes = [ticket for ticket in writes if self._check_level(ticket, now_ms)]
         self._proposals.begin(self._raft.term)
+        if self._holds.can_hold and self._holds.may_be_holding:
+            writes = self._without_held(writes, now_ms)
         new: list[Ticket] = []
         commands: list[Command] = []
         for ticket in writes:
@@ -441,6 +446,25 @@ class RequestRouter:
         assert first is not None, "only a leader takes requests"
         for older in self._proposals.add(first.index, new, sum(map(len, map(BODY, commands)))):
             self.outcomes.expire(older, "this node led again before it was decided")
+
+    def _without_held(self, writes: list[Ticket], now_ms: int) -> list[Ticket]:
+        """Park or refuse the commands for the user's code; return the other writes."""
+        knows_hold = self._replica.applied.term == self._raft.term
+        rest = []
+        for ticket in chain.from_iterable(map(self._deadlines.split, writes)):
+            if not self._holds.concerns(ticket.request):
+                rest.append(ticket)
+            elif not knows_hold:
+                self._park([ticket], now_ms)
+            elif not self._proposals.join(ticket):
+                self._answer_held(ticket, now_ms)
+        return rest
+
+    def _answer_held(self, ticket: Ticket, now_ms: int) -> None:
+        """Refuse a held command, unless its first copy was applied while this one was parked."""
+        self.outcomes.finish(ticket)
+        if not self._answer_locally(ticket, now_ms):
+            self.outcomes.answer(ticket, Code.BUSY, HELD, delay_ms=RETRY_MS)
 
     def propose_batch(self, now_ms: int) -> None:
         """Propose the batch of lease renewals that is due, if any, as one entry."""

@@ -32,8 +32,10 @@ from zraft.machine.base import Ctx, StateMachine
 from zraft.machine.replica import Replica
 from zraft.node.server.applying import Applier
 from zraft.node.server.backlog import Backlog
+from zraft.node.server.cuts import LogCutter
 from zraft.node.server.digests import DigestChecker, compare_states
 from zraft.node.server.fetching import Fetcher
+from zraft.node.server.holds import Holder
 from zraft.node.server.lessor import Lessor, RenewalBatcher
 from zraft.node.server.levels import LevelUpgrader
 from zraft.node.server.pace import PaceMeter
@@ -131,10 +133,13 @@ class Server:
             clock_ns=clock_ns,
             limits=limits.snapshots,
         )
+        self._cutter = LogCutter(raft, self.replica, self.snapshots)
+        self.holds = Holder(raft, self.replica, self.levels, self._cutter, report, lambda _: 0)
         self.routing = RequestRouter(
             raft=raft,
             replica=self.replica,
             levels=self.levels,
+            holds=self.holds,
             renewals=self._renewals,
             replies=replies,
             forwards=forwards,
@@ -173,6 +178,7 @@ class Server:
         return min(
             self.raft.next_deadline_ms(),
             self.snapshots.next_deadline_ms(),
+            self._cutter.due_ms,
             self.pace.due_ms,
             self.digests.next_deadline_ms(),
             self.lessor.next_deadline_ms(),
@@ -332,11 +338,15 @@ class Server:
         compare_states(
             self.digests, self.raft, self.peers, applied_index=self.applied_index, now_ms=now_ms
         )
+        has_proposed = self.holds.on_flush(now_ms)
+        if now_ms >= self._cutter.due_ms:
+            self._cutter.work(now_ms)
         self.snapshots.work(now_ms)
         # A start replays up to `limit_bytes`, which should not keep writers waiting.
         self._backlog.limit(self.snapshots.limit_bytes + self._limits.max_uncommitted_bytes, now_ms)
         is_watched = is_readable and self.routing.outcomes.watches > 0
         more = is_watched and self.routing.answer_watches(now_ms, self._clock_ns)
+        more |= has_proposed
         return more or is_fetching or self._applier.batch is not None or self.snapshots.is_restoring
 
     def flush_quickly(self, *, now_ms: int) -> None:

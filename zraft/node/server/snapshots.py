@@ -10,6 +10,7 @@
                 without a pause, and entries are applied only as fast as the snapshot advances
     restoring   at start-up: in one step. After receiving a leader's snapshot: in slices, while the
                 node appends, votes and keeps its old state, which is then freed in slices too
+    stopping    a clean stop takes a last one, if the user's code has run since the one before
     transfers   `zraft.node.server.snapshot_transfers`
 
 A run of applied entries ends with the one that makes a snapshot due, so nodes with equal histories
@@ -152,6 +153,17 @@ class Snapshotter:
     def is_taking(self) -> bool:
         """Whether a snapshot is being written, or a requested one is about to begin."""
         return self._taking is not None or self._is_requested
+
+    @property
+    def is_cutting(self) -> bool:
+        """Whether the log on disk still has entries that the core has given up."""
+        return self._to_compact > 0
+
+    @property
+    def lacks_calls(self) -> bool:
+        """Whether the user's code has run since the newest snapshot."""
+        saved = self._raft.snapshot
+        return self._replica.last_call_index > (0 if saved is None else saved.index)
 
     @property
     def is_restoring(self) -> bool:
@@ -321,12 +333,40 @@ class Snapshotter:
         return meta.index
 
     def replace_entry(self, index: int, now_ms: int) -> None:
-        """Cut an applied entry that the disk cannot return, after a new snapshot if necessary."""
+        """Cut the log through an applied entry, after a new snapshot if necessary."""
         first_index = self._raft.on_unreadable(index, now_ms=now_ms)
         if first_index <= index:
             self.begin()
         else:
             self._to_compact, self._trims, self._due_ms = first_index, True, 0
+
+    def save_at_stop(self, now_ms: int) -> Iterator[int]:
+        """Take a last snapshot if it `lacks_calls`, so that a start with other code replays none.
+
+        This has no pauses, so the node must serve nothing any more. Each step yields the bytes
+        written so far. If the snapshot fails, the log still has everything.
+
+        Raises:
+            StorageError: compacting the log failed (exit 74).
+        """
+        if not self.lacks_calls or self._restoring is not None:
+            return
+        if self._taking is not None and not self._taking.sealed:
+            self._abandon(self._taking)
+        yield from self._finish(now_ms)
+        if self.lacks_calls:
+            self.begin()
+            yield from self._finish(now_ms)
+
+    def _finish(self, now_ms: int) -> Iterator[int]:
+        size_bytes = 0
+        while self._taking is not None or self._to_compact:
+            if self._taking is not None:
+                size_bytes = self._taking.writer.size_bytes
+            yield size_bytes
+            self._step(now_ms)
+        while self._free_piece():
+            yield size_bytes
 
     def work(self, now_ms: int) -> None:
         """Do one slice of work: write, finish, cut the log, or free old files; send chunks.
