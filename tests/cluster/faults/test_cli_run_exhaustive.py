@@ -51,6 +51,20 @@ def test_bugs_at_a_holder_a_write_under_its_lock_and_a_deletion_are_found(zraft_
     ]
 
 
+@pytest.mark.thorough
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    ("version", "verdict"),
+    [("bug", "  | charges on the card: 2"), ("repair", "all 1 single fault survived")],
+)
+def test_the_example_of_the_guide(zraft_run, version, verdict):  # noqa: F811
+    checkout = Path(__file__).parents[3] / "examples" / "bugs" / "checkout.py"
+    words = "-n1 --exhaustive --prefix card --nemesis lose-reply --".split()
+    stdout, stderr = zraft_run(*words, sys.executable, str(checkout), version).communicate()
+    assert stdout == "charges on the card: 1\n"
+    assert verdict in stderr
+
+
 def test_a_command_that_hangs_is_ended():
     faults = Mock(next_step_ms=lambda: 1)
     with tempfile.TemporaryFile() as output:
