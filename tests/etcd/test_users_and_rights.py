@@ -133,6 +133,13 @@ def test_a_token_works_at_each_gateway_until_its_own_password_changes(shared, ro
     assert post(shared["n2"], "auth/authenticate", {"name": "app", "password": "new"})[0] == 200
 
 
+def test_an_empty_password_opens_no_account(root, app):
+    root.call(pb.AuthUserChangePasswordRequest(name="app", password=""))
+    assert [status_of(log_in, app, "app", password) for password in ("", PASSWORD)] == [
+        AUTH_FAILED
+    ] * 2
+
+
 def test_a_tenant_gets_long_answers_from_ranges_that_lie_apart(root, app):
     grant(root, "app", "READWRITE", **prefix_of("zoo"))
     for name, number in itertools.product([b"app", b"zoo"], range(3)):

@@ -86,6 +86,10 @@ def etcd_warnings(backup: EtcdBackup) -> list[str]:
         ),
         f"the file lacks the lease of {plural(snapshot.orphans, 'key')}; as in etcd, such a key"
         " never expires": snapshot.orphans > 0,
+        "a permission that begins at the empty key permits nothing in etcd, so it is left out of"
+        f" these roles: {_some(backup.roles_with_void_rights)}": bool(
+            backup.roles_with_void_rights
+        ),
     }
     return [text for text, applies in warnings.items() if applies]
 

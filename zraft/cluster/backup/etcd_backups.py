@@ -60,6 +60,8 @@ class EtcdBackup:
         store.begin_at(snapshot.revision, NEWEST.number)
         self._replica = replica = Replica(store)
         self.has_users = bool(secret)
+        self.roles_with_void_rights: list[str] = []
+        """The roles that have lost a permission which permits nothing in etcd."""
         if secret:
             self._add_users(secret)
         level = Command(encode_level(NEWEST.number), EntryType.LEVEL)
@@ -106,6 +108,11 @@ class EtcdBackup:
             )
 
     def _add_users(self, secret: bytes) -> None:
+        self.roles_with_void_rights = [
+            role.name
+            for role in self.snapshot.accounts()[1]
+            if any(not permission.start for permission in role.permissions)
+        ]
         for name, change in _user_changes(self.snapshot, secret):
             try:
                 self._replica.users.change(decode_change(pack(change)))  # which checks the sizes
@@ -160,7 +167,8 @@ def _rights(role: EtcdRole) -> tuple[Right, ...]:
     rights: dict[tuple[bytes, bytes], Right] = {}
     for start, end, mode in role.permissions:
         low, high = interval(start, end)
-        if low < high:
+        # etcd sorts an empty key after all others, while here it stands before them.
+        if start and low < high:
             earlier = rights[low, high].mode if (low, high) in rights else 0
             rights[low, high] = Right(start, end, Mode(earlier | Mode[mode]))
     return tuple(rights.values())

@@ -74,8 +74,12 @@ class AuthService:
         return await self._change(call, messages.AddUser(request.name, hashed))
 
     async def change_password(self, call: Call, request: Message) -> Message:
-        """Replace a user's password, which ends its tokens."""
-        hashed = await self._hash(request)
+        """Replace a user's password, which ends its tokens. An empty one leaves it without any.
+
+        That is usually an unset variable in a script, which must not open the account to everyone.
+        """
+        is_empty = not request.hashedPassword and not request.password.strip("\0")
+        hashed = b"" if is_empty else await self._hash(request)
         return await self._change(call, messages.SetPassword(request.name, hashed))
 
     async def status(self, call: Call, _request: Message) -> Message:

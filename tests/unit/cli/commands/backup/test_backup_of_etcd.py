@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.etcd_files import database, delete, lease, message, put, with_hash
 from zraft.cli.main import main
+from zraft.cli.render.etcd_snapshots import etcd_warnings
 from zraft.cluster.backup.etcd_backups import EtcdBackup
 from zraft.cluster.backup.restoring import resumed_revision
 from zraft.errors import Conflict, ForeignDataError
@@ -22,6 +23,7 @@ from zraft.machine.rights.ranges import Mode
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
 from zraft.storage.directory import NamedMember, create_member
 from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, encode_role, encode_user
+from zraft.storage.etcd_snapshots.records import bytes_field
 from zraft.topology.paths import ClusterFile, render_cluster_file
 from zraft_supervisor.seeding import Seeder
 
@@ -134,6 +136,16 @@ def test_import_names_the_command_for_a_snapshot(data, capsys):
     said = capsys.readouterr().err
     assert "zraft backup restore snapshot.db" in said
     assert "UTF-8" not in said
+
+
+@pytest.mark.parametrize("end", [b"\0", b"m"])
+def test_a_permission_from_the_empty_key_permits_nothing_as_in_etcd(end):
+    role = bytes_field(1, b"r") + bytes_field(2, bytes_field(3, end))
+    FILE.write_bytes(database(authUsers=[], authRoles=[(b"r", role)]))
+    backup, replica = EtcdBackup(FILE, secret=bytes(32)), Replica(KV())
+    replica.restore(Ctx(1, 1, 0), backup.sections())
+    assert replica.users.roles["r"].rights == ()
+    assert any(text.endswith("these roles: r") for text in etcd_warnings(backup))
 
 
 def test_odd_users_of_etcd_keep_their_rights_and_only_on_request():
