@@ -80,6 +80,7 @@ if TYPE_CHECKING:
     from zraft.client.sync.requests import Repeat, Session
     from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
     from zraft.client.values.deprecated import AnswerOrigin, Info
+    from zraft.client.values.key_ranges import KeyRange
     from zraft.client.values.results import CallResult, ResolveResult
     from zraft.client.values.transactions import Branch, Conditions, KeyAttribute, Side
     from zraft.cluster.control import Cluster
@@ -185,6 +186,7 @@ __all__ = [
     "InvalidCommand",
     "KeyAttribute",
     "KeyLease",
+    "KeyRange",
     "KeyValue",
     "KvClient",
     "LeaderJob",
@@ -271,6 +273,7 @@ _NAMES = {
     "zraft.client.values.deprecated": "AnswerOrigin Info",
     "zraft.client.holding.wait_queue": "Participant Place",
     "zraft.client.engine.pending": "FinishedRequest Finished",
+    "zraft.client.values.key_ranges": "KeyRange",
     "zraft.client.values.results": "CallResult ResolveResult",
     "zraft.client.sync.barriers": "Barrier DoubleBarrier",
     "zraft.client.sync.client": "Client",

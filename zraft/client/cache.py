@@ -20,6 +20,7 @@ from zraft.client.net import alarms
 from zraft.client.net.forks import is_uwsgi_master
 from zraft.client.net.redirection import Redirection, enrol, replaced
 from zraft.client.net.threads import NO_PROCESS, Process
+from zraft.client.values.key_ranges import KeyRange
 from zraft.errors import Busy, Compacted, ControlError, RequestError, Unavailable
 from zraft.machine.kv.results import ChangesResult, KeyValue
 
@@ -47,6 +48,8 @@ class Cache(Mapping[str, bytes]):
         config = client.cache("config/")
         config["db/url"]
 
+    The cache of a `KeyRange` has the whole keys: `client.cache(KeyRange("motd"))["motd"]`.
+
     Reads send no requests. The mapping always shows the store as of `revision`, which never
     decreases. It lags behind the store, usually by milliseconds, so your own write may not be
     visible yet.
@@ -65,7 +68,7 @@ class Cache(Mapping[str, bytes]):
 
     def __init__(
         self,
-        prefix: bytes,
+        prefix: bytes | KeyRange,
         revision: int,
         items: Iterable[KeyValue],
         client: AnyClient,
@@ -84,7 +87,7 @@ class Cache(Mapping[str, bytes]):
             return None
         return self._client.run_in_background(follower.run)
 
-    def _prepare(self, prefix: bytes, client: AnyClient) -> None:
+    def _prepare(self, prefix: bytes | KeyRange, client: AnyClient) -> None:
         self._prefix = prefix
         self._client = client
         self._closed = False
@@ -195,7 +198,7 @@ class LazyCache(Cache):
 
     _client: BaseClient
 
-    def __init__(self, prefix: bytes, client: BaseClient) -> None:
+    def __init__(self, prefix: bytes | KeyRange, client: BaseClient) -> None:
         self._prepare(prefix, client)
 
     @property
@@ -229,7 +232,7 @@ class LazyCache(Cache):
 class _Follower:
     """The background work of a cache. It ends when the cache is closed or no longer referenced."""
 
-    def __init__(self, cache: Cache, prefix: bytes, copy: _Copy) -> None:
+    def __init__(self, cache: Cache, prefix: bytes | KeyRange, copy: _Copy) -> None:
         self.copy = copy
         self._process = Process.current  # none once the work has ended
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -283,10 +286,13 @@ class _Follower:
         return _Copy(values, max(self.copy.revision, changes.through), replied_ms)
 
 
-def _copy_of(prefix: bytes, asked_ms: int, revision: int, items: Iterable[KeyValue]) -> _Copy:
+def _copy_of(
+    prefix: bytes | KeyRange, asked_ms: int, revision: int, items: Iterable[KeyValue]
+) -> _Copy:
     values = {_name(prefix, item.key): item.value for item in items}
     return _Copy(values, revision, asked_ms)
 
 
-def _name(prefix: bytes, key: bytes) -> str:
-    return key.removeprefix(prefix).decode(errors="surrogateescape")
+def _name(prefix: bytes | KeyRange, key: bytes) -> str:
+    name = key if isinstance(prefix, KeyRange) else key.removeprefix(prefix)
+    return name.decode(errors="surrogateescape")

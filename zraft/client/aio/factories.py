@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Unpack, cast, overload
 from zraft import clock
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.aio.stopping import stoppable
-from zraft.client.values.arguments import ProxyOptions, Text, WatchOptions, as_bytes
+from zraft.client.values.arguments import ProxyOptions, WatchOptions
 from zraft.client.values.deprecated import AnswerOrigin, info_of, warn
+from zraft.client.values.key_ranges import Keys, as_keys
 from zraft.protocol.client import Consistency, Flag
 
 if TYPE_CHECKING:
@@ -79,14 +80,15 @@ class AsyncFactories(AsyncBaseClient):
             keep_waiting=keep_waiting,
         )
 
-    async def cache(self, prefix: Text) -> Cache:
+    async def cache(self, prefix: Keys) -> Cache:
         """Return a local, automatically updated mapping of the keys with a prefix; see `Cache`."""
         from zraft.client.aio.prefixes import read_all
         from zraft.client.cache import Cache
 
         asked_ms = clock.now_ms()
-        revision, items = await read_all(self.kv, as_bytes(prefix))
-        return Cache(as_bytes(prefix), revision, items, self, asked_ms=asked_ms)
+        keys = as_keys(prefix)
+        revision, items = await read_all(self.kv, keys)
+        return Cache(keys, revision, items, self, asked_ms=asked_ms)
 
     def queue(self, name: str) -> AsyncQueue:
         """Return a queue whose jobs stay until a worker has finished them; see `AsyncQueue`."""

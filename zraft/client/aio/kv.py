@@ -32,6 +32,7 @@ from zraft.client.values.arguments import (
     to_timeout_ms,
     to_ttl_ms,
 )
+from zraft.client.values.key_ranges import Keys, bounds_of
 from zraft.client.values.results import no_key, store_result
 from zraft.client.values.transactions import Conditions
 from zraft.client.values.watches import WatchPosition
@@ -64,7 +65,6 @@ from zraft.machine.kv.commands import (
     encode_set,
     encode_txn,
     key_after,
-    prefix_end,
 )
 from zraft.machine.kv.refusals import IN_THE_FUTURE, NOT_KEPT, is_too_many_operations
 from zraft.machine.kv.results import (
@@ -384,7 +384,7 @@ class AsyncKvClient:
 
     async def scan(
         self,
-        prefix: Text = b"",
+        prefix: Keys = b"",
         *,
         limit: int | None = None,
         keys_only: bool = False,
@@ -398,6 +398,7 @@ class AsyncKvClient:
 
         All of them are from one revision of the store, regardless of concurrent writes. If that
         revision is compacted between two pages, the scan starts again at the newest one.
+        Instead of a prefix, a `KeyRange` names one key or a range.
 
         Raises:
             Compacted: `revision` was compacted, or the newest one was, ten times in a row.
@@ -426,7 +427,7 @@ class AsyncKvClient:
 
     async def pages(
         self,
-        prefix: Text = b"",
+        prefix: Keys = b"",
         *,
         limit: int | None = None,
         keys_only: bool = False,
@@ -447,9 +448,9 @@ class AsyncKvClient:
                 longer has it. This has no effect while a member runs a version before 0.4.0.
         """
         level = read_level(consistency, max_staleness)
-        start, revision = as_bytes(prefix), as_natural(revision, "revision")
+        start, end = bounds_of(prefix)
+        revision = as_natural(revision, "revision")
         limit = None if limit is None else as_natural(limit, "limit")
-        end = prefix_end(start)
         flags = RangeFlag.KEYS_ONLY if keys_only else RangeFlag.NONE
         pinned = pinned and not revision
         found = 0
@@ -473,7 +474,7 @@ class AsyncKvClient:
 
     async def count(
         self,
-        prefix: Text = b"",
+        prefix: Keys = b"",
         *,
         revision: int = 0,
         consistency: ReadConsistency = "linearizable",
@@ -482,8 +483,8 @@ class AsyncKvClient:
         at: str | None = None,
     ) -> int:
         """Return how many keys start with `prefix`, at one revision of the store."""
-        start, revision = as_bytes(prefix), as_natural(revision, "revision")
-        end = prefix_end(start)
+        start, end = bounds_of(prefix)
+        revision = as_natural(revision, "revision")
         level = read_level(consistency, max_staleness)
         total = 0
         while True:
@@ -497,7 +498,7 @@ class AsyncKvClient:
     @stoppable
     async def watch(
         self,
-        prefix: Text = b"",
+        prefix: Keys = b"",
         *,
         from_revision: int | None = None,
         within: float | None = None,
@@ -516,6 +517,7 @@ class AsyncKvClient:
         With the blocking client, any thread may end the loop by `close()` of what this returns.
 
         Args:
+            prefix: or a `KeyRange`, for one key or a range.
             from_revision: begin with the changes of this revision. None: with those after the loop
                 has begun. To miss nothing after a read, take `revision + 1` of its result.
             within: stop after this many seconds; None: never. An outage adds at most a second.
@@ -544,7 +546,7 @@ class AsyncKvClient:
     @stoppable
     async def changes(
         self,
-        prefix: Text = b"",
+        prefix: Keys = b"",
         *,
         from_revision: int | None = None,
         within: float | None = None,

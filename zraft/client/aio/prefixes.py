@@ -15,6 +15,7 @@ from zraft.client.aio.kv import AsyncKvClient
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.keepalive import OUTAGES, RETRY_S, Event
 from zraft.client.values.arguments import MAX_TIMEOUT_S, to_timeout_ms
+from zraft.client.values.key_ranges import Keys
 from zraft.errors import Compacted, ZraftError
 from zraft.machine.kv.results import KeyValue
 
@@ -25,7 +26,7 @@ Result = TypeVar("Result")
 
 
 async def read_all(
-    kv: AsyncKvClient, prefix: bytes, *, timeout: float | None = None
+    kv: AsyncKvClient, prefix: Keys, *, timeout: float | None = None
 ) -> tuple[int, list[KeyValue]]:
     """Return a current revision, and the keys with a prefix as they were at that revision."""
     while True:

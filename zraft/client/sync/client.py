@@ -19,7 +19,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from zraft import clock
-from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, Text, as_bytes, to_timeout_ms
+from zraft.client.values.key_ranges import Keys, as_keys
+from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, to_timeout_ms
 from zraft.client.values.deprecated import old_timeout
 from zraft.client.net.discovery import DiscoveredCluster, finder
 from zraft.client.net.driver import Caller, Driver, client_is_closed
@@ -201,7 +202,7 @@ class Client(Factories):
             session.move_to(driver.identity)
             return session.end()
 
-    def cache(self, prefix: Text) -> Cache:
+    def cache(self, prefix: Keys) -> Cache:
         """Return a local, automatically updated mapping of the keys with a prefix; see `Cache`.
 
         If the client is `lazy`, the first read of the mapping loads it.
@@ -209,7 +210,7 @@ class Client(Factories):
         from zraft.client.cache import LazyCache
 
         if self._is_lazy and not self._closed:
-            return LazyCache(as_bytes(prefix), self)
+            return LazyCache(as_keys(prefix), self)
         return super().cache(prefix)
 
     # Requests

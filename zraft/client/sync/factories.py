@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Unpack, cast, overload
 from zraft import clock
 from zraft.client.sync.requests import BaseClient
 from zraft.client.sync.stopping import stoppable
-from zraft.client.values.arguments import ProxyOptions, Text, WatchOptions, as_bytes
+from zraft.client.values.arguments import ProxyOptions, WatchOptions
 from zraft.client.values.deprecated import AnswerOrigin, info_of, warn
+from zraft.client.values.key_ranges import Keys, as_keys
 from zraft.protocol.client import Consistency, Flag
 
 if TYPE_CHECKING:
@@ -80,14 +81,15 @@ class Factories(BaseClient):
             keep_waiting=keep_waiting,
         )
 
-    def cache(self, prefix: Text) -> Cache:
+    def cache(self, prefix: Keys) -> Cache:
         """Return a local, automatically updated mapping of the keys with a prefix; see `Cache`."""
         from zraft.client.sync.prefixes import read_all
         from zraft.client.cache import Cache
 
         asked_ms = clock.now_ms()
-        revision, items = read_all(self.kv, as_bytes(prefix))
-        return Cache(as_bytes(prefix), revision, items, self, asked_ms=asked_ms)
+        keys = as_keys(prefix)
+        revision, items = read_all(self.kv, keys)
+        return Cache(keys, revision, items, self, asked_ms=asked_ms)
 
     def queue(self, name: str) -> Queue:
         """Return a queue whose jobs stay until a worker has finished them; see `Queue`."""

@@ -16,6 +16,7 @@ from zraft.client.sync.kv import KvClient
 from zraft.client.sync.requests import BaseClient
 from zraft.client.holding.keepalive import OUTAGES, RETRY_S, Event
 from zraft.client.values.arguments import MAX_TIMEOUT_S, to_timeout_ms
+from zraft.client.values.key_ranges import Keys
 from zraft.errors import Compacted, ZraftError
 from zraft.machine.kv.results import KeyValue
 
@@ -26,7 +27,7 @@ Result = TypeVar("Result")
 
 
 def read_all(
-    kv: KvClient, prefix: bytes, *, timeout: float | None = None
+    kv: KvClient, prefix: Keys, *, timeout: float | None = None
 ) -> tuple[int, list[KeyValue]]:
     """Return a current revision, and the keys with a prefix as they were at that revision."""
     while True:

@@ -1,6 +1,7 @@
 """What a program passes to a client, and what it gets back.
 
 arguments     validation of arguments
+key_ranges    a prefix, a range or one key
 results       result types of client calls
 transactions  the transaction builder
 watches       the resume position of a watch

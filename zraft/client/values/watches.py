@@ -7,9 +7,9 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from zraft.client.values.arguments import Text, as_bytes
+from zraft.client.values.key_ranges import Keys, bounds_of
 from zraft.errors import ControlError
-from zraft.machine.kv.commands import Watch, encode_watch, prefix_end
+from zraft.machine.kv.commands import Watch, encode_watch
 from zraft.machine.kv.results import ChangesResult, Event
 
 
@@ -19,13 +19,13 @@ class WatchPosition:
     The events of one revision may span several replies. They are buffered until all have arrived.
     """
 
-    def __init__(self, prefix: Text, from_revision: int | None) -> None:
+    def __init__(self, prefix: Keys, from_revision: int | None) -> None:
         """Start at a revision; None: at the one after the first reply."""
         if from_revision is not None and from_revision < 1:
             raise ControlError(f"there is no revision {from_revision}", why="revisions start at 1")
-        start = as_bytes(prefix)
+        start, end = bounds_of(prefix)
         after = 0 if from_revision is None else max(1, from_revision - 1)  # 1: the empty store
-        self._next = Watch(start, prefix_end(start), after)
+        self._next = Watch(start, end, after)
         self._partial: list[Event] = []
 
     @property

@@ -37,6 +37,7 @@ class Needs(msgspec.Struct, frozen=True):
     read_leases: Sequence[int] = ()
     written_leases: Sequence[int] = ()
     is_admin: bool = False
+    read_from: bytes = b""  # the keys of `read_leases` before this one are not read
 
 
 def needs_of(request: kv.Command | kv.Operation | kv.Query | ClassCall) -> Needs:  # a table
@@ -67,7 +68,7 @@ def needs_of(request: kv.Command | kv.Operation | kv.Query | ClassCall) -> Needs
         case kv.Revoke():
             return Needs(written_leases=[request.lease])
         case kv.LeaseQuery():
-            return Needs(read_leases=[request.lease])
+            return Needs(read_leases=[request.lease], read_from=request.start)
         case kv.ListLeases():
             return Needs(reads=[ALL_KEYS])
         case kv.Compact() | kv.Raise():
@@ -104,12 +105,14 @@ def permits(rights: Rights, needs: Needs, keys_of: KeysOfLease | None = None) ->
         if not rights.writable.covers(start, end):
             return False
     read, written = needs.read_leases, needs.written_leases
-    if read and not _covers_leases(rights.readable, read, keys_of):
+    if read and not _covers_leases(rights.readable, read, keys_of, needs.read_from):
         return False
     return not written or _covers_leases(rights.writable, written, keys_of)
 
 
-def _covers_leases(keys: KeySet, leases: Sequence[int], keys_of: KeysOfLease | None) -> bool:
+def _covers_leases(
+    keys: KeySet, leases: Sequence[int], keys_of: KeysOfLease | None, start: bytes = b""
+) -> bool:
     if keys_of is None:
         return keys.covers(*ALL_KEYS)
-    return all(keys.covers_sorted(keys_of(lease)) for lease in set(leases))
+    return all(keys.covers_sorted(keys_of(lease), start) for lease in set(leases))

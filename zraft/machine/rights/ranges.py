@@ -72,9 +72,9 @@ class KeySet:
         """Return whether one or more keys are all in the set. Usually one range has them all."""
         return self.covers(min(keys), max(keys) + b"\0") or all(self.covers(k, None) for k in keys)
 
-    def covers_sorted(self, keys: KeyOrder) -> bool:
-        """Do the same with one step for each range that has any of the keys."""
-        key = keys.first()
+    def covers_sorted(self, keys: KeyOrder, start: bytes = b"") -> bool:
+        """Do the same for the keys from `start` on, with one step for each range that has any."""
+        key = next(keys.range(start, b""), None) if start else keys.first()
         while key is not None:
             if not (end := self._end_of(key)):
                 return False

@@ -9,6 +9,7 @@ export       export: write keys as JSON Lines
 importing    import: load an export
 admin        compact and resolve
 options      flags and the group class, shared with `zraft lease`
+bounds       --exact and --end: one key or a range instead of a prefix
 listing      paged reads of a prefix at one revision
 txn_text     the parser of zraft's transaction format
 txn_words    its shell-like quoting

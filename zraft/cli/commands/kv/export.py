@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple
 
 import typer
 
+from zraft.cli.commands.kv.bounds import Bounds, End, Exact
 from zraft.cli.commands.kv.dumps import SCHEMA
 from zraft.cli.commands.kv.listing import Listing
 from zraft.cli.commands.kv.options import (
@@ -45,7 +46,6 @@ from zraft.cli.shared.values import (
     explain_no_match,
     format_lease,
     key_fields,
-    to_bytes,
     write_bytes,
 )
 from zraft.client.values.arguments import read_level
@@ -63,6 +63,8 @@ if TYPE_CHECKING:
 MAX_KNOWN_LEASES = 10_000
 MAX_LEASE_CHANGES = 20
 """How often a key's lease may change during the lookup before its TTL counts as unknown."""
+
+_AFTER_MOST_KEYS = b"\xff" * 16  # a lease may also have keys that the export's user may not read
 
 verbs = verb_group()
 
@@ -89,6 +91,8 @@ def export(
     consistency: Level = "linearizable",
     max_staleness: Bound = None,
     at: At = None,
+    exact: Exact = False,
+    end: End = None,
 ) -> int:
     """Write the keys that start with a prefix as JSON Lines, all at one revision.
 
@@ -96,14 +100,16 @@ def export(
     `zraft kv import` reads the result.
     """
     options = read_options(revision, consistency, max_staleness)
+    bounds = Bounds(prefix, exact, end)
     out = run.out
     file = "-" if file == "/dev/stdout" else file  # or the summary would follow the keys there
     shares_terminal = file == "-" and out.stdout.isatty()
     with (
+        bounds.advising("kv export"),
         connected(run, at) as (client, target),
         contextlib.nullcontext() if shares_terminal else out.working("exporting"),
     ):
-        listing = Listing(client.kv, to_bytes(prefix), options, target)
+        listing = Listing(client.kv, bounds.keys(), options, target)
         exporter = Exporter(run, listing, Expiries(client, options, target), prefix)
         if file == "-":
             exporter.write(listing.stream(), partial(write_bytes, out))
@@ -114,6 +120,8 @@ def export(
                 what = f"{printable(file)}: the export cannot be written"
                 raise SystemFailure(what, why=error.strerror or str(error)) from None
     of = f' with prefix "{excerpt(prefix)}"' if prefix else ""
+    if bounds.flags():
+        of = f" ({bounds.describe()})"
     summary = f"exported {plural(listing.count, 'key')}{of} at revision {listing.revision}"
     if file != "-":
         document = {
@@ -121,6 +129,7 @@ def export(
             "ok": True,
             "file": file,
             "prefix": prefix,
+            **bounds.flags(),
             "keys": listing.count,
             "revision": listing.revision,
         }
@@ -217,7 +226,7 @@ class Expiries:
         if len(self._left_ms) > MAX_KNOWN_LEASES:
             self._left_ms.clear()
         unknown = sorted(leases.difference(self._left_ms))
-        answers = self._ask([*map(encode_lease_query, unknown)])
+        answers = self._ask([encode_lease_query(lease, _AFTER_MOST_KEYS) for lease in unknown])
         for lease, answer in zip(unknown, answers, strict=True):
             facts = decode_lease_facts(answer.body).facts
             self._left_ms[lease] = facts.left_ms if facts else None

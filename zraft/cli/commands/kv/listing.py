@@ -13,6 +13,7 @@ from zraft.machine.kv.results import KeyValue, RangeResult
 
 if TYPE_CHECKING:
     from zraft.client.sync.kv import KvClient
+    from zraft.client.values.key_ranges import KeyRange
 
 Result = TypeVar("Result")
 
@@ -36,7 +37,7 @@ class Listing:
     def __init__(
         self,
         kv: KvClient,
-        prefix: bytes,
+        prefix: bytes | KeyRange,
         options: ReadOptions,
         at: str | None,
         *,
@@ -112,8 +113,12 @@ class Listing:
     def _has_history(self) -> bool:
         """Return whether the store can read a past revision, which it cannot below level 4."""
         options = self._options._replace(revision=self.revision)
+        # The probe reads the listing's own keys, which may be all that its user may read.
+        probe = self._kv.pages(
+            self._prefix, limit=1, keys_only=True, at=self._at, **options._asdict()
+        )
         try:
-            self._kv.entry(b"\0", at=self._at, **options._asdict())
+            next(probe)
         except InvalidCommand as error:
             if NOT_KEPT in error.why:
                 return False

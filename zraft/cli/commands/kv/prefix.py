@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from zraft.cli.commands.kv.bounds import Bounds, End, Exact
 from zraft.cli.commands.kv.listing import Listing
 from zraft.cli.commands.kv.options import (
     At,
@@ -51,12 +52,15 @@ def scan(
     max_staleness: Bound = None,
     at: At = None,
     encoding: Encoding = None,
+    exact: Exact = False,
+    end: End = None,
 ) -> int:
     """List the keys that start with a prefix, in order, all at one revision."""
     options = read_options(revision, consistency, max_staleness)
     check_encoding(encoding)
     out = run.out
-    head = {"schema": "zraft.kv.scan/1", "prefix": prefix}
+    bounds = Bounds(prefix, exact, end)
+    head = {"schema": "zraft.kv.scan/1", "prefix": prefix, **bounds.flags()}
 
     def documents(pages: Iterable[list[KeyValue]]) -> Iterable[list[dict[str, Any]]]:
         return ([item_fields(item, encoding, keys_only) for item in page] for page in pages)
@@ -71,9 +75,12 @@ def scan(
             "ok": True,
         }
 
-    with connected(run, at) as (client, target):
+    with (
+        bounds.advising("kv ls" if keys_only else "kv scan"),
+        connected(run, at) as (client, target),
+    ):
         listing = Listing(
-            client.kv, to_bytes(prefix), options, target, limit=limit, keys_only=keys_only
+            client.kv, bounds.keys(), options, target, limit=limit, keys_only=keys_only
         )
         if out.field is not None or (out.quiet and not out.machine):
             # The keys are kept only for a field among them.
@@ -131,9 +138,13 @@ def ls(
     consistency: Level = "linearizable",
     max_staleness: Bound = None,
     at: At = None,
+    exact: Exact = False,
+    end: End = None,
 ) -> int:
     """List the keys that start with a prefix, without their values."""
-    return scan(run, prefix, limit, True, revision, consistency, max_staleness, at)
+    return scan(
+        run, prefix, limit, True, revision, consistency, max_staleness, at, None, exact, end
+    )
 
 
 @command(verbs, "kv count", examples=["zraft kv count", "zraft kv count user/"])
@@ -144,12 +155,16 @@ def count(
     consistency: Level = "linearizable",
     max_staleness: Bound = None,
     at: At = None,
+    exact: Exact = False,
+    end: End = None,
 ) -> int:
     """Print how many keys start with a prefix."""
     options = read_options(revision, consistency, max_staleness)
-    with connected(run, at) as (client, target):
-        total = client.kv.count(to_bytes(prefix), **options._asdict(), at=target)
+    bounds = Bounds(prefix, exact, end)
+    with bounds.advising("kv count"), connected(run, at) as (client, target):
+        total = client.kv.count(bounds.keys(), **options._asdict(), at=target)
     document = {"schema": "zraft.kv.count/1", "ok": True, "prefix": prefix, "count": total}
+    document |= bounds.flags()
     run.out.result(document, lambda: run.out.line(str(total)))
     if not total:
         explain_no_match(run.out, prefix)

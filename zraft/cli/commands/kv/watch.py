@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.cli.commands.kv.bounds import Bounds, End, Exact
 from zraft.cli.commands.kv.listing import Listing
 from zraft.cli.commands.kv.options import At, Encoding, Prefix, ReadOptions, verb_group
 from zraft.cli.durations import format_ms
@@ -25,9 +26,8 @@ from zraft.cli.shared.values import (
     excerpt,
     key_fields,
     shown,
-    to_bytes,
 )
-from zraft.errors import Compacted, ControlError, RequestError, TimedOut
+from zraft.errors import Compacted, ControlError, PermissionDenied, RequestError, TimedOut
 from zraft.inputs.text import printable, quoted
 from zraft.machine.kv.results import Event
 
@@ -44,7 +44,7 @@ verbs = verb_group()
         "zraft kv watch user/",
         "zraft kv watch user/ --from-revision 12 --json",
         "zraft kv watch user/ --initial -- ./on-change.sh",
-        "zraft kv watch job/done --once --timeout 1m",
+        "zraft kv watch job/done --exact --once --timeout 1m",
     ],
 )
 def watch(
@@ -77,6 +77,8 @@ def watch(
     _is_prefix: Annotated[bool, typer.Option("--prefix", help="As in etcdctl; always on.")] = False,
     at: At = None,
     encoding: Encoding = None,
+    exact: Exact = False,
+    end: End = None,
 ) -> int:
     """Print each change of the keys that start with a prefix, until you press Ctrl-C.
 
@@ -90,26 +92,33 @@ def watch(
         )
     watcher = Watcher(run, program or [], encoding, from_revision or 0)
     within_ms = run.timeout_ms(0) if once else 0
-    with connected(run, at, must_run=not keep_waiting) as (client, target):
+    bounds = Bounds(prefix, exact, end)
+    with (
+        bounds.advising("kv watch"),
+        connected(run, at, must_run=not keep_waiting) as (client, target),
+    ):
         if initial:
             if keep_waiting:  # until a node answers
-                next(client.kv.changes(to_bytes(prefix), at=target, keep_waiting=True))
+                next(client.kv.changes(bounds.keys(), at=target, keep_waiting=True))
             before = ReadOptions(max(1, from_revision - 1) if from_revision else 0)
-            watcher.report_present(Listing(client.kv, to_bytes(prefix), before, target))
+            watcher.report_present(Listing(client.kv, bounds.keys(), before, target))
         changes = client.kv.changes(
-            to_bytes(prefix),
+            bounds.keys(),
             from_revision=watcher.following or None,
             within=within_ms / 1000 or None,
             at=target,
             keep_waiting=keep_waiting,
         )
         try:
-            for revision, events in watcher.revisions(changes, prefix):
+            for revision, events in watcher.revisions(changes, bounds):
                 watcher.report(revision, events)
                 if once:
                     return EXIT_OK
+        except PermissionDenied:
+            raise  # the same command would be denied again
         except (ControlError, RequestError) as error:
             flags = {"once": once, "keep_waiting": keep_waiting, "encoding": encoding, "at": at}
+            flags |= bounds.flags()
             if isinstance(error, Compacted):
                 again = watcher.command_line(prefix, **flags, initial=True)
                 error.try_ = (f"{again}    # starts with the current values",)
@@ -147,14 +156,15 @@ class Watcher:
         self.following = listing.revision + 1
 
     def revisions(
-        self, changes: Iterable[ChangesResult], prefix: str
+        self, changes: Iterable[ChangesResult], bounds: Bounds
     ) -> Iterator[tuple[int, Iterable[Event]]]:
         """Yield each revision with its events. It counts as reported when the next is taken."""
         for found in changes:
             if not self._program and self._run.out.is_unread():
                 raise BrokenPipeError  # as the next change would, which may never come
             if not self.following:
-                what = f'keys with "{excerpt(prefix)}"' if prefix else "all keys"
+                what = f'keys with "{excerpt(bounds.prefix)}"' if bounds.prefix else "all keys"
+                what = bounds.describe() or what
                 self._run.out.message(f"watching {what} from revision {found.through + 1} on")
             for revision, events in groupby(found.events, lambda event: event.revision):
                 self.following = revision
