@@ -44,25 +44,25 @@ class CheckedCluster(LocalCluster):
         settings = spec.settings or {}
         self._is_store = settings["machine"]["name"] == BUILT_IN_MACHINE
 
-    def client(self, *, timeout: float = 5.0) -> Client:
+    def client(self, *, timeout: float = 5.0, once: bool = False) -> Client:
         """Return a new blocking client; its requests are in the history. `stop` closes it."""
         if self._is_store:
             self.up()
             client: Client = RecordedClient(
-                self.name, self._recording, timeout=timeout, environ=self.environ
+                self.name, self._recording, timeout=timeout, once=once, environ=self.environ
             )
         else:
-            client = super().client(timeout=timeout)
+            client = super().client(timeout=timeout, once=once)
         self._clients.append(client)
         return client
 
-    def async_client(self, *, timeout: float = 5.0) -> AsyncClient:
+    def async_client(self, *, timeout: float = 5.0, once: bool = False) -> AsyncClient:
         """Return a new client for asyncio; its requests are in the history."""
         if not self._is_store:
-            return super().async_client(timeout=timeout)
+            return super().async_client(timeout=timeout, once=once)
         self.up()
         return AsyncRecordedClient(
-            self.name, self._recording, timeout=timeout, environ=self.environ
+            self.name, self._recording, timeout=timeout, once=once, environ=self.environ
         )
 
     def stop(self, *, purge: bool = False) -> None:

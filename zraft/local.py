@@ -228,15 +228,15 @@ class LocalCluster:
 
     # ---------------------------------------------------------------------------------- clients
 
-    def client(self, *, timeout: float = 5.0) -> Client:
-        """Return a new blocking client; see `zraft.Client`."""
+    def client(self, *, timeout: float = 5.0, once: bool = False) -> Client:
+        """Return a new blocking client. `timeout` and `once` are those of `zraft.Client`."""
         self.up()
-        return Client(self.name, timeout=timeout, environ=self.environ)
+        return Client(self.name, timeout=timeout, once=once, environ=self.environ)
 
-    def async_client(self, *, timeout: float = 5.0) -> AsyncClient:
-        """Return a new client for asyncio; see `zraft.AsyncClient`."""
+    def async_client(self, *, timeout: float = 5.0, once: bool = False) -> AsyncClient:
+        """Return a new client for asyncio. `timeout` and `once` are those of `AsyncClient`."""
         self.up()
-        return AsyncClient(self.name, timeout=timeout, environ=self.environ)
+        return AsyncClient(self.name, timeout=timeout, once=once, environ=self.environ)
 
     @property
     def etcd_urls(self) -> list[str]:

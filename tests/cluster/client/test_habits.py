@@ -10,8 +10,10 @@ import zraft
 from examples.service.shop import Shop
 from tests.cluster.client.test_shared_client import PATIENCE_S, TTL_S, Task, until
 from tests.cluster.harness import STEADY
+from zraft.checked import CheckedCluster
 from zraft.client.net.threads import make_event
 from zraft.client.values.arguments import DEFAULT_TIMEOUT_S
+from zraft.local import LocalCluster, up_spec
 from zraft.machine.kv.commands import encode_incr
 from zraft.protocol.client import Consistency
 
@@ -172,6 +174,22 @@ def test_with_once_the_shortest_write_survives_a_lost_reply(either):
         assert either(client.repeat(written.request_id).kv.incr("n")).value == written.value == 1
         assert either(client.kv.get("n")) == b"1"
         either(client.close())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [LocalCluster, CheckedCluster])
+def test_the_clients_of_a_test_cluster_take_once(kind):
+    async def increment(cluster):
+        async with cluster.async_client(once=True, timeout=PATIENCE_S) as client:
+            return (await client.kv.incr("m")).value
+
+    with kind(up_spec(nodes=1, settings=STEADY)) as cluster:
+        cluster.faults.lose_reply("n", nth=1)
+        cluster.faults.lose_reply("m", nth=1)
+        with cluster.client(once=True, timeout=PATIENCE_S) as client:
+            assert client.kv.incr("n").value == asyncio.run(increment(cluster)) == 1
+        if kind is CheckedCluster:
+            assert [operation.status for operation in cluster.history()] == ["ok", "ok"]
 
 
 def test_with_once_a_submitted_write_has_a_session_too(cluster):

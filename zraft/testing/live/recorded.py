@@ -7,7 +7,6 @@ Any other kind of write is listed in `unjudged`, because it makes a verdict on t
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from zraft import clock
@@ -154,10 +153,8 @@ def _output(asked: Invocation, body: bytes) -> Value | bool | None:
 class RecordedClient(Client):
     """A `zraft.Client` that adds its calls to a `Recording`."""
 
-    def __init__(
-        self, cluster: str, recording: Recording, *, timeout: float, environ: Mapping[str, str]
-    ) -> None:
-        super().__init__(cluster, timeout=timeout, environ=environ)
+    def __init__(self, cluster: str, recording: Recording, **options: Any) -> None:
+        super().__init__(cluster, **options)
         self._recording = recording
         self._name = recording.new_process()
 
@@ -180,10 +177,8 @@ class RecordedClient(Client):
 class AsyncRecordedClient(AsyncClient):
     """A `zraft.AsyncClient` that adds its calls to a `Recording`."""
 
-    def __init__(
-        self, cluster: str, recording: Recording, *, timeout: float, environ: Mapping[str, str]
-    ) -> None:
-        super().__init__(cluster, timeout=timeout, environ=environ)
+    def __init__(self, cluster: str, recording: Recording, **options: Any) -> None:
+        super().__init__(cluster, **options)
         self._recording = recording
         self._name = recording.new_process()
 
