@@ -241,7 +241,7 @@ class Fleet:
     def next_deadline_ms(self) -> int | None:
         """Return when `run` must be called next, None when only a descriptor can need it."""
         times = [node.process.next_deadline_ms() for node in self.nodes.values()]
-        times += [self._hold_until_ms, self.gateways.next_deadline_ms()]
+        times += [self._hold_until_ms, self.gateways.next_deadline_ms(), self._oom.next_look_ms]
         if any(node.process.state == "starting" for node in self):
             times.append(clock.now_ms() + LOAD_POLL_MS)
         if any(node.process.pausing for node in self.nodes.values()):
@@ -260,6 +260,7 @@ class Fleet:
 
     def on_timers(self) -> None:
         """Run the timers that are due."""
+        self._oom.on_timer(clock.now_ms())
         if clock.now_ms() >= self._load_poll_ms:
             self._load_poll_ms = clock.now_ms() + LOAD_POLL_MS
             for node in self:

@@ -15,6 +15,7 @@ _FAILED_ALLOCATION = re.compile(
 )
 _LAST_LINES = 3  # what, why and try
 _NEAR_LIMIT = 0.7  # an rlimit also counts pages that are not resident
+KILL_EXPIRY_MS = 5_000  # a large process needs seconds to end after the kernel has killed it
 
 
 class OomDetector:
@@ -22,6 +23,18 @@ class OomDetector:
 
     def __init__(self) -> None:
         self._explained_kills = oom_kills()
+        self._earlier_kills = self._explained_kills  # the count at the last look
+        self.next_look_ms = 0
+
+    def on_timer(self, now_ms: int) -> None:
+        """Forget the kills that no exit has followed since the last look.
+
+        The kernel counts for the whole cgroup, so those kills ended other programs.
+        """
+        if now_ms >= self.next_look_ms:
+            self.next_look_ms = now_ms + KILL_EXPIRY_MS
+            self._explained_kills = max(self._explained_kills, self._earlier_kills)
+            self._earlier_kills = oom_kills()
 
     def explains(self, last: LastExit) -> bool:
         """Return whether memory caused an exit that was not requested. Ask once for each."""

@@ -24,7 +24,7 @@ from zraft.system.memory import FAKE_PROC_VARIABLE, MemoryLimit, memory_limits
 from zraft.web.health import ready
 from zraft.web.metrics import HostCollector
 from zraft.web.poller import HostSample
-from zraft_supervisor.oom import OomDetector
+from zraft_supervisor.oom import KILL_EXPIRY_MS, OomDetector
 
 pytestmark = pytest.mark.needs("linux")
 
@@ -58,6 +58,8 @@ def cgroups(tmp_path, monkeypatch):
         ({"memory.limit_in_bytes": 500}, ("4:cpu,memory:/docker/1\n0::/", V1, "/docker/1"), [500]),
         ({"memory.limit_in_bytes": 500}, ("4:memory:/other", V1, "/docker/1"), []),
         ({"memory.limit_in_bytes": 2**63 - 4096}, ("4:memory:/", V1), []),
+        ({"memory.stat": "rss 9\nhierarchical_memory_limit 500"}, ("4:memory:/a", V1, "/a"), [500]),
+        ({"memory.stat": f"hierarchical_memory_limit {2**63 - 4096}"}, ("4:memory:/", V1), []),
         ({}, ("",), []),
     ],
 )
@@ -109,6 +111,21 @@ def test_each_kill_of_the_kernel_explains_one_exit(cgroups):
     assert not detector.explains(LastExit(pid=1, code=70, stderr_tail="AssertionError"))
     assert not detector.explains(LastExit(pid=1, signal="SIGSEGV"))
     assert [detector.explains(killed), detector.explains(killed)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("age_ms", "is_blamed"), [(0, True), (KILL_EXPIRY_MS - 1, True), (KILL_EXPIRY_MS, False)]
+)
+def test_a_kill_that_no_exit_follows_was_that_of_another_program(cgroups, age_ms, is_blamed):
+    killed = LastExit(pid=1, signal="SIGKILL")
+    cgroups({"memory.events": "oom_kill 0"})
+    detector = OomDetector()
+    cgroups({"memory.events": "oom_kill 1"})
+    detector.on_timer(0)
+    detector.on_timer(age_ms)
+    assert detector.explains(killed) == is_blamed
+    cgroups({"memory.events": "oom_kill 2"})
+    assert detector.explains(killed)
 
 
 def up_under_rlimit(host, limit_mib, *flags):

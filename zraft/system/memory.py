@@ -42,9 +42,7 @@ def memory_limits(pid: int) -> list[MemoryLimit]:
     resident, data = sizes.get("RssAnon", sizes["VmRSS"]), sizes["VmData"]
     machine = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     limits = [MemoryLimit(MACHINE, machine, resident)]
-    texts = [_read(f"{group}/{name}").strip() for group in _cgroups(pid) for name in _LIMIT_FILES]
-    # "No limit" is "max" in version 2, and a huge number in version 1.
-    if (cap := min(map(int, filter(str.isdigit, texts)), default=machine)) < machine:
+    if (cap := min(_cgroup_limits(pid), default=machine)) < machine:
         limits.append(MemoryLimit(CGROUP, cap, resident))
     if soft := re.search(r"Max data size +(\d+)", rlimits):
         limits.append(MemoryLimit("RLIMIT_DATA", int(soft[1]), data))
@@ -60,6 +58,17 @@ def oom_kills() -> int:
         if found := re.search(r"(?m)^oom_kill (\d+)", text):
             return int(found[1])
     return 0
+
+
+def _cgroup_limits(pid: int) -> list[int]:
+    """Return the limits of a process's cgroup and its ancestors, in bytes."""
+    groups = list(_cgroups(pid))
+    texts = [_read(f"{group}/{name}").strip() for group in groups for name in _LIMIT_FILES]
+    if groups:  # Version 1 also tells the limit of ancestors that a container cannot see.
+        statistics = _read(f"{groups[0]}/memory.stat")
+        texts += re.findall(r"(?m)^hierarchical_memory_limit (\d+)", statistics)
+    # "No limit" is "max" in version 2, and a huge number in version 1.
+    return [int(text) for text in texts if text.isdigit()]
 
 
 def _cgroups(pid: int) -> Iterator[Path]:
