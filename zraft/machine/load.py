@@ -17,6 +17,7 @@ from types import ModuleType
 from typing import Any, cast
 
 from zraft.errors import ConfigError, ZraftError
+from zraft.inputs.text import pip_install, quoted
 from zraft.machine.base import StateMachine
 from zraft.machine.objects.calls import BECOMES_DICT
 from zraft.machine.objects.classes import Replicated
@@ -89,7 +90,10 @@ def _import(module_name: str, directory: str) -> object:
         raise ConfigError(
             f"there is no module {module_name}",
             why=f"{error.name} is neither installed nor in {directory or 'a directory given'}",
-            try_="run this in the directory that holds the package, or install it",
+            try_=(
+                "run this in the directory that holds the package",
+                f"or install it for zraft: {pip_install('PACKAGE')}",
+            ),
         ) from error
     except ConfigError:  # from `zraft.start`, which explains it already
         raise
@@ -100,10 +104,13 @@ def _import(module_name: str, directory: str) -> object:
 
 
 def _import_failed(module_name: str, error: Exception) -> ConfigError:
+    # zraft may have an environment of its own, so a bare `python` could be another one.
+    advice = [f'{quoted(sys.executable)} -c "import {module_name}"']
+    if isinstance(error, ModuleNotFoundError) and error.name is not None:
+        # A module's name need not be that of its package on PyPI, so this does not guess one.
+        advice.append(f"install what provides {error.name} for zraft: {pip_install('PACKAGE')}")
     return ConfigError(
-        f"the module {module_name} cannot be imported",
-        why=_describe(error),
-        try_=f'{Path(sys.executable).name} -c "import {module_name}"',
+        f"the module {module_name} cannot be imported", why=_describe(error), try_=tuple(advice)
     )
 
 

@@ -16,6 +16,7 @@ reaper      ending what a command started, after `zraft run` was killed
 
 from __future__ import annotations
 
+import shlex
 import sys
 
 from zraft.errors import ConfigError
@@ -42,7 +43,7 @@ def check_system(platform: str, release: str) -> None:
         raise ConfigError(
             f"zraft needs psutil to watch processes on {platform}, and cannot import it",
             why=str(error),
-            try_="pip install --force-reinstall psutil",
+            try_=f"{shlex.quote(sys.executable)} -m pip install --force-reinstall psutil",
         ) from error
 
 

@@ -97,6 +97,7 @@ def test_a_missing_module_is_told_from_one_that_misses_another(place: str) -> No
     error = refused("shop_for_tests.hungry:X", place)
     assert "cannot be imported" in error.what
     assert "no_such_library_at_all" in error.why
+    assert all(sys.executable in advice for advice in error.try_), "another python may have it"
 
 
 def test_the_name_of_a_file_is_corrected(place: str) -> None:
