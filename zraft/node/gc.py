@@ -22,18 +22,24 @@ that is not part of a cycle is freed by its reference count, as always.
 To estimate how long a full collection will take, this module compares the number of container
 objects with that at the last one, and assumes the same speed. Objects that are not containers were
 usually put into one. If the estimate exceeds `BUDGET_MS`, it freezes objects without collecting.
+
+A free-threaded Python has no generations: every collection walks the whole heap, frozen objects
+included. There, this module leaves collecting to the interpreter, which does it rarely.
 """
 
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Callable
 
 from zraft import clock
 
+HAS_GENERATIONS = "t" not in sys.abiflags
 YOUNG_THRESHOLD = 5000  # container objects created and not freed within one turn
 NEVER = 1 << 30
 BUDGET_MS = 15.0
+ROUTINE_MS = 5.0  # a shorter full collection that frees nothing is not logged
 YOUNG_EVERY_MS = 20  # between collections of young objects; if there are none, one takes 2 µs
 MIDDLE_EVERY = 50  # of these, also visit those that survived one: every second
 FULL_EVERY_MS = 10_000  # between full collections of an idle node
@@ -51,33 +57,29 @@ class Collector:
         self._cost_us = FIRST_GUESS_US  # per object in a full collection
         self._made = 0  # container objects, minus those that were freed, since the last one
         self._looks = 0
-        self._own_collections = 0  # since generation 1 was collected
+        self._counted_collections = _collections()
         self._next_young_ms = self._next_full_ms = 0
         self._thresholds_before = gc.get_threshold()
-        gc.set_threshold(YOUNG_THRESHOLD, NEVER, NEVER)
+        if HAS_GENERATIONS:
+            gc.set_threshold(YOUNG_THRESHOLD, NEVER, NEVER)
 
     def freeze(self) -> None:
         """Collect once and freeze what is left: after recovery, before the first heartbeat."""
         gc.collect()
         gc.freeze()
-        self._made, self._own_collections = 0, gc.get_count()[1]
+        self._made = 0
+        self._counted_collections = _collections()
 
     def on_turn(self, now_ms: int) -> None:
         """Visit the objects of the last few milliseconds; call this between turns."""
-        if now_ms < self._next_young_ms:
+        if now_ms < self._next_young_ms or not HAS_GENERATIONS:
             return
         self._next_young_ms = now_ms + YOUNG_EVERY_MS
-        self._count()
+        automatic = _collections() - self._counted_collections
+        self._made += gc.get_count()[0] + automatic * YOUNG_THRESHOLD
         self._looks += 1
         gc.collect(0 if self._looks % MIDDLE_EVERY else 1)
-        # The Python version decides which of these collections resets the count.
-        self._own_collections = gc.get_count()[1]
-
-    def _count(self) -> None:
-        """Count the objects created since the last call, including automatic collections."""
-        young, collections, _ = gc.get_count()
-        self._made += young + max(0, collections - self._own_collections) * YOUNG_THRESHOLD
-        self._own_collections = collections
+        self._counted_collections = _collections()
 
     def maybe_collect(self, now_ms: int) -> None:
         """Run a full collection if one is due and short enough. Call this when idle."""
@@ -89,7 +91,6 @@ class Collector:
             return
         if made * self._cost_us > BUDGET_MS * 1000:
             gc.freeze()
-            self._own_collections = gc.get_count()[1]
             # If other processes slowed the last one down, its estimate would prevent all later
             # ones.
             self._cost_us = max(self._cost_us * COST_DECAY, min(self._cost_us, FIRST_GUESS_US))
@@ -97,12 +98,18 @@ class Collector:
         start_ns = clock.now_ns()
         objects = gc.collect()
         gc.freeze()
-        self._own_collections = gc.get_count()[1]
+        self._counted_collections = _collections()
         elapsed_us = (clock.now_ns() - start_ns) / 1000
         self._cost_us = max(elapsed_us / made, LEAST_COST_US)
-        self._emit("gc.collected", elapsed_ms=round(elapsed_us / 1000, 3), objects=objects)
+        if objects or elapsed_us >= ROUTINE_MS * 1000:
+            self._emit("gc.collected", elapsed_ms=round(elapsed_us / 1000, 3), objects=objects)
 
     def close(self) -> None:
         """Restore the interpreter's thresholds, for processes that continue (tests)."""
         gc.set_threshold(*self._thresholds_before)
         gc.unfreeze()
+
+
+def _collections() -> int:
+    """Return how many collections have run. What `gc.get_count` says of them depends on Python."""
+    return sum(generation["collections"] for generation in gc.get_stats())

@@ -8,10 +8,12 @@ import os
 import select
 import signal
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from tests.support.needs import skip_or_fail
 from zraft import clock
 from zraft.errors import ConfigError
 from zraft.node import process_files
@@ -76,6 +78,7 @@ def report() -> Report:
 @pytest.fixture
 def collector(report: Report) -> Iterator[Collector]:
     """The policy, in force for one test."""
+    skip_or_fail(["generations"])
     before = gc.get_threshold()
     found = Collector(lambda event, **fields: report.append((event, fields)))
     yield found
@@ -91,27 +94,46 @@ def grow_old(collector: Collector, objects: int, now_ms: int = 0) -> list[list[i
     return kept
 
 
+def is_young(container: object) -> bool:
+    return any(found is container for found in gc.get_objects(generation=0))
+
+
+def full_collections() -> int:
+    return gc.get_stats()[2]["collections"]
+
+
+def test_without_generations_the_interpreter_decides(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each collection of a free-threaded Python walks the whole heap."""
+    monkeypatch.setattr("zraft.node.gc.HAS_GENERATIONS", False)
+    monkeypatch.setattr(gc, "collect", lambda *_: pytest.fail("it collects"))
+    thresholds = gc.get_threshold()
+    with closing(Collector(print)) as collector:
+        assert gc.get_threshold() == thresholds
+        grow_old(collector, 1_000)
+        collector.maybe_collect(FULL_EVERY_MS)
+
+
 def test_generation_2_is_never_collected_on_its_own(collector: Collector) -> None:
     """However many objects are made: a full collection in a loop's turn could be an election."""
-    before = gc.get_stats()[2]["collections"]
+    before = full_collections()
     kept = grow_old(collector, 300_000)
     assert kept
-    assert gc.get_stats()[2]["collections"] == before
+    assert full_collections() == before
 
 
 @pytest.mark.slow
 def test_values_that_replace_others_do_not_gather(collector: Collector) -> None:
     """As many are freed as are made, so the interpreter never looks: each turn does, if due."""
     collector.on_turn(0)
-    store = {key: (key, key) for key in range(4_000)}
+    store = {key: [key] for key in range(4_000)}
     collector.freeze()
     for key in store:
-        store[key] = (key, -key)
-    assert gc.is_tracked(store[0]), "the interpreter looked on its own: make more of them"
+        store[key] = [-key]
+    assert is_young(store[0]), "the interpreter looked on its own: make more of them"
     collector.on_turn(YOUNG_EVERY_MS - 1)
-    assert gc.is_tracked(store[0])
+    assert is_young(store[0])
     collector.on_turn(YOUNG_EVERY_MS)
-    assert not any(gc.is_tracked(item) for item in store.values())
+    assert not any(map(is_young, store.values()))
 
 
 @pytest.mark.slow
@@ -151,22 +173,21 @@ def test_an_idle_node_collects_what_was_made_since(collector: Collector, report:
 
 
 @pytest.mark.slow
-def test_a_collection_that_would_take_too_long_is_not_run(
-    collector: Collector, report: Report
-) -> None:
+def test_a_collection_that_would_take_too_long_is_not_run(collector: Collector) -> None:
     """Beyond the budget the survivors are only frozen: memory in dead cycles, not an election."""
     collector.freeze()
     frozen = gc.get_freeze_count()
-    kept = grow_old(collector, 2 * int(BUDGET_MS * 1000 / FIRST_GUESS_US))
+    # The first releases of Python 3.14 leave half of their automatic collections uncounted.
+    kept = grow_old(collector, 3 * int(BUDGET_MS * 1000 / FIRST_GUESS_US))
+    before = full_collections()
     collector.maybe_collect(FULL_EVERY_MS)
-    assert report == []
     assert gc.get_freeze_count() >= frozen + len(kept)
     collector.maybe_collect(3 * FULL_EVERY_MS)
-    assert report == []  # they count no more
+    assert full_collections() == before
 
 
 @pytest.mark.slow
-def test_a_large_store_is_no_short_collection(collector: Collector, report: Report) -> None:
+def test_a_large_store_is_no_short_collection(collector: Collector) -> None:
     """A few containers may hold a million items: those count that were put into them."""
     collector.freeze()
     store: dict[int, tuple[int, int]] = {}
@@ -175,7 +196,21 @@ def test_a_large_store_is_no_short_collection(collector: Collector, report: Repo
         store.update((number, (number, number)) for number in range(first, first + 4_000))
         collector.on_turn(look * YOUNG_EVERY_MS)
     assert len(gc.get_objects(generation=2)) < 10_000, "the items are out of every collection"
+    before = full_collections()
     collector.maybe_collect(FULL_EVERY_MS)
+    assert full_collections() == before
+
+
+@pytest.mark.slow
+def test_a_routine_collection_is_not_logged(
+    collector: Collector, report: Report, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(clock, "now_ns", lambda: 0)
+    collector.freeze()
+    assert grow_old(collector, 1_000)
+    before = full_collections()
+    collector.maybe_collect(FULL_EVERY_MS)
+    assert full_collections() == before + 1
     assert report == []
 
 
