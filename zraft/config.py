@@ -252,7 +252,6 @@ RULES = (
     _at_most("storage.prealloc_bytes", "storage.segment_bytes"),
     _at_most("snapshot.trailing_bytes", "snapshot.held_bytes"),
     _at_most("limits.max_parked_requests", "limits.max_waiting_requests"),
-    _at_most("limits.max_key_bytes", "limits.max_request_bytes"),
     Rule(
         "machine.objects (--object) needs the key-value store, which --state-machine replaces",
         ("machine.objects", "machine.name"),

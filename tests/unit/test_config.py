@@ -129,7 +129,6 @@ IMPOSSIBLE: list[tuple[dict[str, object], list[str]]] = [
         {"reads.lease": True, "timing.check_quorum": False},
         ["reads.lease needs timing.check_quorum"],
     ),
-    ({"limits.max_request_bytes": 4096}, ["max_key_bytes ≤"]),
     ({"machine.name": "a:A", "machine.objects": "b:B"}, ["needs the key-value store"]),
 ]
 

@@ -63,6 +63,7 @@ def cluster_settings(
     base = recorded or (Config() if like is None else recorded_config(like))
     base = replace(base, machine=Machine())  # a machine that is named is looked for anew
     config, origins = load_config(file, run.environ, overrides, recorded=base)
+    _warn_of_key_limit(run, config, origins)
     if file is None and not _given_keys(origins) and not objects:
         return None
     kept = Machine() if recorded is None else recorded.machine
@@ -78,6 +79,15 @@ def cluster_settings(
     if config.machine.objects or objects:
         chosen = _with_classes(chosen, config.machine, objects)
     return with_absolute_paths(to_jsonable(replace(config, machine=chosen)))
+
+
+def _warn_of_key_limit(run: Run, config: Config, origins: Origins) -> None:
+    """Warn if the user tries to change the longest key, with a setting that has no effect."""
+    from zraft.config import Limits
+
+    key = "limits.max_key_bytes"
+    if key in _given_keys(origins) and config.limits.max_key_bytes != Limits().max_key_bytes:
+        run.out.warning(f"{origins[key]}: {key} has no effect; a key has at most 8 KiB")
 
 
 def _with_classes(machine: Machine, given: Machine, flags: Sequence[str]) -> Machine:
@@ -354,6 +364,7 @@ def validate(
 
     path = file or Path(DEFAULT_FILE)
     config, origins = load_config(path, {}, {})
+    _warn_of_key_limit(run, config, origins)
     _found_machine(config.machine)
     found_here(config.machine)
     flat = {

@@ -50,6 +50,20 @@ def test_ready_made_files_are_written_and_valid(
     assert set(READY_MADE) == {path.stem for path in CONFIGS.glob("*.toml")}
 
 
+@pytest.mark.parametrize(
+    ("line", "warns"),
+    [
+        ("max_key_bytes = 100", True),
+        ("max_key_bytes = 8192", False),
+        ("max_request_bytes = 4096", False),
+    ],
+)
+def test_the_setting_without_an_effect_warns_and_constrains_no_other(line, warns, capsys) -> None:
+    Path("zraft.toml").write_text(f"[limits]\n{line}\n")
+    assert main(["config", "validate"]) == 0
+    assert ("limits.max_key_bytes has no effect" in capsys.readouterr().err) == warns
+
+
 def test_init_replaces_nothing_unless_it_is_told_to(capsys: pytest.CaptureFixture[str]) -> None:
     """It may hold somebody's settings."""
     Path("zraft.toml").write_text("[timing]\nheartbeat_ms = 40\n")
