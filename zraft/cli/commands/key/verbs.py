@@ -88,6 +88,7 @@ def add(
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.keyring import MAX_LABEL, add_key
 
+    role = role.strip().lower()
     if role not in ROLES:
         raise usage_error(f'--role: no role "{printable(role)}"', ROLES, role)
     if not label.isprintable() or not 0 < len(label.encode()) <= MAX_LABEL or " " in label:
