@@ -166,7 +166,8 @@ def test_a_write_that_the_disk_refuses_is_no_result_and_runs_again_after_a_start
 
 def test_another_program_cannot_open_the_file_even_after_a_snapshot(node):
     assert [*node.replica.snapshot()]
-    program = "import sqlite3, sys; sqlite3.connect(sys.argv[1], 0).execute('DELETE FROM t')"
+    connect = "import sqlite3, sys; sqlite3.connect(sys.argv[1], timeout=0)"
+    program = f"{connect}.execute('DELETE FROM t')"
     words = [sys.executable, "-S", "-c", program, node.file]
     assert b"database is locked" in subprocess.run(words, capture_output=True, check=False).stderr
 
