@@ -225,4 +225,11 @@ CORE_EVENTS: dict[str, EventSpec] = {
         "The state machine raised an exception. The error is the replicated result, and the node"
         " continues with the next entry.",
     ),
+    "machine.printed": _log(
+        "info",
+        "text",
+        "{text}",
+        "A replicated class or state machine printed this line. Lines beyond 100 a second, and"
+        " those over 2,000 bytes, appear as `stderr` instead.",
+    ),
 }

@@ -3,7 +3,8 @@
 If a command makes `apply` raise, the result is an error that is the same on every node, and
 applied_index advances as usual. So the result may contain only what is the same everywhere: the
 text of a CommandError, or just the type's name of any other exception. The message of such an
-exception may contain an address or a file name, so it goes to this node's own diagnostics instead.
+exception may contain an address or a file name, so it goes only to this node's own diagnostics,
+and to the caller (`zraft.machine.explanations`).
 
 MemoryError in a command is not a result: it depends on this process, and another node would have
 answered differently. So it stops the node. Below level 5, so do RecursionError, SystemExit and any
@@ -24,6 +25,7 @@ from types import FrameType
 
 from zraft.errors import MachineError, StateFilesError, ZraftError
 from zraft.machine.base import CommandError, Ctx, RestoresInSteps, StateMachine, Steps
+from zraft.machine.explanations import explanations
 from zraft.machine.limits import QueryTimeout, query_timer, with_full_stack
 from zraft.protocol.wire import MAX_RESULT_BYTES
 
@@ -119,7 +121,11 @@ def _run(method: Callable[[Ctx, bytes], bytes], ctx: Ctx, data: bytes) -> tuple[
 
 
 def _refused(refusal: CommandError) -> tuple[bool, bytes]:
-    return False, str(refusal).encode(errors="backslashreplace")
+    text = str(refusal)
+    result = text.encode(errors="backslashreplace")
+    if explanations.is_enabled and text.startswith(UNDONE):
+        _explain(result, describe_error(refusal).removeprefix("CommandError: "))
+    return False, result
 
 
 def _checked_result(result: bytes) -> tuple[bool, bytes]:
@@ -140,24 +146,31 @@ def _truncated(outcome: tuple[bool, bytes]) -> tuple[bool, bytes]:
 def _failed(ctx: Ctx, error: BaseException, on_error: OnError | None) -> tuple[bool, bytes]:
     if on_error is not None:
         on_error(ctx, error)
-    text = f"{DEFECT} raised {type(error).__name__}"
     if type(error) is QueryTimeout:
-        text = f"{INTERRUPTED}{error}"
-    return False, text.encode(errors="backslashreplace")
+        return False, f"{INTERRUPTED}{error}".encode()
+    result = f"{DEFECT} raised {type(error).__name__}".encode(errors="backslashreplace")
+    if explanations.is_enabled:
+        _explain(result, f"{DEFECT} raised {describe_error(error)}")
+    return False, result
+
+
+def _explain(result: bytes, text: str) -> None:
+    explanations.add(result, text.encode(errors="backslashreplace"))
 
 
 def describe_error(error: BaseException) -> str:
     """Return an exception in one line, with its cause and its last line in the user's code."""
-    text = f"{type(error).__name__}: {_text(error)}"
+    text = f"{type(error).__name__}: {error_text(error)}"
     if error.__cause__ is not None:
-        text += f": {_text(error.__cause__)}"
+        text += f": {error_text(error.__cause__)}"
     for frame, line in reversed([*traceback.walk_tb(error.__traceback__)]):
         if is_users(frame):
             return f"{text} ({frame.f_code.co_filename}, line {line})"
     return text
 
 
-def _text(error: BaseException) -> str:
+def error_text(error: BaseException) -> str:
+    """Return the text of an exception, cut to `MAX_DESCRIPTION`."""
     try:
         text = str(error)
     except BaseException:  # noqa: BLE001  # `__str__` is the user's code too
@@ -223,6 +236,6 @@ def _as_machine_error(method: str) -> Iterator[None]:
     except (Exception, SystemExit) as error:
         raise MachineError(
             f"the state machine's {method}() failed",
-            why=f"{type(error).__name__}: {_text(error)}",
+            why=f"{type(error).__name__}: {error_text(error)}",
             try_="zraft.StateMachine says what it has to do, examples/bank.py is an example",
         ) from error

@@ -70,6 +70,7 @@ def _parse() -> argparse.Namespace:
 def _run(directory: Path, ready_fd: int | None, parent: ParentWatch | None) -> int:
     from zraft.config import Machine
     from zraft.events.preload import preload_structlog
+    from zraft.node.printing import capture_stdout
     from zraft.node.process import NodeProcess
     from zraft.node.process_files import ReadyPipe
     from zraft.node.setup import read_plan
@@ -77,6 +78,7 @@ def _run(directory: Path, ready_fd: int | None, parent: ParentWatch | None) -> i
     gc.freeze()
     gc.enable()  # a user's module may well make garbage
     ready_pipe = ReadyPipe(ready_fd)
+    capture_stdout()
     with nullcontext() if parent is None else parent.polled_by_timer():
         plan = read_plan(directory)  # this imports the user's classes
     if plan.config.machine == Machine():

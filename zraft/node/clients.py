@@ -50,6 +50,7 @@ from zraft.core.records import new_record
 from zraft.errors import DecodeError, VersionError
 from zraft.faults import crashpoints
 from zraft.faults.links import LinkFaultSet
+from zraft.machine.explanations import explanations
 from zraft.node.discovery.access import NodeAccess
 from zraft.node.server.ports import ForwardBatch, KeyedClient, RequestBatch
 from zraft.protocol.client import FLAG_BITS, USER_SHIFT, Code, Consistency, Flag, Reply, Request
@@ -141,6 +142,7 @@ class ClientSockets:
         self._trust = trust
         self.router: zmq.Socket[bytes] | None = None
         """The client socket, while it is bound."""
+        self.before_replies: Callable[[], None] | None = None
         self.on_sender: Callable[[bytes, str, int], None] | None = None
         """Gets the routing id, the address and the descriptor of each frame's connection."""
         self._me = me
@@ -324,8 +326,12 @@ class ClientSockets:
             return
         if crashpoints.armed:
             crashpoints.reach("reply.before-send")
+        if self.before_replies is not None:
+            self.before_replies()
         self._poller.used(router)
         for client, items in replies.items():
+            if explanations.is_enabled:
+                explanations.put_into(items)
             for group in (items,) if len(items) == 1 else _groups(items, REPLY_FRAME_BYTES):
                 try:
                     send_part(router, client, _MORE_FOLLOWS)

@@ -35,7 +35,7 @@ import zmq
 from zraft import clock
 from zraft._version import __version__
 from zraft.calls.armed import read_armed
-from zraft.config import to_toml
+from zraft.config import Machine, to_toml
 from zraft.core.leases import promise_ms
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
@@ -55,6 +55,7 @@ from zraft.node.admin.node_faults import NodeFaults
 from zraft.node.admin.status import StatusSources, node_status, timer_ms
 from zraft.node.admin.stuck import StuckTimers
 from zraft.node.clients import ClientSockets
+from zraft.node.debugging import DebuggingAids
 from zraft.node.discovery.access import NodeAccess
 from zraft.node.discovery.address_book import AddressBook
 from zraft.node.discovery.gossip import Gossip
@@ -228,6 +229,10 @@ class NodeProcess:
         )
         self.telemetry.label = plan.name_of
         self._stack.callback(self.telemetry.close)
+        self._aids: DebuggingAids | None = None
+        if plan.config.machine != Machine():
+            self._aids = DebuggingAids(self.telemetry.emit)
+            self._stack.callback(self._aids.on_turn)
         self._node_faults.report_to(self.telemetry.emit)
         self._stack.callback(self._progress.clear)
         self._poller = Poller(sweep_ms=plan.config.timing.heartbeat_ms // 2)  # every heartbeat
@@ -485,6 +490,9 @@ class NodeProcess:
         housekeeping.chores += [end_progress, self._node_faults.expire, durable.marker.on_turn]
         housekeeping.chores.append(lambda: stuck.maybe_sample(clock.now_ms()))
         housekeeping.chores += [lower_promise, follow_level]
+        if self._aids is not None:
+            housekeeping.chores.append(self._aids.on_turn)
+            clients.before_replies = self._aids.before_replies
         if self._tokens is not None:
             exchange = TokenExchange(self._tokens, raft, self._book.where, peers)
             peers.on_token = exchange.on_token

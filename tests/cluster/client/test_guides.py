@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from textwrap import indent
 
 import pytest
 
@@ -19,6 +20,12 @@ pytestmark = pytest.mark.cluster
 
 GUIDES = Path(__file__).parents[3] / "docs" / "guide"
 STATED_RESULT = re.compile(r"""(?m)^( *)(client\..*\))  # (True|b".*"|b'.*')$""")
+SHOW_THE_BUG = """
+try:
+    client.proxy(Till).total(21)
+except NameError as error:
+    print(f"NameError: {error}", *error.__notes__, sep="\\n")
+"""
 
 
 @pytest.fixture(scope="module")
@@ -127,17 +134,35 @@ def test_the_translated_calls(client, guide):
         run(code, revision=client.kv.put("a/c", "").revision, **names)
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize(
-    ("guide", "program"),
-    [("objects", r"class .*?(?=\nclass )"), ("from-pysyncobj", r"class Counter\(zraft.*")],
-    ids=["objects", "from-pysyncobj"],
-)
-def test_the_program_with_a_class(guide, program, tmp_path):
-    code = re.search(program, samples(guide), re.DOTALL)[0]
-    (tmp_path / "app.py").write_text(f"import zraft\n{code}")
+def output_of(program, directory):
+    (directory / "shop.py").write_text(program)
     with home() as place:
-        subprocess.run([sys.executable, tmp_path / "app.py"], env=place.environ, check=True)
+        words = [sys.executable, directory / "shop.py"]
+        return subprocess.check_output(words, env=place.environ, text=True)
+
+
+@pytest.mark.thorough
+def test_the_class_in_place_of_pysyncobjs(tmp_path):
+    code = re.search(r"(?s)class Counter\(zraft.*", samples("from-pysyncobj"))[0]
+    output_of(f"import zraft\n{code}", tmp_path)
+
+
+@pytest.mark.thorough
+def test_objects(tmp_path):
+    """The first program also gets the other classes of the page, and then makes its other calls."""
+    page = (GUIDES / "objects.md").read_text("utf-8")
+    checked = re.sub(r"(?m)^( *)(\w.*\))  # (.*)$", r"\1assert \2 == \3", page)
+    first, *blocks = re.findall(r"(?s)```python\n(.*?)```", checked)
+    classes = [block for block in blocks if "(zraft.Replicated)" in block]
+    calls = "".join(block for block in blocks if block not in classes)
+    start, guard, main = first.partition("if __name__")
+    main = main.replace("[Inventory]", "[Inventory, Orders, Tickets, Till]")
+    rest = indent(f"client = cluster.client(timeout=60)\n{calls}{SHOW_THE_BUG}", 8 * " ")
+    assert (main + rest).count("assert ") >= 9, "the pattern no longer fits the page"
+    shown = output_of("".join([start, *classes, guard, main, rest]), tmp_path)
+    shown = re.sub(r'File ".*", line \d+', 'File "/home/ada/shop.py", line 8', shown)
+    assert shown.startswith("NameError")
+    assert indent(shown, 4 * " ") in page
 
 
 @pytest.mark.thorough

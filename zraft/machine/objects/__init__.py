@@ -8,6 +8,8 @@ docs/guide/objects.md shows how to use them; docs/adr/0014 explains the design.
     addressed     the codec of calls to those, with their fences
     calls         the codec of calls, results and exceptions
     error_names   the names of an exception's classes in a result, at each level
+    error_classes the class that a caller gives to such an exception
+    tracebacks    the traceback that a node sends with it
     instances     the `self` of a call, which loads fields lazily
     fields        the fields of a class, and how they map to rows
     rows          the encoded content of one field

@@ -19,14 +19,12 @@ it gets that list, from level 6 on.
 Results are replicated, so they must not depend on a node's Python. An exception that the user's
 code raises keeps its arguments. Any other one is *unintended*: its text may hold an address or
 change with Python's version, so only its class is replicated. Nor may they depend on the version of
-zraft: see `error_names`.
+zraft: see `error_names`. The caller usually gets more than the result: see `explain_error`.
 """
 
 from __future__ import annotations
 
-import builtins
 import reprlib
-import sys
 import warnings
 from contextlib import suppress
 from opcode import opmap
@@ -38,13 +36,16 @@ from msgspec import Raw
 from zraft.errors import DecodeError, Unsupported
 from zraft.machine.apply import is_users
 from zraft.machine.base import CommandError
+from zraft.machine.explanations import explanations
 from zraft.machine.levels import WITH_STRICT_OBJECTS
 from zraft.machine.objects.addressed import decode_addressed, is_addressed
 from zraft.machine.objects.classes import AnyMethod, newest_version
 from zraft.machine.objects.equal import EqualCodec
+from zraft.machine.objects.error_classes import class_paths, new_error, visible_class
 from zraft.machine.objects.error_names import error_names
 from zraft.machine.objects.sameness import attributes_of, is_slot
 from zraft.machine.objects.tags import has_tags, tag, untag
+from zraft.machine.objects.tracebacks import format_traceback
 from zraft.machine.objects.values import MISFITS, Codec, to_bytes
 from zraft.protocol.entries import pack
 
@@ -52,6 +53,7 @@ RETURNED, RAISED, UNSUPPORTED = range(3)
 _ANY = Codec(Any)
 _CONVERTED = "converted"  # the tag of an argument that only the old format takes, with the reason
 _MAX_GROUP_DEPTH = 16
+_NOTES, _CLASSES = "__notes__", "__classes__"  # the attributes that only an explanation has
 _MAP_32, _ARRAY_32 = b"\xdf", b"\xdd"  # each is followed by four bytes of length
 _ARRAY_16_OF_3 = b"\xdc\x00\x03"
 
@@ -204,6 +206,32 @@ def _describe(error: Exception, is_replicated: bool, level: int, depth: int) -> 
     return names, arguments, {name: _data(value) for name, value in attributes.items()}
 
 
+def explain_error(result: bytes, error: Exception, level: int) -> bytes:
+    """Keep the explanation of a result that `encode_error` has made, and return the result.
+
+    It has the arguments of an unintended exception too, the paths of its classes, and a traceback.
+    Every release shows that traceback, because it sets the attribute `__notes__` like any other.
+    """
+    if explanations.is_enabled:
+        # This may run the user's code, and whatever that raises must not change the result.
+        with suppress(BaseException):
+            explanations.add(result, pack((RAISED, _explained(error, level, _MAX_GROUP_DEPTH))))
+    return result
+
+
+def _explained(error: Exception, level: int, depth: int) -> _Error:
+    names, arguments, attributes = _describe(error, False, level, 0)
+    if isinstance(error, ExceptionGroup) and depth:
+        members = [_explained(member, level, depth - 1) for member in error.exceptions]
+        arguments = [_data(error.message) or "", members]
+    elif is_unintended(error):
+        arguments = [_data(argument) or _data(reprlib.repr(argument)) for argument in error.args]
+    notes = [note for note in getattr(error, _NOTES, ()) if isinstance(note, str)]
+    if error.__traceback__ is not None:
+        notes.append(format_traceback(error))
+    return names, arguments, attributes | {_NOTES: notes, _CLASSES: class_paths(type(error))}
+
+
 def _data(value: object) -> Raw | None:
     with suppress(*MISFITS):
         return Raw(_ANY.encode(value))
@@ -251,9 +279,10 @@ def decode_result(kind: type, method: AnyMethod, body: bytes) -> Any:
             why=why,
             try_=tuple(steps),
         )
-    names, arguments, _ = details
+    names, arguments, attributes = details
     error = _rebuild(kind, details)
-    hint = "" if arguments else "; if that is a bug, `zraft logs tail` shows where"
+    is_bare = not arguments and _NOTES not in attributes
+    hint = "; if that is a bug, `zraft logs tail` shows where" if is_bare else ""
     error.add_note(f"{called} raised {names[0] if names else 'it'} in the cluster{hint}")
     raise error
 
@@ -261,18 +290,19 @@ def decode_result(kind: type, method: AnyMethod, body: bytes) -> Any:
 def _rebuild(kind: type, details: _Error) -> Exception:
     """Rebuild an exception from `_describe`'s data, with the nearest class that is available."""
     names, arguments, attributes = details
-    found = _exception_class(kind, names)
-    if issubclass(found, ExceptionGroup):
+    if issubclass(visible_class(kind, names), ExceptionGroup):
         try:
             message, members = msgspec.convert(arguments, tuple[str, list[_Error]])
         except msgspec.ValidationError:  # unintended, or from a level before 5
             message, members = "", []
         unknown = Exception("the cluster did not report the members of this group")
         arguments = [message, [_rebuild(kind, member) for member in members] or [unknown]]
-    error = _construct(found, arguments)
+    error = new_error(kind, names, _texts(attributes.get(_CLASSES)), arguments)
     error.args = tuple(arguments)
     for name, value in attributes.items():
-        if not is_slot(found, name):
+        if name == _CLASSES:
+            continue
+        if not is_slot(type(error), name):
             vars(error)[name] = value
         elif value is not None or not hasattr(error, name):  # OSError would print "-> None"
             with suppress(AttributeError, TypeError):  # it is read-only, or has a type
@@ -280,26 +310,5 @@ def _rebuild(kind: type, details: _Error) -> Exception:
     return error
 
 
-def _construct(found: type[Exception], arguments: list[Any]) -> Exception:
-    """Run only Python's own constructor, because the user's may take other arguments."""
-    bases: list[Any] = [base for base in found.__mro__ if base.__module__ == "builtins"]
-    for base in bases:
-        try:
-            error: Exception = base.__new__(found, *arguments)
-        except TypeError:  # its layout is that of another base
-            continue
-        with suppress(TypeError):  # an unintended exception has no arguments
-            base.__init__(error, *arguments)  # sets `errno`, `value`, `reason` and the like
-        return error
-    return found.__new__(found, *arguments)  # a class of an extension module
-
-
-def _exception_class(kind: type, names: list[str]) -> type[Exception]:
-    """Return the first of these classes that the user's class can see. Nothing is imported."""
-    modules = [sys.modules.get(base.__module__) for base in kind.__mro__]
-    for name in names:
-        for scope in (kind, *modules, builtins):
-            found = getattr(scope, name, CommandError if name == "CommandError" else None)
-            if isinstance(found, type) and issubclass(found, Exception):
-                return found
-    return Exception
+def _texts(value: object) -> list[str]:
+    return [item for item in value if isinstance(item, str)] if isinstance(value, list) else []

@@ -223,7 +223,7 @@ class ObjectMachine:
                 raise
             if not isinstance(error, Exception):  # raising it would end the caller's program
                 raise CallAborted(f"raised {type(error).__name__}") from error
-            return self._raised(state.ctx, method, error)
+            return calls.explain_error(self._raised(state.ctx, method, error), error, self._level)
         plain_dicts = self._made_dicts(touched(instance)) if warns else []
         returned = self._returned(result, value, plain_dicts)
         for field, rows, changed in self._changes(method, instance):

@@ -158,7 +158,7 @@ def test_an_exception_arrives_with_its_class_and_its_data(club: Hosted[Club]) ->
         club.proxy.run("class Unknown(OutOfStock): pass\nraise Unknown")
     with pytest.raises(Exception, match="raised SystemExit") as harmless:
         club.proxy.run("class SystemExit(Exception): pass\nraise SystemExit")
-    assert harmless.type is Exception
+    assert not issubclass(harmless.type, SystemExit)
 
 
 @pytest.mark.parametrize(
