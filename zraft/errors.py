@@ -15,6 +15,7 @@
     │  │     └─ CopiedDataError             because it is a copy: exit 75
     │  └─ LockedError                       another process uses the directory: exit 75
     ├─ LevelError                           the log needs a newer version of zraft: exit 78
+    ├─ ChangedResultError                   this node's code changes results of the past: exit 78
     ├─ DivergedError                        this replica's state differs from the others: exit 70
     ├─ ContradictedError                    a leader lacks entries that are committed here: exit 70
     ├─ MachineError                         the state machine broke its contract: exit 70
@@ -232,6 +233,16 @@ class LevelError(ZraftError):
     """The replicated state has a level that this version does not support; see `machine.levels`."""
 
     code = "level"
+    exit_code = EXIT_CONFIG
+
+
+class ChangedResultError(ZraftError):
+    """This node's code computes other results than those that stand. It has answered none of them.
+
+    Its data is whole, so it runs again once the change of its code or environment is undone.
+    """
+
+    code = "changed_result"
     exit_code = EXIT_CONFIG
 
 

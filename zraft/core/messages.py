@@ -192,6 +192,32 @@ class StateDigest(NamedTuple):
     digests: Sequence[int]
 
 
+class DigestReport(NamedTuple):
+    """The sender's build of the user's code, and how far it has applied and settled the log.
+
+    Servers with a user's code use this (`zraft.node.server.settling`); the core ignores it.
+    """
+
+    src: MemberId
+    dst: MemberId
+    term: int
+    src_incarnation: int
+    number: int  # rises with each report of that incarnation
+    dst_incarnation: int  # from which the sender has a report; 0 for none
+    asks: bool  # for a report in return
+    build: int
+    is_checking: bool  # it settles entries only when digests confirm them
+    has_new_build: bool  # its build is not known to be the one that all members have run
+    sees_other_build: bool  # one of its peers has reported another build
+    claim_index: int  # the last entry that it has settled, in this process or in an earlier one
+    claim_digest: int
+    settled_index: int  # the last one that this process has settled
+    applied_index: int
+    first_index: int
+    digests: Sequence[int]  # from `first_index` on; those after `settled_index` are votes
+    parts: bytes  # of its build, until the receiver has answered
+
+
 class Watermark(NamedTuple):
     """How far a member is known to have got. On a sound disk it never has less again.
 
@@ -273,6 +299,7 @@ Message: TypeAlias = (
     | ReadIndex
     | ReadIndexResponse
     | StateDigest
+    | DigestReport
     | Watermarks
     | Pace
 )

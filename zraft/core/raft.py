@@ -36,6 +36,7 @@ from zraft.core.log import RaftLog
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
+    DigestReport,
     InstallSnapshot,
     InstallSnapshotResponse,
     Message,
@@ -290,7 +291,7 @@ class Raft:
                 snapshots.on_install_snapshot(st, message)
             case InstallSnapshotResponse():
                 snapshots.on_install_snapshot_response(st, message)
-            case StateDigest() | Watermarks() | Pace():
+            case StateDigest() | DigestReport() | Watermarks() | Pace():
                 pass  # for the servers, which check each other's data and speed; Raft ignores them
             case _:
                 assert_never(message)

@@ -13,6 +13,7 @@ session_ops   the codec of SESSION entries
 access        the table of authorized keys and invitations
 digests       the digests after recent entries
 hashing       the constants of all digests
+build         the code and the environment that decide what a user's commands compute
 load          imports a machine by its name
 locate        finds the importable name of a machine's class
 object_settings   names and loads the classes beside the store

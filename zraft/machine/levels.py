@@ -114,6 +114,9 @@ WITH_LAZY_COMPARES = 7
 WITH_HOLDS = 8
 """The level at which the log can hold a class's commands, and record its shape again."""
 
+WITH_SETTLING = 8
+"""The level from which every member reports its build and its digests."""
+
 REVISION_NS = 10_000
 """A restore skips one revision for each such time: no cluster sustains 100,000 a second."""
 

@@ -630,6 +630,11 @@ class Replica:
         return (_OK if ok else _INVALID), answer
 
     @property
+    def running_digest(self) -> int:
+        """The running hash after `applied`, as in `history`."""
+        return self._running
+
+    @property
     def has_digest(self) -> bool:
         """Whether `digest` covers the machine's state, and not only results and sessions."""
         # Only the store applies in steps, and it must not be asked between two.

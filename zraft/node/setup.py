@@ -9,9 +9,10 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
+import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -31,6 +32,9 @@ from zraft.topology.addresses import ENDPOINT_KINDS
 from zraft.topology.keys import KeyPair
 from zraft.topology.paths import ClusterFile, read_cluster_file, read_keys
 
+if TYPE_CHECKING:
+    from zraft.machine.build import Build
+
 STEADY_MS = 1000
 """How long a new member on another host must respond without a gap before it is promoted."""
 
@@ -48,6 +52,7 @@ class NodePlan(NamedTuple):
     machine: StateMachine  # in its initial state
     keys: KeyPair | None  # of this host; None with ipc
     objects: Sequence[type] = ()  # the classes beside the store
+    build: Build | None = None  # None without a user's code
 
     @property
     def me(self) -> MemberId:
@@ -106,18 +111,25 @@ def read_plan(directory: Path) -> NodePlan:
     prepare_socket_directory(Path(cluster.socket_dir))
     names = {cluster.member_id(name): name for name in cluster.names}
     keys = read_keys(directory.parent, cluster)
-    machine, objects = _load_classes(config.machine)
-    return NodePlan(directory.name, cluster, config, names, machine, keys, objects)
+    machine, objects, build = load_classes(config.machine)
+    return NodePlan(directory.name, cluster, config, names, machine, keys, objects, build)
 
 
-def _load_classes(settings: Machine) -> tuple[StateMachine, list[type]]:
-    """Return the state machine, and the classes beside the store."""
+def load_classes(settings: Machine) -> tuple[StateMachine, list[type], Build | None]:
+    """Return the state machine, the classes beside the store, and the build of the user's code."""
     if settings == Machine():  # the store alone starts faster without the code for users' classes
-        return KV(), []
+        return KV(), [], None
+    from zraft.machine.build import imported_build
     from zraft.machine.load import load_machine
-    from zraft.machine.object_settings import load_objects
+    from zraft.machine.object_settings import load_objects, split_names
 
-    return load_machine(settings.name, settings.directory), load_objects(settings)
+    earlier_modules = set(sys.modules)
+    machine = load_machine(settings.name, settings.directory)
+    objects = load_objects(settings)
+    if type(machine) is KV and not objects:
+        return machine, [], None
+    modules = [name.partition(":")[0] for name in (settings.name, *split_names(settings.objects))]
+    return machine, objects, imported_build(modules, earlier_modules)
 
 
 def prepare_socket_directory(path: Path) -> None:

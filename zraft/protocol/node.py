@@ -536,6 +536,8 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     auth_enabled: bool = False  # etcd's calls need credentials at every gateway
     auth_outdated: bool | None = None  # the log may have replaced those rights; None before 0.8.0
     rights_digest: int = 0  # changes with the users and the access keys; 0 before 0.8.0
+    build: str = ""  # the fingerprint of the user's code and its environment, if there is any
+    settled_index: int | None = None  # what it answers from; None before 0.8.0
     hold: HoldStatus | None = None  # None unless the commands of the user's code are held
     grown_timeouts: GrownTimeouts | None = None
 

@@ -28,6 +28,7 @@ from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
     DigestPurpose,
+    DigestReport,
     InstallSnapshot,
     InstallSnapshotResponse,
     MarksAndStarts,
@@ -91,6 +92,7 @@ KIND_CLOCK = 14
 KIND_WATERMARKS = 15
 KIND_TOKEN = 16
 KIND_PACE = 17
+KIND_DIGEST_REPORT = 18
 KIND_CLIENT_REQUESTS = 32
 KIND_CLIENT_REPLIES = 33
 
@@ -107,6 +109,7 @@ KINDS: dict[type[Any], int] = {
     StateDigest: KIND_STATE_DIGEST,
     Watermarks: KIND_WATERMARKS,
     Pace: KIND_PACE,
+    DigestReport: KIND_DIGEST_REPORT,
 }
 
 KIND_NAMES = {kind: message.__name__ for message, kind in KINDS.items()} | {

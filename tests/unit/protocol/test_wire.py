@@ -14,6 +14,7 @@ from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
     DigestPurpose,
+    DigestReport,
     InstallSnapshot,
     InstallSnapshotResponse,
     MarksAndStarts,
@@ -173,6 +174,7 @@ EXAMPLES: list[Message] = [
     ReadIndex(1, 2, 7, 3),
     ReadIndexResponse(1, 2, 7, 3, 9),
     StateDigest(1, 2, 7, DigestPurpose.REPORT, 1024, 5, 0, []),
+    DigestReport(1, 2, 7, 3, 9, 2, True, 77, True, False, True, 8, 5, 8, 9, 8, [5, 6], b"\x80"),
     Watermarks(1, 2, 7, 3, 0, MarksAndStarts([Watermark(2, 7, 9, 6), Watermark(3, 0, 0, 0)], [])),
 ]
 

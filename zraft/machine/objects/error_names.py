@@ -42,9 +42,9 @@ SUBCLASSES = {
     "SupervisorError": "NotRunning SupervisorGone UpFailed",
     "TypeError": "ModelError NotCopyableError",
     "ValueError": "EdnError",
-    "ZraftError": "ConfigError ContradictedError ControlError DivergedError LevelError LockLost"
-    " MachineError MoreThanStoreError NotSeen OutOfMemory ProtocolError RequestError ScriptError"
-    " StorageError SupervisorError SystemFailure TimedOut",
+    "ZraftError": "ChangedResultError ConfigError ContradictedError ControlError DivergedError"
+    " LevelError LockLost MachineError MoreThanStoreError NotSeen OutOfMemory ProtocolError"
+    " RequestError ScriptError StorageError SupervisorError SystemFailure TimedOut",
 }
 """For each base, the exceptions of zraft that derive directly from it, as results name them."""
 

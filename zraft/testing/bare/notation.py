@@ -14,6 +14,7 @@ from typing import assert_never
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
+    DigestReport,
     InstallSnapshot,
     InstallSnapshotResponse,
     Message,
@@ -119,6 +120,8 @@ def message_text(message: Message) -> str:
         case StateDigest():
             text = f"{message.purpose.name.lower()} index={message.index}"
             text += f" digest={message.digest:016x}"
+        case DigestReport():
+            text = f"settled={message.settled_index} applied={message.applied_index}"
         case Watermarks():
             text = "question" if message.nonce else "answer" if message.echo else "news"
             text += "".join(f" {one.member}:{one.index}/{one.term}" for one in message.marks)

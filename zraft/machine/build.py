@@ -1,0 +1,145 @@
+"""A node's *build*: the code and the environment that decide what a user's commands compute.
+
+It covers the source that importing the user's classes loads, the versions of those libraries,
+Python's minor version, and SQLite's version and compile options. It misses data files, environment
+variables and imports inside of methods, and it changes with a comment. So a build never decides
+whether a node is right. It only says when to compare digests, and what to tell the user.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import closing, suppress
+from functools import cache
+from hashlib import blake2b
+from pathlib import Path
+from types import ModuleType
+from typing import NamedTuple
+
+MAX_NAMED = 6  # differences in one message
+
+# One process has imported these before a user's class, and another only because of that class.
+_OWN_PACKAGES = frozenset(
+    "zraft zraft_supervisor zmq msgpack msgspec psutil structlog typer rich bcrypt".split()
+)
+
+
+class Build(NamedTuple):
+    """What each part of a build is, by the name that a message gives it.
+
+    A value is a version, or a version and `#`, followed by a hash. Either may be empty.
+    """
+
+    parts: Mapping[str, str]
+
+    @property
+    def fingerprint(self) -> int:
+        """A number above 0 that is equal for equal builds, on whichever host."""
+        return int(_hash(f"{name}={part}" for name, part in sorted(self.parts.items())), 16) + 1
+
+    def changes_since(self, earlier: Build) -> str:
+        """Return the differences from another build as a phrase; empty if there are none."""
+        changes = [
+            _describe_change(name, earlier.parts.get(name), self.parts.get(name))
+            for name in {**self.parts, **earlier.parts}
+            if earlier.parts.get(name) != self.parts.get(name)
+        ]
+        if len(changes) > MAX_NAMED:
+            changes[MAX_NAMED:] = [f"and {len(changes) - MAX_NAMED} more"]
+        return ", ".join(changes)
+
+
+def _describe_change(name: str, old: str | None, new: str | None) -> str:
+    if old is None or new is None:
+        return f"{name} is {'now' if old is None else 'no longer'} imported"
+    old_version, new_version = old.partition("#")[0], new.partition("#")[0]
+    if old_version != new_version:
+        return f"{name} is {new_version or 'unversioned'} instead of {old_version or 'unversioned'}"
+    return f"{name} has other {'compile options' if name == 'SQLite' else 'source code'}"
+
+
+def imported_build(class_modules: Collection[str], earlier_modules: Collection[str]) -> Build:
+    """Return the build of the classes that this process has just imported.
+
+    Args:
+        class_modules: the names of the modules that define the classes.
+        earlier_modules: the names in `sys.modules` before that import, such as a debugger's.
+    """
+    users_packages = {name.partition(".")[0] for name in class_modules}
+    parts: dict[str, str] = {}
+    libraries: dict[str, list[str]] = {}
+    for name, module in sorted(sys.modules.copy().items()):
+        package = name.partition(".")[0]
+        if _is_given(package) or (file := _file_of(module)) is None:
+            continue
+        if package in users_packages:
+            parts[f"module {name}"] = f"#{_source_hash(file)}"
+        elif name not in earlier_modules:
+            libraries.setdefault(package, []).append(_source_hash(file))
+    for package, hashes in libraries.items():
+        parts[f"module {package}"] = f"{_version_of(package)}#{_hash(hashes)}"
+    parts["Python"] = "{}.{}".format(*sys.version_info)
+    if "sqlite3" in sys.modules:
+        parts["SQLite"] = _sqlite_build()
+    return Build(parts)
+
+
+def _is_given(package: str) -> bool:
+    """Return whether a package comes with Python or with zraft."""
+    is_platform_data = package.startswith("_sysconfigdata")
+    return package in sys.stdlib_module_names or package in _OWN_PACKAGES or is_platform_data
+
+
+def _file_of(module: object) -> Path | None:
+    if not isinstance(module, ModuleType):
+        return None
+    # An ordinary lookup would make a lazy module import more, or run its `__getattr__`.
+    file = object.__getattribute__(module, "__dict__").get("__file__")
+    return Path(file) if isinstance(file, str) else None
+
+
+def _source_hash(file: Path) -> str:
+    source = b""  # of a compiled module, which differs between processors; its version counts
+    if file.suffix == ".py":
+        with suppress(OSError):  # it may be in a zip file
+            source = file.read_bytes().replace(b"\r\n", b"\n")
+    return blake2b(source, digest_size=7).hexdigest()
+
+
+def _version_of(package: str) -> str:
+    """Return a library's version, if it is easy to find. `importlib.metadata` would slow starts."""
+    module = sys.modules.get(package)
+    file = _file_of(module)
+    if file is None:
+        return ""
+    version = object.__getattribute__(module, "__dict__").get("__version__")
+    if isinstance(version, str):
+        return version
+    directory = file.parents[1] if file.stem == "__init__" else file.parent
+    return _installed_versions(directory).get(package.lower(), "")
+
+
+@cache
+def _installed_versions(directory: Path) -> dict[str, str]:
+    versions = {}
+    with suppress(OSError):
+        for entry in sorted(os.listdir(directory)):
+            if entry.endswith(".dist-info"):
+                name, _, version = entry.removesuffix(".dist-info").partition("-")
+                versions[name.lower()] = version
+    return versions
+
+
+def _sqlite_build() -> str:
+    import sqlite3
+
+    with closing(sqlite3.connect(":memory:")) as connection:
+        options = [option for (option,) in connection.execute("PRAGMA compile_options")]
+    relevant = [option for option in options if not option.startswith("COMPILER=")]
+    return f"{sqlite3.sqlite_version}#{_hash(relevant)}"
+
+
+def _hash(texts: Iterable[str]) -> str:
+    return blake2b("\n".join(texts).encode(errors="replace"), digest_size=7).hexdigest()

@@ -1,0 +1,178 @@
+"""The record: a small file that says what this member's log computed when it last ran.
+
+A log holds commands, not their results. So a replay with other code could change results that were
+acknowledged, and nothing would show it. The record has the running digest after the last settled
+command (`zraft.node.server.settling`), and the build that the members last had in common.
+
+    slot 0, slot 1   4,096 bytes each: index, term and digest, then their CRC-32
+    the rest         a CRC-32, and JSON with the format, the member's id and the build
+
+As with the mark, updates overwrite one slot in place until it is synced, and then the other. So a
+crash leaves a valid slot. A record that is missing, damaged or old is never wrong: it only lets a
+start check fewer entries.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import struct
+import zlib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from zraft.errors import ForeignDataError
+from zraft.storage.base import Identity
+from zraft.storage.files import (
+    OS_FILES,
+    DiskStep,
+    Files,
+    io_error,
+    replace_file,
+    sync_directory,
+    write_all,
+)
+
+FORMAT = 1
+RECORD_FILE = "settled"
+_SLOTS = 2
+_SLOT_BYTES = 4096
+_FIELDS = struct.Struct(">QQQ")
+
+
+class Record(NamedTuple):
+    """The running digest after an entry."""
+
+    index: int  # type: ignore[assignment]  # a field, not tuple.index
+    term: int
+    digest: int
+
+
+NO_RECORD = Record(0, 0, 0)
+
+
+class _Trailer(msgspec.Struct, frozen=True):
+    format: int
+    member_id: str = ""
+    build: dict[str, str] = {}
+
+
+def erase_record(directory: Path, *, files: Files = OS_FILES) -> None:
+    """Let a stopped member's next start accept whatever its own log computes; StorageError."""
+    path = directory / RECORD_FILE
+    with DiskStep("delete", path), contextlib.suppress(FileNotFoundError):
+        files.unlink(path)
+        sync_directory(files, directory)
+
+
+class RecordFile:
+    """The record of one member. Only the holder of the member's lock may change it.
+
+    All methods raise StorageError. You may go on after that: the next `write` makes the file anew.
+    """
+
+    def __init__(self, directory: Path, identity: Identity, *, files: Files = OS_FILES) -> None:
+        """Read the file, if there is one; ForeignDataError if a newer version wrote it."""
+        self.record = NO_RECORD
+        """What was read, or last given to `write`."""
+        self.build: Mapping[str, str] = {}
+        """The parts of the build; empty if there was no file."""
+        self.is_damaged = False
+        """Whether there was a file that could not be used."""
+        self.path = directory / RECORD_FILE
+        self._member_id = f"{identity.member_id:016x}"
+        self._files = files
+        self._fd: int | None = None
+        self._slot = 0  # the other one is durable
+        self._is_synced = True
+        with DiskStep("read", self.path), contextlib.suppress(FileNotFoundError):
+            self._decode(files.read(self.path))
+
+    def _decode(self, data: bytes) -> None:
+        trailer = _decode_trailer(data[_SLOTS * _SLOT_BYTES :])
+        if trailer is not None and trailer.format > FORMAT:
+            raise ForeignDataError(
+                f"{self.path} has format {trailer.format}",
+                why=f"this version of zraft reads formats up to {FORMAT}",
+                try_="start it with the version of zraft that wrote it",
+            )
+        slots = [_decode_slot(data[slot * _SLOT_BYTES :]) for slot in range(_SLOTS)]
+        records = [record for record in slots if record is not None]
+        if trailer is None or trailer.member_id != self._member_id or not records:
+            self.is_damaged = True
+        else:
+            self.record = max(records)
+            self.build = trailer.build
+
+    def replace(self, record: Record, build: Mapping[str, str]) -> None:
+        """Durably make the file anew. What an earlier process left may not be on the disk."""
+        self.close()
+        self.record = record
+        self.build = build
+        text = msgspec.json.encode(_Trailer(FORMAT, self._member_id, dict(build)))
+        slots = _encode_slot(record).ljust(_SLOT_BYTES, b"\0") * _SLOTS
+        with DiskStep("write", self.path):
+            replace_file(self._files, self.path, b"%b%08x %b\n" % (slots, zlib.crc32(text), text))
+            self._fd = self._files.open(self.path, os.O_WRONLY)
+        self._is_synced = True
+
+    def write(self, record: Record) -> None:
+        """Record a later entry, so that it survives this process. This does not sync."""
+        if self._fd is None:
+            self.replace(record, self.build)
+            return
+        self.record = record
+        self._is_synced = False
+        try:
+            write_all(self._files, self._fd, _encode_slot(record), self._slot * _SLOT_BYTES)
+        except OSError as error:
+            self.close()
+            raise io_error("write", self.path, error) from error
+
+    def sync(self) -> None:
+        """Make the last `write` survive the machine."""
+        if self._is_synced or self._fd is None:
+            return
+        try:
+            self._files.fdatasync(self._fd)
+        except OSError as error:
+            self.close()  # a second sync could succeed although the first has dropped the page
+            raise io_error("sync", self.path, error) from error
+        self._is_synced = True
+        self._slot = (self._slot + 1) % _SLOTS
+
+    def erase(self) -> None:
+        """Delete the file, because what it records has turned out to be wrong."""
+        self.close()
+        erase_record(self.path.parent, files=self._files)
+
+    def close(self) -> None:
+        """Close the file; this makes nothing durable."""
+        if self._fd is not None:
+            fd, self._fd = self._fd, None
+            self._files.close(fd)
+
+
+def _encode_slot(record: Record) -> bytes:
+    fields = _FIELDS.pack(*record)
+    return fields + zlib.crc32(fields).to_bytes(4)
+
+
+def _decode_slot(data: bytes) -> Record | None:
+    if len(data) < _SLOT_BYTES:
+        return None
+    record = Record(*_FIELDS.unpack_from(data))
+    return record if data.startswith(_encode_slot(record)) else None
+
+
+def _decode_trailer(data: bytes) -> _Trailer | None:
+    crc, _, text = data.rstrip().partition(b" ")
+    if crc != b"%08x" % zlib.crc32(text):
+        return None
+    try:
+        return msgspec.json.decode(text, type=_Trailer)
+    except msgspec.DecodeError:
+        return None
