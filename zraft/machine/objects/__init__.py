@@ -12,6 +12,7 @@ docs/guide/objects.md shows how to use them; docs/adr/0014 explains the design.
     tracebacks    the traceback that a node sends with it
     instances     the `self` of a call, which loads fields lazily
     fields        the fields of a class, and how they map to rows
+    hints         annotations that mean the same on every Python
     rows          the encoded content of one field
     views         dict, set and list views over rows
     values        the value codec of levels 1 to 4

@@ -29,6 +29,7 @@ from zraft.machine.objects.equal import EqualCodec
 from zraft.machine.objects.exact import ExactCodec
 from zraft.machine.objects.exact_views import CallAborted
 from zraft.machine.objects.fields import VIEWS, declared_in_class
+from zraft.machine.objects.hints import settle_class, settle_function, untyped_signature
 from zraft.machine.objects.values import Codec, advice_for
 
 P = ParamSpec("P")
@@ -61,6 +62,10 @@ class Replicated:
     """
 
     __slots__ = ("__dict__", "_zraft_call")
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        settle_class(cls)
 
     def __new__(cls, *_args: object, **_kwargs: object) -> Self:
         """Give the object its own copy of each default. Collections are empty by default."""
@@ -101,6 +106,7 @@ class Method(Generic[P, R]):
     """One version of a command or a query."""
 
     def __init__(self, function: Callable[..., R], marker: Marker) -> None:
+        settle_function(function)
         self.function = function
         self.name = marker.name or function.__name__
         self.version = marker.version
@@ -226,7 +232,7 @@ def _parameters_of(member: Any) -> inspect.Signature | None:
     """Return what callers pass to a plain, static or class method; None for other attributes."""
     if inspect.isfunction(member) or isinstance(member, staticmethod | classmethod):
         with suppress(TypeError, ValueError):
-            return inspect.signature(member.__get__(object(), object))
+            return untyped_signature(member.__get__(object(), object))
     return None
 
 
