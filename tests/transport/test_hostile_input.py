@@ -206,3 +206,11 @@ def test_a_peer_that_stays_away_costs_nothing(net: Net) -> None:
         woken += len(poller.poll(min(deadline_ms, now_ms + 500) - clock.now_ms()))
     assert deadline_ms - now_ms > 500
     assert woken == 0
+
+
+def test_a_peer_that_stays_away_is_logged_once(net: Net) -> None:
+    first = net.node(1)
+    for _ in range(6):
+        first.sockets.on_timer(first.sockets.next_deadline_ms())
+    assert first.sockets.counters()["lanes_made_anew"] >= 3
+    assert first.made_anew() == ["no_handshake"]

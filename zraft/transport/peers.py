@@ -55,7 +55,7 @@ from zraft.transport.distances import PeerLatencies
 from zraft.transport.filter import DroppedFrame
 from zraft.transport.frames import FrameSocket, SocketOwner, earliest
 from zraft.transport.inflow import Inflow
-from zraft.transport.lanes import MAX_BACKOFF_MS, PEER_LANE, OutgoingLane
+from zraft.transport.lanes import MAX_BACKOFF_MS, MIN_BACKOFF_MS, PEER_LANE, OutgoingLane
 from zraft.transport.probe import PROBE_MS, Probe, SocketFile, tcp_address
 from zraft.transport.rejections import Rejections
 from zraft.transport.reports import (
@@ -457,7 +457,9 @@ class PeerSockets(FrameSocket[Message]):
             self._on_lane_reply(lane, frame)
         before_ms = lane.backoff_ms
         reason = super()._reconnect(lane, now_ms)
-        if before_ms < MAX_BACKOFF_MS:  # do not log an absent peer every ten seconds
+        # A peer that is down fails every handshake, and only the first failure is news.
+        is_first = lane.backoff_ms == 2 * MIN_BACKOFF_MS
+        if is_first or (reason == "unheard" and before_ms < MAX_BACKOFF_MS):
             self._emit(
                 "peer.reconnected",
                 peer=self._label(lane.peer),

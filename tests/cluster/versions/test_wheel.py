@@ -38,7 +38,8 @@ def test_the_first_commands_show_an_election() -> None:
     text = re.sub(r".*\$ scripts/test.*\n", "", README.partition("\n## ")[0])
     with new_reader() as reader:
         (reader.directory / "scripts").symlink_to(ROOT / "scripts")
-        assert "election.won" in reader.follow(text)
+        story = r"process.exited .*SIGKILL(?s:.*) vote for term \d+: yes(?s:.*) won the vote"
+        assert re.search(story, reader.follow(text))
 
 
 @pytest.mark.needs("etcdctl")
