@@ -27,10 +27,7 @@ from zraft.testing.live.loads.load import LoadSpec
 from zraft.testing.live.loads.workloads import WORKLOADS
 from zraft.topology.paths import cluster_dir
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning"),
-]
+pytestmark = pytest.mark.cluster
 
 PATIENCE_S = 60
 TTL_S = 120  # longer than any wait here, so no test passes because a lease has expired
