@@ -57,7 +57,8 @@ from zraft_supervisor.state import StateStore
 
 HOLD_MS = 1_000  # a new supervisor waits this long for a request before starting missing nodes
 PAUSE_POLL_MS = 1  # how often to check whether SIGSTOP has taken effect
-LOAD_POLL_MS = 250  # how often to read the progress of a starting node
+LOAD_POLL_MS = 250  # how often to read the progress of a node that starts or stops
+_REPORTING = frozenset({"starting", "stopping"})
 _EXITS_WITHOUT_SOCKETS = frozenset({ConfigError.exit_code, StorageError.exit_code})
 
 
@@ -242,7 +243,7 @@ class Fleet:
         """Return when `run` must be called next, None when only a descriptor can need it."""
         times = [node.process.next_deadline_ms() for node in self.nodes.values()]
         times += [self._hold_until_ms, self.gateways.next_deadline_ms(), self._oom.next_look_ms]
-        if any(node.process.state == "starting" for node in self):
+        if any(node.process.state in _REPORTING for node in self):
             times.append(clock.now_ms() + LOAD_POLL_MS)
         if any(node.process.pausing for node in self.nodes.values()):
             times.append(clock.now_ms() + PAUSE_POLL_MS)
@@ -274,9 +275,9 @@ class Fleet:
             self.end_hold()
 
     def _poll_loading(self, node: SupervisedNode) -> None:
-        """Extend the deadline of a start for as long as the node reads or computes."""
+        """Extend the deadline of a start or a stop while the node reads, writes or computes."""
         before, node.loading = node.loading, LoadState()
-        if node.child is None or node.process.state != "starting":
+        if node.child is None or node.process.state not in _REPORTING:
             return
         now_ms = clock.now_ms()
         node.loading = read_load_state(node.directory, node.child.pid)
@@ -503,9 +504,12 @@ class Fleet:
         return [node for node in self.nodes.values() if node.process.state in ALIVE]
 
     def is_loading(self, names: Iterable[str]) -> bool:
-        """Return whether one of these nodes is loading its data on its first start attempt."""
+        """Return whether one of these nodes saves its data, or loads it on its first attempt."""
         nodes = (self.nodes[name] for name in names if name in self.nodes)
-        return any(node.loading.text and not node.process.restarts for node in nodes)
+        return any(
+            node.loading.text and (node.process.state == "stopping" or not node.process.restarts)
+            for node in nodes
+        )
 
     def idle(self) -> bool:
         """Return whether there is no process to monitor and no timer pending."""

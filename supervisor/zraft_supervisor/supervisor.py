@@ -758,6 +758,8 @@ class Supervisor:
         for waiting in self._waiting:
             if isinstance(waiting.pending, PendingUp | PendingAct):
                 self._control.send(waiting.requester, progress)
+        for requester in self._downs:
+            self._control.send(requester, progress)
 
     # ------------------------------------------------------------------------------ shutdown
 

@@ -1,4 +1,4 @@
-"""State machines whose loading takes long or fails, as a file beside their data tells them to."""
+"""State machines whose loading or saving takes long or fails, as a file tells them to."""
 
 import os
 import time
@@ -33,7 +33,11 @@ class Slow:
         return None
 
     def snapshot(self):
-        return [b"%d" % self.count] * 25
+        return map(self._save, [b"%d" % self.count] * 25)
+
+    def _save(self, chunk):
+        time.sleep(0.3 if plan() == "saves slowly" else 0)
+        return chunk
 
     def restore(self, chunks):
         for chunk in chunks:

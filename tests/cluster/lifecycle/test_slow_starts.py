@@ -179,3 +179,16 @@ def test_restart_returns_for_a_node_that_cannot_reach_a_majority(place):
         cluster.kill("n2", "n3")
         assert cluster.restart("n1") == ["n1"]
         assert cluster.up().statuses()["n1"].leader is None
+
+
+@pytest.mark.parametrize("how", ["stop", pytest.param("down", marks=pytest.mark.thorough)])
+def test_a_stop_outlasts_every_timeout_while_the_node_saves_its_snapshot(place, how):
+    with filled(place, snapshot=False) as cluster:
+        plan(place, "saves slowly")
+        control = cluster.up()
+        if how == "stop":
+            (result,) = control.act("stop", ["n1"], timeout_ms=SHORT)
+            assert (result.failure, result.exit_code) == (None, 0)
+        else:
+            assert control.down(timeout_ms=SHORT).stopped == ["n1"]
+        assert len([*(control.directory / "n1" / "snap").glob("*.snap")]) == 1

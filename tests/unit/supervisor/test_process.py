@@ -417,3 +417,11 @@ def _random_step(process: Process, rng: random.Random, now_ms: int) -> None:
             if spawned
             else process.on_spawn_failed("no memory", now_ms)
         )
+
+
+def test_progress_gives_a_node_that_stops_more_time() -> None:
+    """It saves its snapshot. Without further progress, the stop escalates as always."""
+    process = make("stopping")
+    process.on_progress(NOW + 2_000)
+    assert process.on_timer(NOW + 4_999) == []
+    assert process.on_timer(NOW + 5_000) == [TERM]

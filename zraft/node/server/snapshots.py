@@ -161,9 +161,10 @@ class Snapshotter:
 
     @property
     def lacks_calls(self) -> bool:
-        """Whether the user's code has run since the newest snapshot."""
-        saved = self._raft.snapshot
-        return self._replica.last_call_index > (0 if saved is None else saved.index)
+        """Whether the user's code has run, or a hold has begun, since the newest snapshot."""
+        saved, hold = self._raft.snapshot, self._replica.hold
+        index = max(self._replica.last_call_index, 0 if hold is None else hold.index)
+        return index > (0 if saved is None else saved.index)
 
     @property
     def is_restoring(self) -> bool:
