@@ -6,14 +6,16 @@ import asyncio
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from zraft.client.engine.nodes import Member
 from zraft.client.net.discovery import DiscoveredCluster
 from zraft.cluster.checks.gateways import gateway_dir, needs_credentials
 from zraft.cluster.logs.files import SUPERVISOR
 from zraft.cluster.supervisors.record import recorded_config, supervisor_dir
+from zraft.etcd.access.audit import GatewayAudit
 from zraft.etcd.access.auth import Authenticator
 from zraft.etcd.access.logins import Logins
 from zraft.etcd.access.tls import ServerTls
@@ -33,6 +35,9 @@ from zraft.etcd.store.monitor import NodeMonitor
 from zraft.events.spec import EventReporter
 from zraft.storage.directory import SNAPSHOT_DIRECTORY
 from zraft.topology.paths import ClusterFile, read_cluster, read_keys
+
+if TYPE_CHECKING:
+    from zraft.events.writer import Telemetry
 
 
 @asynccontextmanager
@@ -64,6 +69,8 @@ async def serving(
         paths = SnapshotPaths(directory / node / SNAPSHOT_DIRECTORY, gateway_dir(directory, node))
         methods.append(snapshot_method(backend, paths))
         required = needs_credentials(file, settings)
+        report = _reporter(directory, file, node, stack)
+        backend.users.on_refusal = GatewayAudit(node, report).on_refusal
         logins, is_ipc = Logins(backend.users, backend.cluster_id), file.transport == "ipc"
         auth = Authenticator(monitor, limits, required, is_ipc=is_ipc, logins=logins)
         stack.callback(asyncio.create_task(backend.users.run()).cancel)
@@ -87,7 +94,7 @@ async def serving(
         stack.callback(server.close)
         tls = None
         if settings.cert:
-            tls = ServerTls(settings, node, _reporter(directory, file, node, stack)).context_for
+            tls = ServerTls(settings, node, report).context_for
         server.start(listener, tls)
         timeout_s = recorded_config(file).supervisor.stop_timeout_s
         yield partial(_drain, server, gateway, backend, timeout_s)
@@ -107,20 +114,25 @@ def _reporter(
     directory: Path, file: ClusterFile, node: str, stack: AsyncExitStack
 ) -> EventReporter:
     """Return a function that writes events to the gateway's log, which `stack` closes."""
-    from zraft.events.writer import Telemetry  # slow to import, and only TLS has events
 
-    logging = recorded_config(file).logging
-    telemetry = Telemetry(
-        gateway_dir(directory, node),
-        node=SUPERVISOR,
-        cluster=file.name,
-        trace="off",
-        rotate_bytes=logging.rotate_bytes,
-        rotate_files=logging.rotate_files,
-    )
-    stack.callback(telemetry.close)
+    @cache
+    def open_log() -> Telemetry:
+        from zraft.events.writer import Telemetry  # slow to import, and most gateways need no log
+
+        logging = recorded_config(file).logging
+        telemetry = Telemetry(
+            gateway_dir(directory, node),
+            node=SUPERVISOR,
+            cluster=file.name,
+            trace="off",
+            rotate_bytes=logging.rotate_bytes,
+            rotate_files=logging.rotate_files,
+        )
+        stack.callback(telemetry.close)
+        return telemetry
 
     def report(event: str, /, **fields: object) -> None:
+        telemetry = open_log()
         telemetry.report(event, **fields)
         telemetry.write_out()
 

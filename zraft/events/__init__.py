@@ -4,6 +4,7 @@ spec       `EventSpec`, the definition of one event
 catalog    every event that can appear in `log.jsonl` or `trace.jsonl`
 core       the catalog's entries for Raft itself
 writer     `Telemetry`, which buffers, rate-limits and rotates the two files
+throttle   limits the lines of events that clients cause
 preload    a quicker import of structlog, for zraft's own processes
 histogram  cumulative counters of durations
 __main__   `python -m zraft.events`, which prints docs/EVENTS.md

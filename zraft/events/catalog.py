@@ -207,6 +207,37 @@ EVENTS: dict[str, EventSpec] = {
         "{requests} requests forwarded to {peer}",
         "The leader answers them. `request.taken` names each of them.",
     ),
+    # --------------------------------------------------------------------------- audit trail
+    "users.changed": _log(
+        "info",
+        "index user operation subject replayed",
+        "{user} changed the users: {operation} ({subject})",
+        "This node applied a change of users, roles or authentication. `user` asked for it, and"
+        " is `(admin)` for the owner and for an access key with that role. With `replayed`, the"
+        " entry was in the log at the start, so an earlier line may have the same `index`.",
+    ),
+    "keys.changed": _log(
+        "info",
+        "index operation label key_role replayed",
+        'the access keys changed: {operation} "{label}", with the role {key_role}',
+        "This node applied the addition or revocation of an access key. `replayed` is as in"
+        " `users.changed`.",
+    ),
+    "access.refused": _log(
+        "warning",
+        "user operation missing skipped",
+        "refused {operation} of {user}, which needs {missing}",
+        "The caller lacks a right. In 10 s, a node writes at most 10 lines for one user and 100 in"
+        " all; `skipped` counts the lines that were left out before this one.",
+    ),
+    "etcd.refused": _log(
+        "warning",
+        "name user operation missing skipped",
+        "the etcd gateway of {name} refused {operation} of {user}, which needs {missing}",
+        "A login failed, a call had no valid credentials, or a watch or a waiting call lacks a"
+        " right. A name that is no user's appears as `(unknown)`. The limits of `access.refused`"
+        " hold here too.",
+    ),
     # ------------------------------------------------------------------------------- storage
     "storage.recovered": _log(
         "info",

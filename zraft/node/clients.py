@@ -86,7 +86,7 @@ _MORE_FOLLOWS = int(zmq.NOBLOCK | zmq.SNDMORE)  # `send_multipart` would compute
 
 _NOBLOCK = int(zmq.NOBLOCK)
 _USERS, _FORBIDDEN = int(Flag.USERS), int(Flag.FORBIDDEN)
-_NEEDS_KEY = int(Flag.WAIT)  # see `KeyedClient`
+_NEEDS_KEY = int(Flag.WAIT | Flag.FORBIDDEN)  # see `KeyedClient`
 _HOST, _READER, _USER = Role.HOST, Role.READER, Role.USER  # looking up a member of an enum is slow
 _body_of, _flags_of = attrgetter("body"), attrgetter("flags")
 

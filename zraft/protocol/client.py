@@ -140,6 +140,9 @@ class Reply(NamedTuple):
     to try again. `staleness_ms`: for a stale read, how long ago this state was the newest. With a
     limit this is proven, for the moment when the request arrived; without one it is an estimate,
     the time since this node last had contact with a leader.
+
+    A refusal may have a tenth item, its `note`. It is no field, so that other replies stay as short
+    as older clients expect them.
     """
 
     request_id: Natural
@@ -151,6 +154,16 @@ class Reply(NamedTuple):
     body: bytes
     delay_ms: Natural = 0
     staleness_ms: Natural = 0
+
+    @property
+    def note(self) -> bytes:
+        """Details beside a refusal whose text is replicated, as UTF-8; usually empty."""
+        rest: tuple[bytes, ...] = self[len(self._fields) :]  # type: ignore[assignment]
+        return rest[0] if rest else b""
+
+    def with_note(self, note: bytes) -> "Reply":
+        """Return this refusal with details."""
+        return new_record(Reply, (*self[: len(self._fields)], note))
 
 
 _AFTER_ID = itemgetter(slice(1, None))

@@ -11,7 +11,15 @@ import typer
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.shared.role_names import existing_role
-from zraft.cli.shared.users import RoleName, UserName, ask, change, print_rights, right_fields
+from zraft.cli.shared.users import (
+    RoleName,
+    UserName,
+    ask,
+    change,
+    print_rights,
+    right_fields,
+    warn_of_spaces,
+)
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.machine.rights import messages
@@ -36,6 +44,7 @@ def add(
     """Add a user without roles. Only etcd's clients use a password."""
     if ":" in user:  # etcdctl's way to give a password, which must not become a public name
         raise ControlError("a user's name has no colon", try_="zraft user add USER --password")
+    warn_of_spaces(run, user)
     request = messages.AddUser(user, _new_hash(run) if password else b"")
     return change(run, "user.add", request, f"added the user {user}")
 
@@ -53,6 +62,11 @@ def _new_hash(run: Run) -> bytes:
     password = _read_password(run).encode(errors="surrogateescape")
     if not password or b"\n" in password:
         raise ControlError("a password is one line that is not empty; nothing changed")
+    if password.decode(errors="ignore").encode() != password:
+        run.out.warning(
+            "the password is not UTF-8, and is stored as these bytes, so typing it will fail;"
+            " convert the file first: iconv -f WINDOWS-1252 -t UTF-8"
+        )
     if len(password) > COUNTED_BYTES:
         run.out.warning(f"only the first {COUNTED_BYTES} bytes of a password count")
     return hash_password(password)

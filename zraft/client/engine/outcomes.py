@@ -24,6 +24,7 @@ from zraft.errors import (
     Withdrawn,
     ZraftError,
 )
+from zraft.inputs.text import printable
 from zraft.machine.apply import DEFECT, NO_CHANGES, UNDONE
 from zraft.machine.kv.commands import CALL
 from zraft.machine.kv.refusals import (
@@ -85,6 +86,8 @@ def refused(case: RequestContext, node: str, reply: Reply) -> ZraftError:
 def _refused(case: RequestContext, node: str, reply: Reply) -> ZraftError:
     what = _NOTHING_CHANGED if case.is_write else _NOT_READ
     why = f"{node} says: {_text(reply)}"
+    if reply.note:
+        why += f" ({printable(reply.note.decode(errors='replace'))})"
     rest = {"leader_hint": case.leader_hint, "request_id": case.request_id}
     match reply.code:
         case Code.SESSION_EXPIRED:

@@ -1,5 +1,6 @@
 """Who may use the port: TLS, credentials, and the budget of clients without one.
 
+audit       reports refusals
 auth        credentials and roles
 logins      passwords and tokens of users
 long_calls  orders revocations with the data that watches get

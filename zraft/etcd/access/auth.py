@@ -46,6 +46,8 @@ from zraft.etcd.rpc.messages import ONEOF, Message, pb
 from zraft.etcd.store.monitor import NodeMonitor
 from zraft.etcd.store.users import RETRY_S, Users, is_outdated
 from zraft.etcd.wire.grpc import metadata_of
+from zraft.inputs.text import printable
+from zraft.machine.rights import words
 from zraft.machine.rights.messages import ROOT
 from zraft.protocol.client import ANONYMOUS
 from zraft.protocol.node import GetKnown, KnownReply
@@ -62,6 +64,12 @@ AUTH_FAILED = (
 )
 SCRAPE_REFUSED = Code.UNAUTHENTICATED, "zraft: /metrics needs a certificate of the CA, or a token"
 
+_MISSING = {
+    AUTH_FAILED: "the right name and password",
+    USER_EMPTY: "credentials",
+    INVALID_TOKEN: "a valid token",
+    PERMISSION_DENIED: "a known certificate",
+}
 _ACCESS: dict[str, Access] = {
     Role.READER: Access.READ,
     Role.CLIENT: Access.WRITE,
@@ -136,6 +144,7 @@ class Authenticator:
         self._is_ipc = is_ipc
         self._is_replaying = is_ipc  # over tcp, a node that starts has the table in known.json
         self._access: dict[str, Access] = {}
+        self._labels: dict[str, str] = {}  # of the rows, by the same keys
         self._is_current = False  # whether the last read succeeded
         self._wanted = asyncio.Event()
         self._next_read = asyncio.Event()  # set after a read that has not begun yet
@@ -177,6 +186,9 @@ class Authenticator:
         if self._is_ipc and not reply.has_had_keys:
             return {ANY_CERTIFICATE: Access.ADMIN}
         rows = {row.key: _ACCESS[row.role] for row in reply.known.keys if row.role in _ACCESS}
+        self._labels = {
+            key: row.label for row in reply.known.keys for key in (row.key, row.key[:NAME_DIGITS])
+        }
         by_prefix: dict[str, Access] = {}  # the rows of common names are found this way
         for key, access in rows.items():
             prefix = key[:NAME_DIGITS]
@@ -333,6 +345,25 @@ class Authenticator:
             if password_id in logins.users.by_id:
                 return password_id
         return 0
+
+    def report_refusal(
+        self, exchange: Exchange, method: Method, error: RpcError, login: Message | None = None
+    ) -> None:
+        """Report an error of `admit`, `check_request` or `check_login`, if it is a refusal."""
+        if self._logins is None or error.status not in _MISSING:
+            return
+        users, missing = self._logins.users, _MISSING[error.status]
+        credential = _credential_of(exchange.connection, exchange.headers)
+        if login is not None:  # a name that is no user's may be a password in the wrong field
+            name = printable(login.name) if login.name in users.by_name else words.UNKNOWN
+        elif (caller := self._find(credential)) is None:
+            name = words.NO_ONE if credential is _NO_CREDENTIAL else words.UNKNOWN
+        elif caller.user:
+            name, missing = words.user_name(users.by_id, caller.user), words.ROOT_ROLE
+        else:
+            name = f"(key {printable(self._labels.get(str(caller.key), ''))})"
+            missing = "the role admin" if method.access is Access.ADMIN else "the role client"
+        users.on_refusal(name, method.name.rpartition("/")[2], missing)
 
     async def admit_scrape(self, exchange: Exchange) -> None:
         """Raise RpcError unless a request has a credential, or any certificate of the CA."""

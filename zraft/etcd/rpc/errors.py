@@ -117,6 +117,7 @@ _WITH_ETCDS_TEXT = {
     ),
 }
 _BY_REFUSAL = {
+    of_users.NO_RIGHT: PERMISSION_DENIED,  # first: its note quotes a key, which may hold any text
     of_users.NO_USER: USER_EMPTY,
     of_users.UNKNOWN_USER: INVALID_TOKEN,
     of_users.DENIED: PERMISSION_DENIED,  # after those two, which begin with it

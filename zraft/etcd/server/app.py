@@ -265,11 +265,15 @@ class Gateway:
 
     async def _admit(self, exchange: Exchange, method: Method, call: Call) -> Credential | None:
         """Return a call's credential if it needs one; RpcError if it is refused."""
-        if not self.auth.is_required:
-            return await self.auth.admit(exchange, method, call)
-        end = partial(self.running.end, call, TOO_MANY_REQUESTS)
-        with self.strangers.unverified(exchange, call, end):
-            credential = await self.auth.admit(exchange, method, call)
+        try:
+            if not self.auth.is_required:
+                return await self.auth.admit(exchange, method, call)
+            end = partial(self.running.end, call, TOO_MANY_REQUESTS)
+            with self.strangers.unverified(exchange, call, end):
+                credential = await self.auth.admit(exchange, method, call)
+        except RpcError as error:
+            self.auth.report_refusal(exchange, method, error)
+            raise
         if credential is not None:
             self.strangers.admit(exchange, call)
         return credential
@@ -283,14 +287,19 @@ class Gateway:
         request: Message,
     ) -> None:
         """Do the part of a unary call that needs both its request and its connection."""
-        if credential is not None:
-            self.auth.check_request(method, credential, request)
-        elif method is self.auth.method:
-            end = partial(self.running.end, call, TOO_MANY_REQUESTS)
-            with self.strangers.unverified(exchange, call, end):
-                await self.auth.check_login(exchange.connection, call, request)
-        elif method.request_type is pb.MemberListRequest:
-            call.dialed = _dialed(exchange)
+        is_login = method is self.auth.method
+        try:
+            if credential is not None:
+                self.auth.check_request(method, credential, request)
+            elif is_login:
+                end = partial(self.running.end, call, TOO_MANY_REQUESTS)
+                with self.strangers.unverified(exchange, call, end):
+                    await self.auth.check_login(exchange.connection, call, request)
+            elif method.request_type is pb.MemberListRequest:
+                call.dialed = _dialed(exchange)
+        except RpcError as error:
+            self.auth.report_refusal(exchange, method, error, request if is_login else None)
+            raise
 
     @asynccontextmanager
     async def _guarded(

@@ -80,7 +80,7 @@ class KvService:
             raise RpcError(*COMPACTED)
         backend, response = self._backend, pb.CompactionResponse()
         if request.revision == 1:  # a new store's history begins there, so it would refuse
-            await backend.users.require(call, needs_of(Compact(1)))
+            await backend.users.require(call, "compact", needs_of(Compact(1)))
             first = await backend.read(call.unchecked(), encode_get(b"\0", 1), decode_get_result)
             return backend.stamp(response, first.revision)
         result = await backend.write(call, encode_compact(request.revision), decode_compact_result)

@@ -21,7 +21,7 @@ from zraft.etcd.services.kv import MAX_WRITE_BYTES, KvService
 from zraft.etcd.services.leases import LeaseService
 from zraft.etcd.services.watcher import Watcher
 from zraft.etcd.store.backend import Backend
-from zraft.machine.rights.needs import Needs, permits
+from zraft.machine.rights.needs import Needs
 from zraft.machine.rights.ranges import Rights
 
 DEFAULT_TTL_S = 60  # of the lease of a contender that brings none; never renewed
@@ -117,7 +117,7 @@ class LockQueue:
         needs = Needs(reads=[(name + b"/", name + b"0")], writes=[(key, None) for key in own_keys])
 
         def check(rights: Rights) -> None:
-            if not permits(rights, needs):
+            if not self._backend.users.permits(call, "lock or election", rights, needs):
                 raise RpcError(Code.UNKNOWN, errors.PERMISSION_DENIED[1])  # see `as_nested_call`
 
         check(await self._backend.users.current_rights(call, needs))

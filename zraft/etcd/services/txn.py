@@ -78,7 +78,7 @@ async def run_txn(backend: Backend, call: Call, request: Message) -> Message | L
     if any(failures):  # the node will not see that branch
         needs = needs_of(txn)
         ranges = [step.query[:2] for step in _all_steps([plan]) if isinstance(step, Selection)]
-        await backend.users.require(call, Needs([*needs.reads, *ranges], needs.writes))
+        await backend.users.require(call, "txn", Needs([*needs.reads, *ranges], needs.writes))
     txn = Txn(txn.compares, () if failures[0] else txn.then, () if failures[1] else txn.otherwise)
     steps = _all_steps([plan])
     deletes_many = any(isinstance(step, DeleteAll) and step.end is not None for step in steps)

@@ -38,7 +38,7 @@ from zraft.etcd.store.backend import Backend
 from zraft.etcd.store.codec import decode_changes_result
 from zraft.machine.kv.commands import MAX_KEY_BYTES, Watch, encode_get, encode_watch
 from zraft.machine.kv.results import ChangesResult, decode_get_result
-from zraft.machine.rights.needs import needs_of, permits
+from zraft.machine.rights.needs import needs_of
 from zraft.machine.rights.ranges import ADMIN, Rights
 
 NO_WATCH = -1  # as the id of a response: a refusal, or progress of the whole stream
@@ -119,7 +119,7 @@ class _WatchStream:
     def end_denied(self, rights: Rights) -> None:
         """End the watches whose keys the client may no longer read."""
         for watcher in [*self._feeds]:
-            if not permits(rights, needs_of(watcher.position)):
+            if not self._permits(rights, watcher.position):
                 self._fail(watcher, RpcError(*PERMISSION_DENIED))
 
     async def handle(self, request: Message) -> None:
@@ -143,11 +143,12 @@ class _WatchStream:
         revision = applied = await self._revision_for(request)
         if not request.start_revision:  # a node that lags may lack writes of this very port
             revision = max(revision, reported)
-        needs, rights = needs_of(Watch(request.key or b"\0", range_end(request), 0)), ADMIN
+        keys = Watch(request.key or b"\0", range_end(request), 0)
+        rights = ADMIN
         if self._call.user:
-            rights = await self._backend.users.current_rights(self._call, needs)
+            rights = await self._backend.users.current_rights(self._call, needs_of(keys))
         # Nothing is awaited after this, so `end_denied` hears of every later change.
-        if reason := self._refusal(request) if permits(rights, needs) else DENIED:
+        if reason := self._refusal(request) if self._permits(rights, keys) else DENIED:
             refusal = pb.WatchResponse(created=True, canceled=True, cancel_reason=reason)
             refusal.watch_id = NO_WATCH
             self._send(refusal, revision)
@@ -177,6 +178,11 @@ class _WatchStream:
         if len(service.watchers) >= MANY_WATCHES and service.feeds.is_running(scope):
             return self._backend.revision
         return await self._backend.current_revision(self._call)
+
+    def _permits(self, rights: Rights, keys: Watch) -> bool:
+        if rights.is_admin:
+            return True
+        return self._backend.users.permits(self._call, "watch", rights, needs_of(keys))
 
     def _refusal(self, request: Message) -> str:
         start, end = request.key or b"\0", range_end(request)

@@ -30,6 +30,7 @@ from zraft.machine.rights import messages, refusals
 from zraft.machine.rights.messages import ROOT, AuthState, User, UserInfo, decode_answer
 from zraft.machine.rights.needs import Needs, permits
 from zraft.machine.rights.ranges import ADMIN, Rights
+from zraft.machine.rights.words import missing_right, user_name
 from zraft.protocol.client import ANONYMOUS, Consistency, Flag, as_user
 from zraft.protocol.entries import pack
 from zraft.protocol.node import NodeStatus
@@ -69,6 +70,8 @@ class Users:
         self.by_id: dict[int, User] = {}
         """By both of their ids."""
         self.on_change: Callable[[], None] = lambda: None
+        self.on_refusal: Callable[[str, str, str], None] = lambda _user, _operation, _missing: None
+        """Gets each refusal of the gateway's own, for the audit trail."""
         self._client = client
         self._monitor = monitor
         self._rights: dict[int, _KnownRights] = defaultdict(_KnownRights)
@@ -199,10 +202,17 @@ class Users:
         await self.prepare_refusal(call)
         return await self.rights_of(call.user)
 
-    async def require(self, call: Call, needs: Needs) -> None:
+    async def require(self, call: Call, operation: str, needs: Needs) -> None:
         """Raise RpcError unless a call's current rights suffice."""
-        if not permits(await self.current_rights(call, needs), needs):
+        if not self.permits(call, operation, await self.current_rights(call, needs), needs):
             raise RpcError(*errors.PERMISSION_DENIED)
+
+    def permits(self, call: Call, operation: str, rights: Rights, needs: Needs) -> bool:
+        """Return whether a call's rights suffice, and report it if they do not."""
+        if permits(rights, needs):
+            return True
+        self.on_refusal(user_name(self.by_id, call.user), operation, missing_right(rights, needs))
+        return False
 
     def session_of(self, user: int) -> ClientSession | None:
         """Return a user's session, in which no other may write. None: the gateway's own."""

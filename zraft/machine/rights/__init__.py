@@ -5,5 +5,6 @@ needs      what a command or query reads and writes
 messages   the changes and queries of the table, and their answers
 refusals   the replicated texts of refusals
 table      the table of users and roles
+words      users, requests and missing rights in words, for events and notes
 guard      decides whether a user may make a request
 """

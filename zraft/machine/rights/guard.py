@@ -21,6 +21,7 @@ from zraft.machine.rights import messages, refusals
 from zraft.machine.rights.needs import ClassCall, KeysOfLease, Needs, needs_of, permits
 from zraft.machine.rights.ranges import ALL_KEYS
 from zraft.machine.rights.table import UserTable
+from zraft.machine.rights.words import user_name
 from zraft.protocol.client import ANONYMOUS, Code
 from zraft.protocol.entries import Entry, pack
 
@@ -37,18 +38,20 @@ class Guard:
         """That of the newest snapshot. It becomes `table` only in the last step of a restore."""
         self.restored_index = 0
         self.level = 1
+        self.keys_of = None if store is None else store.keys_of
+        self.on_change: Callable[[str, messages.Change], None] | None = None
+        """Gets each change that was made, after the name of the user that asked for it."""
         self._store = store
-        self._keys_of = None if store is None else store.keys_of
 
     def command_refusal(self, user: int, command: bytes) -> bytes:
         """Return why a user may not run a command."""
         if self.level < WITH_USERS:
             return b""  # older versions do not see an entry's user
-        return self._refusal(user, command, self._command_needs, self._keys_of)
+        return self._refusal(user, command, self._command_needs, self.keys_of)
 
     def query_refusal(self, user: int, query: bytes) -> bytes:
         """Return why a user may not run a query."""
-        return self._refusal(user, query, self._query_needs, self._keys_of)
+        return self._refusal(user, query, self._query_needs, self.keys_of)
 
     def watch_refusal(self, user: int, query: bytes) -> bytes:
         """Return why a user may not run a query again and again, while leases get other keys."""
@@ -83,6 +86,13 @@ class Guard:
             return needs_of(ClassCall(decode_addressed(query), is_command=False))
         return needs_of(decode_query(query)[0])
 
+    def decode(self, body: bytes, *, is_command: bool) -> tuple[object, Needs]:
+        """Return a request, if it is the store's or a class's, and its needs; CommandError."""
+        needs = self._command_needs(body) if is_command else self._query_needs(body)
+        if self._store is None or is_addressed(body):
+            return None, needs
+        return self._store.decode_next(body) if is_command else decode_query(body)[0], needs
+
     # Planned runs. They use no lease, so none of their commands changes what a later one may do.
 
     def permits_puts(self, run: Sequence[Entry], puts: Sequence[Pair]) -> bool:
@@ -108,9 +118,13 @@ class Guard:
         try:
             if not self._is_admin(user):
                 return Code.INVALID, refusals.NO_ADMIN.encode()
-            self.table.change(messages.decode_change(body))
+            change = messages.decode_change(body)
+            name = user_name(self.table.by_id, user)  # the change may end this very user
+            self.table.change(change)
         except CommandError as refusal:
             return Code.INVALID, str(refusal).encode()
+        if self.on_change is not None:
+            self.on_change(name, change)
         return Code.OK, pack([])
 
     def query_users(self, user: int, body: bytes) -> tuple[Code, bytes]:

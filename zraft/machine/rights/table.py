@@ -103,6 +103,22 @@ class UserTable:
             self._secret = b""
         self.version += 1
 
+    def limit_reached(self, change: messages.Change) -> str:
+        """Return which limit has refused a change with `FULL`. This text is not replicated."""
+        if isinstance(change, messages.AddUser) and len(self.users) >= MAX_USERS:
+            return f"there are {MAX_USERS:,} users already"
+        if isinstance(change, messages.AddRole) and len(self.roles) >= MAX_ROLES:
+            return f"there are {MAX_ROLES:,} roles already"
+        if isinstance(change, messages.RevokeRights):
+            return f"the request names more than {MAX_RIGHTS:,} rights"
+        if isinstance(change, messages.GrantRights):
+            held = self.roles[change.role].rights if change.role in self.roles else ()
+            ranges = {interval(right.start, right.end) for right in (*held, *change.rights)}
+            count = self._right_count - len(held) + len(ranges)
+            if max(count, len(change.rights)) > MAX_RIGHTS:
+                return f"all roles together would have more than {MAX_RIGHTS:,} rights"
+        return f"users, roles and rights would take more than {MAX_BYTES >> 20} MiB"
+
     def _change_user(self, change: messages.UserChange) -> None:
         next_id = self._last_id + 1
         if isinstance(change, messages.AddUser):

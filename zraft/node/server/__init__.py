@@ -15,6 +15,7 @@ The real event loop and the simulator both run this package, and inject all I/O.
     outcomes             how requests end, and their replies
     admission            limits on pending work
     users                the rights of users in reads, watches and proposals
+    audit                events for changes of rights, and for refusals
     user_changes         whether the log holds a change of users that is not applied
     tickets              the records of pending requests, and their deadlines
     proposals            writes that are in the log and undecided

@@ -17,6 +17,7 @@ from zraft.core.state import RaftState
 from zraft.events.spec import EventReporter
 from zraft.machine.replica import RunOutcome
 from zraft.node.server.admission import Admission
+from zraft.node.server.audit import Audit
 from zraft.node.server.forwards import Forwards
 from zraft.node.server.lessor import own_result
 from zraft.node.server.ports import ReplyPort
@@ -36,6 +37,8 @@ from zraft.node.server.watched_queries import WatchedQueries
 from zraft.node.server.watches import WatchRegistry
 from zraft.protocol.client import Code, Consistency, Reply, ok_replies
 
+_REFUSALS = frozenset({Code.INVALID, Code.UNSUPPORTED})
+
 
 class Outcomes:
     """Ends tickets and replies. `RequestRouter` fills the tables, and shares them with this."""
@@ -47,6 +50,7 @@ class Outcomes:
         report: EventReporter,
         *,
         admission: Admission,
+        audit: Audit,
         deadlines: Deadlines,
         proposals: Proposals,
         forwarded: Forwards,
@@ -62,6 +66,7 @@ class Outcomes:
         self._replies = replies
         self._report = report
         self._admission = admission
+        self._audit = audit
         self._deadlines = deadlines
         self._proposals = proposals
         self._forwarded = forwarded
@@ -167,4 +172,7 @@ class Outcomes:
             self.trace.answered(ticket, code, index)
         st, request_id = self._state, ticket.request.request_id
         fields = request_id, code, st.me, st.term, index, st.leader_id, body, delay_ms, staleness_ms
+        if code in _REFUSALS and (note := self._audit.on_refusal(ticket, body)):
+            self._replies.reply(ticket.client, Reply(*fields).with_note(note))
+            return
         self._replies.reply(ticket.client, new_record(Reply, fields))

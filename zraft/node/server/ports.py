@@ -35,6 +35,7 @@ class KeyedClient(bytes):
     """The identity of a client, with the access key of its connection.
 
     The key is checked when a frame arrives. A watch outlasts that moment, so it keeps the key.
+    So does a request that the key's role forbids, for the audit trail.
     """
 
     key: bytes

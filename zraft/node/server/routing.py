@@ -29,6 +29,7 @@ from zraft.machine.levels import WITH_BULK
 from zraft.machine.replica import Replica
 from zraft.machine.rights.refusals import DENIED
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
+from zraft.node.server.audit import Audit
 from zraft.node.server.forwards import Forwards, with_own_ids
 from zraft.node.server.holds import HELD, RETRY_MS, Holder
 from zraft.node.server.lessor import RenewalBatcher
@@ -115,6 +116,7 @@ class RequestRouter:
             replies,
             report,
             admission=self._admission,
+            audit=Audit(raft.state, replica, report),
             deadlines=self._deadlines,
             proposals=self._proposals,
             forwarded=self._forwarded,
