@@ -44,6 +44,7 @@ from zraft.storage.private import disk_errors
 from zraft.system.locks import LOCK_FILE, lock_holder, take_flock
 from zraft.system.processes import open_pidfd
 from zraft.system.signals import reset_inherited
+from zraft.topology.advice import Advisor
 from zraft.transport.control import failure_of
 from zraft_supervisor.children import DEFAULT_PROGRAM, ERR_ROTATE_BYTES, NodeProgram
 from zraft_supervisor.layout import ClusterDirs, make_cluster_dirs, remove_data
@@ -124,6 +125,7 @@ def main(
         ready_fd = None
         return supervisor.run()
     except ZraftError as error:
+        Advisor.of(arguments.dir).complete_error(error)
         if takes_text:
             say_last_words(f"{error}\n")
         if log is not None:

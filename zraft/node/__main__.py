@@ -46,13 +46,28 @@ def main() -> int:
         parent = None if arguments.parent is None else ParentWatch(arguments.parent)
         if parent is not None and not parent.start():
             return 0
-        return _run(arguments.dir, arguments.ready_fd, parent)
+        try:
+            return _run(arguments.dir, arguments.ready_fd, parent)
+        except ZraftError as error:
+            _complete_advice(error, arguments.dir)
+            raise
     except ZraftError as error:
         say_last_words(f"{error}\n")
         return error.exit_code
     except Exception:  # noqa: BLE001  # the top of the loop: a defect, with its traceback
         say_last_words(traceback.format_exc())
         return EXIT_SOFTWARE
+
+
+def _complete_advice(error: ZraftError, directory: Path) -> None:
+    """Name the cluster and this host, because an error is also read in logs and on other hosts."""
+    from zraft.topology.advice import Advisor
+    from zraft.topology.paths import DEFAULT_CLUSTER, read_cluster_file
+
+    with suppress(ZraftError):  # then the error is about this very file
+        cluster = read_cluster_file(directory.parent)
+        is_selected = cluster.name == DEFAULT_CLUSTER
+        Advisor(cluster.name, is_selected, cluster.host).complete_error(error)
 
 
 def _parse() -> argparse.Namespace:

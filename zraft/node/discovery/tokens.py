@@ -83,8 +83,8 @@ class TokenLedger:
                 "record of that: the cluster has gone on, on hosts that this one does not know",
                 try_=(
                     "on another host: zraft cluster status, and zraft cluster invite",
-                    "only if it has a quorum there: zraft cluster down --here --purge",
-                    f"then: zraft cluster join CODE --replace {name}",
+                    "zraft cluster down --here --purge    only if that host has shown a quorum",
+                    f"zraft cluster join CODE --replace {name}    after that",
                 ),
             )
         return False
