@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from tests.cluster.cli.test_cli import Shell
-from tests.cluster.harness import STEADY, wait_until
+from tests.cluster.harness import STEADY, read_events, wait_until
 from tests.conformance.etcdctl import Etcdctl
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient
@@ -16,6 +16,7 @@ from tests.etcd.test_auth import status_of
 from tests.etcd.test_certificates_over_ipc import port  # noqa: F401
 from tests.etcd.users import PASSWORD, add_tenant, enable, grant, log_in, prefix_of, revoke
 from tests.support.etcd_server import etcd
+from zraft.cluster.checks.gateways import gateway_dir
 from zraft.etcd.access.auth import AUTH_FAILED, NOT_ENABLED
 from zraft.etcd.rpc.errors import INVALID_TOKEN, LOG_IN_AGAIN, PERMISSION_DENIED, USER_EMPTY
 from zraft.etcd.rpc.messages import pb
@@ -237,6 +238,26 @@ def test_a_certificate_proves_the_user_with_its_name(port):  # noqa: F811
         assert port.get("/metrics", **root.metadata) == 200
         root.call(pb.AuthDisableRequest())
         assert rights(root) == [INVALID_TOKEN] * 2, "the port stays protected"
+
+
+def test_the_gateway_reports_its_own_refusals_and_names_only_users():
+    with etcd_cluster() as (live, urls), GrpcClient(urls["n1"]) as client:
+        add_tenant(client, "app")
+        enable(client)
+        status_of(client.call, pb.PutRequest(key=b"k"))
+        status_of(log_in, client, "app", "wrong")
+        status_of(log_in, client, PASSWORD, "app")
+        log_in(client, "app")
+        status_of(client.call, pb.SnapshotRequest())
+        create(client.watch(), key=b"/news")
+        events = read_events(gateway_dir(live.directory, "n1"))
+        assert [(event["user"], event["operation"], event["missing"]) for event in events] == [
+            ("(anonymous)", "Put", "credentials"),
+            ("app", "Authenticate", "the right name and password"),
+            ("(unknown)", "Authenticate", "the right name and password"),
+            ("app", "Snapshot", "the role root"),
+            ("app", "watch", 'read on the key "/news"'),
+        ]
 
 
 def test_tokens_outlive_a_restart_and_no_file_has_a_password():

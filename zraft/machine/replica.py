@@ -240,6 +240,8 @@ class Replica:
         """The running digest after each of the last entries."""
         self.sessions = SessionTable()
         self.keys = KeyTable()
+        self.before_keys_change: Callable[[Ctx, bytes], None] | None = None
+        """Gets the body of each ACCESS entry, while a key that it revokes is still known."""
         self.guard = Guard(machine if type(machine) is KV else None)
         self.objects = ObjectTable(objects, on_error, runners)
         self.rights_digest = 0
@@ -526,6 +528,8 @@ class Replica:
             self._raise_level(index, decode_level(body))
             self._raise_version(body, ctx)
         elif entry_type == _ACCESS and self.level.number >= WITH_KEYS:
+            if self.before_keys_change is not None:
+                self.before_keys_change(ctx, body)
             code, result = self.keys.apply(log_time_ms, body, self.users.by_id)
         elif entry_type == _USERS and self.level.number >= WITH_USERS:
             ran_at, code, result = self._change_users(index, entry)

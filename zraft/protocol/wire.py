@@ -49,6 +49,7 @@ from zraft.core.records import new_record
 from zraft.errors import DecodeError, VersionError
 from zraft.protocol.client import (
     PROTOCOL_VERSION,
+    Code,
     KeepAlive,
     KeptAlive,
     Natural,
@@ -519,7 +520,8 @@ _decode_requests = _items_decoder(Request), _items_decoder(open_ended(Request))
 _decode_part = msgspec.msgpack.Decoder(Part).decode
 _decode_keep_alive = msgspec.msgpack.Decoder(KeepAlive).decode
 _decode_kept_alive = msgspec.msgpack.Decoder(KeptAlive).decode
-_decode_replies = _items_decoder(Reply), _items_decoder(open_ended(Reply))
+_NotedReply = msgspec.defstruct("Reply", [*fields_of(Reply), ("note", Any, None)], array_like=True)
+_decode_replies = _items_decoder(Reply), _items_decoder(_NotedReply)
 
 
 def encode_requests(cluster: bytes, requests: Sequence[Request]) -> bytes:
@@ -534,12 +536,12 @@ def encode_replies(cluster: bytes, replies: Sequence[Reply]) -> bytes:
 
 def decode_requests(frame: bytes) -> tuple[bytes, list[Request]]:
     """Return the cluster id and the requests of a client frame; DecodeError, VersionError."""
-    return _decode_client(frame, KIND_CLIENT_REQUESTS, Request, *_decode_requests)
+    return _decode_client(frame, KIND_CLIENT_REQUESTS, _longer_request, *_decode_requests)
 
 
 def decode_replies(frame: bytes) -> tuple[bytes, list[Reply]]:
     """Return the cluster id and the replies of a client frame; DecodeError, VersionError."""
-    return _decode_client(frame, KIND_CLIENT_REPLIES, Reply, *_decode_replies)
+    return _decode_client(frame, KIND_CLIENT_REPLIES, _longer_reply, *_decode_replies)
 
 
 def encode_part(part: Part) -> bytes:
@@ -563,10 +565,20 @@ def decode_kept_alive(body: bytes) -> KeptAlive:
     return read(_decode_kept_alive, body, "the reply to a keep-alive")
 
 
+def _longer_request(fields: msgspec.Struct) -> Request:
+    return new_record(Request, astuple(fields))
+
+
+def _longer_reply(fields: msgspec.Struct) -> Reply:
+    *known, note = astuple(fields)
+    reply = new_record(Reply, known)
+    return reply.with_note(note) if reply.code == Code.INVALID and type(note) is bytes else reply
+
+
 def _decode_client(
     frame: bytes,
     kind: int,
-    item: type[Any],
+    convert: Callable[[Any], Any],
     decode: Callable[[bytes], Any],
     decode_longer: Callable[[bytes], Any],
 ) -> tuple[bytes, list[Any]]:
@@ -575,7 +587,7 @@ def _decode_client(
     except (msgspec.MsgspecError, RecursionError):  # extra fields, another format, or malformed
         _check_client_header(read(_decode_client_header, frame, "a client frame"), kind)
         found = read(decode_longer, frame, "a client frame")
-        return found.cluster, [new_record(item, astuple(fields)) for fields in found.items]
+        return found.cluster, [*map(convert, found.items)]
     _check_client_header(found, kind)
     return found.cluster, found.items
 

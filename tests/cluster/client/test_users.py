@@ -177,6 +177,50 @@ def test_role_names_keep_their_case_and_a_script_may_still_vary_it(site):
     assert sorted(roles()) == ["root", "till"]
 
 
+def test_a_name_with_a_space_and_a_password_that_is_not_utf_8_get_a_warning(site):
+    def warnings(*words, stdin=b""):
+        done = run_in_process(words, site.host.environ, stdin=stdin)
+        assert done.returncode == 0
+        return done.stderr
+
+    assert b"space" in warnings("user", "add", "h ")
+    assert b"not UTF-8" in warnings("user", "passwd", "h ", stdin="Kälte".encode("cp1252"))
+    assert b"warning" not in warnings("user", "passwd", "h ", stdin="Kälte".encode())
+
+
+def test_a_refusal_names_the_missing_right_and_the_logs_have_the_trail(site):
+    with site.tenant("i") as client, site.client("viewer", "--role reader") as viewer:
+        for node in "n1", "n2", "n3":  # two of them pass on the leader's note
+            with pytest.raises(zraft.PermissionDenied, match='i needs write on the key "payroll"'):
+                client.kv.put("payroll", "confidential", at=node)
+        with pytest.raises(zraft.Unsupported):
+            viewer.kv.put("payroll", "confidential")
+    site.owner("key revoke viewer")
+    site.owner("cluster status")  # the nodes write the lines that they have buffered
+    logs = site.owner("logs tail -n 1000")
+    assert 'refused put of i, which needs write on the key "payroll"' in logs
+    assert 'refused put of (key viewer), which needs write on the key "payroll"' in logs
+    assert 'add key "i", with the role user:i' in logs
+    assert 'revoke key "viewer", with the role reader' in logs
+    assert "confidential" not in logs
+
+
+def test_the_watch_of_a_revoked_key_gets_no_later_value(site):
+    with (
+        site.client("leaked", "--role client") as leaked,
+        zraft.Client(environ=site.host.environ, timeout=20) as owner,
+    ):
+        revision = owner.kv.put("rotated", "first").revision
+        events = iter(leaked.kv.watch("rotated", from_revision=revision, timeout=2))
+        next(events)
+        owner.kv.put("rotated", "second")  # its answer comes through a subscription
+        next(events)
+        site.owner("key revoke leaked")
+        owner.kv.put("rotated", "secret")
+        with pytest.raises(zraft.Unavailable):
+            next(events)
+
+
 def test_mistakes_get_advice(site):
     site.owner("role add f")
     site.owner("role grant f read --range a c --key k --object shop:Stock")

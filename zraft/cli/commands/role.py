@@ -10,7 +10,7 @@ from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import plural
 from zraft.cli.shared.role_names import existing_role, new_role
-from zraft.cli.shared.users import RoleName, ask, change, print_rights, right_fields, warn_of_spaces
+from zraft.cli.shared.users import RoleName, ask, change, print_rights, right_fields
 from zraft.cli.shared.values import to_bytes
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
@@ -49,7 +49,6 @@ Classes = Annotated[
 def add(run: Run, role: RoleName) -> int:
     """Add a role without rights."""
     role = new_role(run, role)
-    warn_of_spaces(run, role)
     return change(run, "role.add", messages.AddRole(role), f"added the role {role}")
 
 

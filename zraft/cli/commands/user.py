@@ -11,15 +11,7 @@ import typer
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.shared.role_names import existing_role
-from zraft.cli.shared.users import (
-    RoleName,
-    UserName,
-    ask,
-    change,
-    print_rights,
-    right_fields,
-    warn_of_spaces,
-)
+from zraft.cli.shared.users import RoleName, UserName, ask, change, print_rights, right_fields
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.machine.rights import messages
@@ -44,7 +36,8 @@ def add(
     """Add a user without roles. Only etcd's clients use a password."""
     if ":" in user:  # etcdctl's way to give a password, which must not become a public name
         raise ControlError("a user's name has no colon", try_="zraft user add USER --password")
-    warn_of_spaces(run, user)
+    if user != user.strip():  # lists would show it like another user
+        run.out.warning(f'"{printable(user)}" begins or ends with a space, which is part of it')
     request = messages.AddUser(user, _new_hash(run) if password else b"")
     return change(run, "user.add", request, f"added the user {user}")
 

@@ -37,12 +37,6 @@ def change(run: Run, verb: str, request: messages.Change, done: str) -> int:
     return EXIT_OK
 
 
-def warn_of_spaces(run: Run, name: str) -> None:
-    """Warn of a new name that lists would show like another one."""
-    if name != name.strip():
-        run.out.warning(f'"{excerpt(name)}" begins or ends with a space, which is part of the name')
-
-
 def ask(run: Run, query: messages.Query, kind: type[T]) -> T:
     """Return the answer to a query."""
     return messages.decode_answer(_call(run, query, Consistency.LINEARIZABLE), kind)

@@ -44,6 +44,7 @@ class Audit:
         self._throttle = Throttle()
         self._last_index_at_start = state.log.last_index
         replica.guard.on_change = self._on_users
+        replica.before_keys_change = self._on_keys
 
     # Changes
 
