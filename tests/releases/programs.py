@@ -86,9 +86,18 @@ def _compiled(version):
         if not done.exists():
             unfinished = done.with_suffix(".new")
             _extract(version, unfinished, "zraft", "supervisor")
+            if version.version == "0.7.0" and sys.version_info >= (3, 14):
+                _mend_commands(unfinished)
             assert compileall.compile_dir(unfinished, quiet=1)
             unfinished.rename(done)
     return done
+
+
+def _mend_commands(source):
+    """Make the commands of 0.7.0 run on Python 3.14 and newer, where they crash as released."""
+    path = source / "zraft/cli/parameters.py"
+    mended = "getattr(function, '__wrapped__', function).__annotations__["
+    path.write_text(path.read_text().replace("function.__annotations__[", mended))
 
 
 def _extract(version, directory, *paths):
