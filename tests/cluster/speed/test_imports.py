@@ -1,6 +1,6 @@
 """Imports are most of the time of a start. These modules must stay out of it.
 
-scripts/newest-typer runs this file too: only that typer would import pydantic.
+scripts/test-versions runs this file too: only the newest typer would import pydantic.
 """
 
 import re
