@@ -106,6 +106,23 @@ def read_both(client):
     return [read_store(client), read_inventory(client)]
 
 
+def fill_all(client, turn):
+    from examples.orders import Orders
+
+    fill_both(client, turn)
+    orders = client.proxy(Orders)
+    orders.restock("größe", 10 * turn)
+    orders.ship(orders.place("ada", {"größe": 2}), f"P-{turn}")
+    orders.place(f"bob {turn}", {"größe": turn})
+
+
+def read_all(client):
+    from examples.orders import Orders
+
+    orders = client.proxy(Orders)
+    return [read_both(client), orders.in_stock("größe"), orders.unshipped()]
+
+
 if __name__ == "__main__":
     kind, verb, *numbers = sys.argv[1:]
     with zraft.Client() as connected:

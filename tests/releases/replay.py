@@ -1,12 +1,13 @@
 """Apply logs at a level, and report all that is replicated. Each release runs this file too.
 
 A release reads `[level, {machine: log}]` from stdin, and answers for the machines that it can run.
-A machine is `store`, or a kind (see `start`) and the name of a class that `zraft` exports.
+A machine is `store`, `users`, or a kind (see `start`) and the name of a class that `zraft` exports.
 """
 
 import sys
 from dataclasses import dataclass
 from functools import cache
+from typing import Any
 
 import msgspec
 
@@ -17,6 +18,7 @@ from zraft.machine.replica import Replica
 pack = msgspec.msgpack.encode
 LEVEL_ENTRY = 6
 WITH_CLASSES, WITH_SCHEMA, WITH_OBJECTS = 4, 5, 6
+WITH_USERS = WITH_DATABASES = 7
 MORE_ARGUMENTS = {
     "CorruptLogError": {"path": "wal", "offset": 7},
     "DivergedError": {"compared": 1024, "exact": True},
@@ -101,18 +103,37 @@ def holder(name):
     return type("Holder", (zraft.Replicated,), body)
 
 
+@cache
+def ledger():
+    class Ledger(zraft.Database):
+        schema = {1: "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, data)"}  # noqa: RUF012
+
+        @zraft.command
+        def run(self, sql: str) -> list[tuple[Any, ...]]:
+            return self.db.execute(sql).fetchall()
+
+    return Ledger
+
+
 def start(machine, level):
     """Return a replica, and the body of the entry with which its leader would raise the level.
 
     `raising` is a state machine, `holder` a class with a field of the type, `beside` the shop
-    beside the store, and any other kind the shop alone.
+    beside the store, `ledger` a database, and any other kind the shop alone.
     """
     kind, _, name = machine.partition(" ")
-    if kind in {"store", "raising"}:
+    if kind in {"store", "users", "raising"}:
         return Replica(Raising(name) if name else KV()), pack([level, b"0.%d.0" % level])
 
     from zraft.machine.levels import NEWEST, encode_class_version
     from zraft.machine.objects.machine import ObjectMachine
+
+    if kind == "ledger":
+        from zraft.machine.load import make_machine
+
+        replica = Replica(make_machine(ledger(), "Ledger"))
+        version = replica.machine.describe(1, with_schema=True, level=level)
+        return replica, encode_class_version(level, version)
 
     replicated = holder(name) if kind == "holder" else shop(name)
     hosted = ObjectMachine(replicated)
@@ -137,7 +158,10 @@ def replay(machine, level, log, first=None):
     for index, payload in enumerate([first, *log], 1):
         outcome = replica.apply(index, payload)
         applied.append([int(outcome.code), outcome.result, replica.digest()])
-    return {"level": first, "applied": applied, "snapshot": [*map(list, replica.snapshot())]}
+    snapshot = [*map(list, replica.snapshot())]
+    if level >= WITH_DATABASES:
+        replica.close()
+    return {"level": first, "applied": applied, "snapshot": snapshot}
 
 
 if __name__ == "__main__":

@@ -19,6 +19,7 @@ from tests.releases.programs import (
     run_in_turn,
     unpack,
 )
+from zraft.machine.levels import NEWEST, WITH_USERS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
 
@@ -76,7 +77,20 @@ ON_CLUSTER = """
     node add n4 --learner
     node promote n4
     node remove n4
-    cluster down
+"""
+ON_USERS = """
+    role add shop
+    role grant shop readwrite --prefix shop/
+    user add app
+    user grant app shop
+    user list
+    user show app
+    role list
+    role show shop
+    user revoke app shop
+    role revoke shop --prefix shop/
+    user delete app
+    role delete shop
 """
 LISTS_OF_NAMES = ("fault crash-points", "lab list")
 """What these commands list, programs pass to others."""
@@ -90,7 +104,7 @@ def labels_of_metrics(url):
     return {name: set(re.findall(r'(\w+)="', labels)) for name, labels in samples}
 
 
-def output_of(source, directory, batches):
+def output_of(source, directory, batches, level=NEWEST.number):
     """Return what a program can rely on in the output of the commands, and the metrics' labels."""
     directory.mkdir(exist_ok=True)
     (directory / "history.edn").write_text(HISTORY)
@@ -122,6 +136,9 @@ def output_of(source, directory, batches):
         zraft("dashboard")
         labels = labels_of_metrics(known["url"])
         zraft(ON_CLUSTER)
+        if level >= WITH_USERS:
+            zraft(ON_USERS)
+        zraft("cluster down")
     return facts, labels
 
 
@@ -137,7 +154,7 @@ def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
     version, today, tmp_path
 ):
     source = unpack(version, tmp_path / "release", "configs", "docs")
-    old, old_labels = output_of(source, tmp_path / "old", in_batches)
+    old, old_labels = output_of(source, tmp_path / "old", in_batches, version.level)
     assert {line for line in old if re.search("exits with [^0]", line)} == {
         "kv nonsense exits with 2",
         "kv get a exits with 3",

@@ -14,6 +14,8 @@ from zraft.core.model import EntryType
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.machine.objects.calls import RETURNED, encode_call
 from zraft.machine.objects.values import MISFITS, Codec
+from zraft.machine.rights import messages as users
+from zraft.machine.rights.ranges import Mode, Right
 from zraft.machine.session_ops import SessionLimits, encode_open
 from zraft.protocol.client import Code
 from zraft.protocol.entries import pack
@@ -55,6 +57,32 @@ SEEN = (
 )
 """The same, for what a command sees of the objects that zraft hands to it."""
 
+STATEMENTS = (
+    "INSERT INTO t VALUES (NULL, 'größe', x'00ff'), (NULL, 'b', 1.5) RETURNING id",
+    "INSERT INTO t VALUES (NULL, 'b', NULL)",
+    "UPDATE t SET data = random() WHERE name = 'b'",
+    "SELECT * FROM missing",
+    "PRAGMA user_version = 1",
+    "DELETE FROM t WHERE id = 1",
+    "SELECT * FROM t",
+)
+"""What a command of a database runs; some fail, and one is refused."""
+
+CHANGES_OF_USERS = (
+    users.AddRole("shop"),
+    users.GrantRights("shop", (Right(b"k", b"k5", Mode.READWRITE),)),
+    users.AddUser("app", b"hash"),
+    users.AddUser("app"),
+    users.GrantRole("app", "shop"),
+    users.GrantRole("app", "missing"),
+    users.EnableAuth(bytes(users.SECRET_BYTES)),
+    users.AddUser(users.ROOT, b"hash"),
+    users.GrantRole(users.ROOT, users.ROOT),
+    users.EnableAuth(bytes(users.SECRET_BYTES)),
+    users.AddUser("gone"),
+    users.DeleteUser("gone"),
+)
+
 
 def entry(body, kind=EntryType.COMMAND, session=0, sequence=0, log_time_ms=0):
     return pack([kind, 1, log_time_ms, session, sequence, 0, body])
@@ -85,6 +113,14 @@ def crowded():
     return log
 
 
+def of_users(commands):
+    """Return a log that adds users, and then has commands in the names of the first few ids."""
+    log = [entry(pack(change), EntryType.USERS) for change in CHANGES_OF_USERS]
+    for number, (body, time_ms) in enumerate(commands):
+        log.append(pack([EntryType.COMMAND, 1, time_ms, 0, 0, 0, body, 1 + number % 8]))
+    return log
+
+
 def is_data(kind):
     try:
         Codec(kind)
@@ -108,6 +144,11 @@ def logs_at(level):
         logs["holder FaultView"] = [holding(FAULT)]
     if level >= replay.WITH_OBJECTS:
         logs["beside NotFound"] = [entry(encode_addressed("Shop", one)) for one in failing(RAISED)]
+    if level >= replay.WITH_USERS:
+        logs["users"] = of_users(commands[:200])
+    if level >= replay.WITH_DATABASES:
+        ledger = replay.ledger()
+        logs["ledger Database"] = [entry(encode_call(ledger, ledger.run, s)) for s in STATEMENTS]
     return logs
 
 
@@ -139,3 +180,7 @@ def test_the_logs_raise_each_exception_and_evict_a_session():
     assert b"NotFound" in applied("beside NotFound")[0][1]
     assert applied("holder FaultView")[0][:2] == [Code.OK, pack([RETURNED, None])]
     assert Code.SESSION_EXPIRED in [code for code, _, _ in applied("crowded NotFound")]
+    assert applied("ledger Database")[0][1] == pack([RETURNED, [[1], [2]]])
+    changes = applied("users")[: len(CHANGES_OF_USERS)]
+    assert [code for code, _, _ in changes].count(Code.OK) == len(changes) - 3
+    assert any(b"permission" in result for _, result, _ in applied("users"))

@@ -22,7 +22,7 @@ from tests.releases.programs import (
     run_in_turn,
     unpack,
 )
-from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_OBJECTS
+from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_OBJECTS, WITH_USERS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
 
@@ -32,8 +32,19 @@ MACHINES = {
     "bank": ("--state-machine", "examples.bank:Bank"),
     "inventory": ("--state-machine", "examples.inventory:Inventory"),
     "both": ("--object", "examples.inventory:Inventory"),
+    "all": ("--object", "examples.inventory:Inventory", "--object", "examples.orders:Orders"),
 }
-SINCE_LEVEL = {"inventory": WITH_HISTORY, "both": WITH_OBJECTS}
+LEVELS = {
+    "inventory": range(WITH_HISTORY, NEWEST.number),
+    "both": range(WITH_OBJECTS, WITH_USERS),
+    "all": range(WITH_USERS, NEWEST.number),  # what "both" has, and a database and users
+}
+CHANGES_OF_USERS = (
+    "role add team{0}",
+    "role grant team{0} readwrite --prefix team{0}/ --object Orders",
+    "user add app{0}",
+    "user grant app{0} team{0}",
+)
 DOCUMENTS = (
     "cluster status",
     "node list",
@@ -83,6 +94,20 @@ class User:
             words, stdin=subprocess.DEVNULL, cwd=self._directory, env=self._environ, text=True
         )
 
+    def fill(self, kind, turn):
+        self.program(f"{kind} fill {turn}")
+        if kind == "all":
+            commands = [line.format(turn).split() for line in CHANGES_OF_USERS]
+            assert [done.stderr for done in self.run(commands) if done.returncode] == []
+
+    def read(self, kind):
+        data = self.program(f"{kind} read")
+        if kind != "all":
+            return data
+        users, roles = self.documents(["user list", "role list"])
+        assert len(users["users"]) >= 2
+        return data, users["users"], roles["roles"]
+
 
 class TodaysUser(User):
     """Has today's zraft, and starts a process only for what may import the release's classes.
@@ -100,7 +125,7 @@ class TodaysUser(User):
         return [run_in_process(words, self._environ, cwd=self._directory) for words in commands]
 
     def program(self, line):
-        if self._kind in {"inventory", "both"}:
+        if self._kind in {"inventory", "both", "all"}:
             return super().program(line)
         run = partial(runpy.run_path, str(PROGRAM), run_name="__main__")
         with pytest.MonkeyPatch.context() as patch:
@@ -127,7 +152,7 @@ def json_keys(user):
 def cases():
     for release in RELEASES:
         for kind in MACHINES:
-            if release.level >= SINCE_LEVEL.get(kind, 1):
+            if kind not in LEVELS or release.level in LEVELS[kind]:
                 yield pytest.param(release, kind, id=f"{release}-{kind}")
 
 
@@ -139,13 +164,13 @@ def test_what_a_release_stored_opens_whole(release, kind, tmp_path):
     with home() as place:
         old, new = User(source, work, place.environ), TodaysUser(kind, work, place.environ)
         old.zraft("cluster up -n 3", *MACHINES[kind])
-        old.program(f"{kind} fill 1")
+        old.fill(kind, 1)
         old.zraft("snapshot take all")
         old.zraft("node add n4")
-        old.program(f"{kind} fill 2")  # this half is only in the log
+        old.fill(kind, 2)  # this half is only in the log
         saved = old.zraft("backup save saved.zbak")
         keys = json_keys(old) if kind == "store" else set()
-        data = old.program(f"{kind} read")
+        data = old.read(kind)
         history = has_history and old.program("store history")
         old.zraft("cluster down")
 
@@ -157,15 +182,15 @@ def test_what_a_release_stored_opens_whole(release, kind, tmp_path):
 
             risen = dict.fromkeys(("n1", "n2", "n3", "n4"), NEWEST.number)
             wait_until("the level rises", lambda: levels() == risen or None, timeout_ms=30_000)
-        assert new.program(f"{kind} read") == data
+        assert new.read(kind) == data
         assert (has_history and new.program("store history")) == history
         assert not keys or keys - json_keys(new) == set()
-        new.program(f"{kind} fill 3")
-        more = new.program(f"{kind} read")
+        new.fill(kind, 3)
+        more = new.read(kind)
         assert more != data
         new.zraft("snapshot take all")
         new.zraft("cluster restart")
-        assert new.program(f"{kind} read") == more
+        assert new.read(kind) == more
         new.zraft("cluster down --purge --yes")
 
         requests = work / "requests"
@@ -173,4 +198,11 @@ def test_what_a_release_stored_opens_whole(release, kind, tmp_path):
             requests.write_text("".join(requests.read_text().splitlines(keepends=True)[:2]))
         assert new.zraft("backup verify saved.zbak")["digest"] == saved["digest"]
         new.zraft("backup restore saved.zbak -n 1 --yes")
-        assert new.program(f"{kind} read") == data
+        assert new.read(kind) == data
+
+        if kind == "all":  # a restore gives `cluster.toml` its format 4
+            new.zraft("cluster down --purge --yes")
+            old.zraft("backup restore saved.zbak -n 1 --yes")
+            old.zraft("cluster down")
+            new.zraft("cluster up")
+            assert new.read(kind) == data

@@ -1,0 +1,49 @@
+"""The second promise, for small files: a format that was released never changes."""
+
+import json
+import subprocess
+
+import pytest
+
+from tests.releases.programs import RELEASES, python, unpack
+from tests.unit.topology.test_cluster_file_format import KEYS_OF_FORMAT
+from zraft.storage.tokens import HeldToken, TokenRecord, read_tokens
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
+
+TOKENS = TokenRecord(series="a" * 64, made_for=("n2",), held=(HeldToken("n2", "b" * 64, "c" * 64),))
+WRITE_TOKENS = f"""
+import pathlib
+from zraft.storage.tokens import HeldToken, TokenRecord, write_tokens
+write_tokens(pathlib.Path(), {TOKENS!r})
+"""
+PRINT_KEYS = """
+import json
+from zraft.config import Config, to_jsonable
+from zraft.topology import paths
+sections = {
+    "": paths.ClusterFile.__struct_fields__,
+    "members.": paths.MemberRecord.__struct_fields__,
+    "former.": paths.FormerMember.__struct_fields__,
+    **{f"{section}.": values for section, values in to_jsonable(Config()).items()},
+}
+keys = [prefix + key for prefix, names in sections.items() for key in names]
+print(json.dumps([paths.NEWEST_FORMAT, keys]))
+"""
+
+
+@pytest.fixture(scope="module")
+def last_release(tmp_path_factory):
+    return python(unpack(RELEASES[-1], tmp_path_factory.mktemp("release")))
+
+
+def test_no_key_was_added_to_a_released_format_of_the_cluster_file(last_release):
+    newest, keys = json.loads(subprocess.check_output([*last_release, "-c", PRINT_KEYS]))
+    listed = [KEYS_OF_FORMAT[number].split() for number in range(1, newest + 1)]
+    assert {key for added in listed for key in added} == set(keys)
+
+
+def test_its_tokens_are_read(last_release, tmp_path):
+    """A node would take an unreadable file for a missing one, and silently forget its tokens."""
+    subprocess.run([*last_release, "-c", WRITE_TOKENS], cwd=tmp_path, check=True)
+    assert read_tokens(tmp_path) == TOKENS
