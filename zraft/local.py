@@ -48,6 +48,7 @@ from zraft.machine.locate import locate_machine
 from zraft.machine.object_settings import with_objects
 from zraft.machine.objects.classes import AsyncProxy, Object
 from zraft.protocol.supervisor import Action
+from zraft.system.line_coverage import ProgramCoverage
 from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout
@@ -128,6 +129,11 @@ def up_spec(
     )
 
 
+def _runs_users_code(spec: UpSpec) -> bool:
+    machine = (spec.settings or {}).get("machine", {})
+    return bool(machine.get("name") or machine.get("objects"))
+
+
 class LocalCluster:
     """A cluster that ends with this program. Make one with `zraft.start`.
 
@@ -142,6 +148,7 @@ class LocalCluster:
         self.environ = {**variables, "PYTHONPATH": os.pathsep.join(_import_path())}
         self._spec = spec
         self._cluster: OwnCluster | None = None
+        self._coverage: ProgramCoverage | None = None
         self._process = Process.current
         self._proxy_client: Client | None = None
         self._async_proxy_client: AsyncClient | None = None
@@ -204,8 +211,11 @@ class LocalCluster:
         """
         if self._cluster is None:
             self._take_recorded_name()
+            if self._coverage is None and _runs_users_code(self._spec):
+                self._coverage = ProgramCoverage.begin()
+            variables = {} if self._coverage is None else self._coverage.variables
             with _changes_logged(self._spec.directory):
-                Cluster.up(self._spec, self.environ)
+                Cluster.up(self._spec, self.environ | variables)
             self._cluster = OwnCluster.open(self.name, self.environ)
         return self._cluster
 
@@ -225,6 +235,9 @@ class LocalCluster:
                     logging.getLogger("zraft").warning('cluster "%s": %s', self.name, warning)
             finally:
                 cluster.close()
+            coverage, self._coverage = self._coverage, None
+            if coverage is not None:
+                coverage.collect()
 
     # ---------------------------------------------------------------------------------- clients
 

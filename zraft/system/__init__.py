@@ -12,6 +12,7 @@ signals     signal delivery to an event loop, through a pipe
 interrupts  deferring terminating signals, and turning them into SystemExit
 commands    tying a user's command to this process, and receiving signals on its behalf
 reaper      ending what a command started, after `zraft run` was killed
+line_coverage   letting coverage.py count the lines that run in node processes
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ import os
 import re
 import sys
 import tempfile
+import warnings
 from collections.abc import Mapping
 from contextlib import suppress
 from importlib import import_module
@@ -31,7 +32,7 @@ class ProgramCoverage:
         self._coverage = coverage
         self._has_branches = bool(coverage.get_option("run:branch"))
         # The program's data may have relative paths.
-        names = {os.path.realpath(name): name for name in coverage.get_data().measured_files()}
+        names = {os.path.realpath(name): name for name in _data_of(coverage).measured_files()}
         self._names = {path: names[path] for path in names if _PACKAGE not in Path(path).parents}
         self._directory = tempfile.TemporaryDirectory(prefix="zraft-coverage-")
         self.variables = {_VARIABLE: self._directory.name}
@@ -43,13 +44,13 @@ class ProgramCoverage:
     @classmethod
     def begin(cls) -> ProgramCoverage | None:
         """Return None unless coverage.py measures this program."""
-        kind = getattr(sys.modules.get("coverage"), "Coverage", None)
-        current = kind and kind.current()
+        module: Any = sys.modules.get("coverage")  # a user's own module may have this name
+        current = module.Coverage.current() if hasattr(module, "CoverageData") else None
         return None if current is None else cls(current)
 
     def collect(self) -> None:
         """Add the data of all nodes to the program's. Call this once, when they have ended."""
-        own = self._coverage.get_data()
+        own = _data_of(self._coverage)
         with self._directory as directory:
             for file in Path(directory).glob("*.data"):
                 data = type(own)(no_disk=True)
@@ -60,6 +61,12 @@ class ProgramCoverage:
                 else:
                     own.add_lines({self._names[path]: data.lines(path) for path in paths})
                 data.erase()
+
+
+def _data_of(coverage: Any) -> Any:
+    """Return the program's data, without the warnings that are meant for the end of its run."""
+    with warnings.catch_warnings(action="ignore"):
+        return coverage.get_data()
 
 
 class NodeCoverage:
