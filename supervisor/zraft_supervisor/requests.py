@@ -7,7 +7,7 @@ blocks. If the client disconnects, the desired state remains and the reply is dr
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -25,6 +25,7 @@ from zraft.protocol.supervisor import (
     Up,
     UpReply,
 )
+from zraft.storage.settled import erase_record
 from zraft.system.signals import POWER_SIGNAL
 from zraft_supervisor.children import Child, signal_name
 from zraft_supervisor.fleet import Fleet, SupervisedNode
@@ -65,6 +66,13 @@ def foreign(fleet: Fleet, node: SupervisedNode) -> ControlFailure:
     )
 
 
+def accept_replay(nodes: Iterable[SupervisedNode]) -> None:
+    """Erase the recorded results of those nodes that have no process. Raises StorageError."""
+    for node in nodes:
+        if node.process.state not in {*ALIVE, "foreign"}:
+            erase_record(node.directory)
+
+
 @dataclass(slots=True)
 class _Target:
     """One node's part of an `Act`: its previous process, and the test for completion."""
@@ -84,6 +92,8 @@ class PendingAct:
         self._fleet = fleet
         self._act = act
         self._number = check_act(act, [*fleet.nodes])
+        if act.accept_replay and act.action == "start":
+            accept_replay(fleet.nodes[name] for name in act.names)
         self._targets = [self._begin(fleet.nodes[name]) for name in act.names]
 
     def poll(self) -> SupervisorReply | None:
@@ -337,6 +347,8 @@ class PendingUp:
         self._created = created
         self._warnings = warnings
         self._before = {node.name for node in fleet if node.process.state in ALIVE}
+        if up.accept_replay:
+            accept_replay(fleet)
         for node in fleet:
             if up.restart is not None:
                 node.process.restart = up.restart

@@ -112,6 +112,7 @@ MODULES = {
         "cluster.up",
         "cluster.lifecycle",
         "cluster.restart",
+        "cluster.deploy",
         "cluster.join",
         "cluster.renew",
     ),

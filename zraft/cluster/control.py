@@ -29,6 +29,8 @@ from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.injection.faults import TRACK_MS, Faults
 from zraft.cluster.injection.renewal import stop_renewing
 from zraft.cluster.lifecycle import aliases
+from zraft.cluster.lifecycle.deploy import Deploy, DeployEvent, DeployResult
+from zraft.cluster.lifecycle.environments import move_here
 from zraft.cluster.lifecycle.listing import ClusterSummary, list_clusters
 from zraft.cluster.lifecycle.preflight import check_restart
 from zraft.cluster.lifecycle.restarts import (
@@ -87,6 +89,8 @@ __all__ = [
     "DEFAULT_TIMEOUT_MS",
     "Cluster",
     "ClusterSummary",
+    "DeployEvent",
+    "DeployResult",
     "DownResult",
     "Foreground",
     "Leadership",
@@ -289,6 +293,50 @@ class Cluster(ClusterView):
             ConfigError: a node could not start with them (exit 78).
         """
         check_restart(self, self._ask_owners)
+
+    def deploy(
+        self,
+        *,
+        hold_only: bool = False,
+        timeout_ms: int = ROLLING_TIMEOUT_MS,
+        progress: Callable[[DeployEvent | RestartEvent], None] | None = None,
+    ) -> DeployResult:
+        """Switch the nodes to the installed code of the user's classes; no past result changes.
+
+        It checks that code on every host, holds the classes' commands, repairs nodes that have
+        stopped for the edit, restarts the others one by one, and releases the commands. This
+        host's nodes move into the Python environment of the caller, as with `up`. After an
+        interruption, call it again.
+
+        Args:
+            hold_only: return after the repairs, for another program to restart the nodes.
+            timeout_ms: the default limits only the time without progress.
+            progress: is called at each step.
+
+        Raises:
+            ControlError: the cluster runs no user's code, or an older zraft (exit 2).
+            ConfigError, LevelError: a host's code cannot be imported, differs from another host's,
+                or does not fit the cluster's data (exit 78).
+            Unavailable: no leader, no quorum during a restart, or not in time (exit 6).
+            ZraftError: a node did not start again, with that node's exit code.
+        """
+
+        def replace(name: str, is_learner: bool, timeout_ms: int) -> MemberResult:
+            return self._members(timeout_ms).replace(
+                name, force=False, wait=True, learner=is_learner
+            )
+
+        deploy = Deploy(
+            self,
+            ask=self._ask_owners,
+            act=self.act,
+            replace=replace,
+            timeout_ms=timeout_ms,
+            progress=progress,
+        )
+        if note := move_here(self.link, self.file, self._environ):
+            deploy.warn(note)
+        return deploy.run(hold_only=hold_only)
 
     # --------------------------------------------------------------------------------- membership
 

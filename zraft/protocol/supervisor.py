@@ -189,6 +189,7 @@ class Up(msgspec.Struct, tag="up", frozen=True, kw_only=True):
     etcd: dict[str, str | bool] = {}  # `etcd` settings that override the others
     timeout_ms: int = 30_000
     extends: bool = False  # the timeout does not run while a node loads its data
+    accept_replay: bool = False  # stopped nodes forget which results their logs had
 
 
 class Act(msgspec.Struct, tag="act", frozen=True, kw_only=True):
@@ -200,6 +201,7 @@ class Act(msgspec.Struct, tag="act", frozen=True, kw_only=True):
     signal: str | None = None  # kill only; default SIGKILL
     timeout_ms: int = 30_000
     extends: bool = False  # as in `Up`
+    accept_replay: bool = False  # start only; as in `Up`
     power_cut: bool = False  # kill only: the nodes lose unsynced writes, if those are tracked
 
 
@@ -237,6 +239,8 @@ class Retire(msgspec.Struct, tag="retire", frozen=True):
 class CheckClasses(msgspec.Struct, tag="check-classes", frozen=True, kw_only=True):
     """Load the installed classes in a new process, as the next node would. Changes nothing."""
 
+    against: str = ""  # a node: the classes must fit those that its log has recorded
+    held: bool = False  # they start from a held snapshot, so their commands may differ
     timeout_ms: int = 60_000
 
 
@@ -471,7 +475,8 @@ class SettingsReply(msgspec.Struct, tag="settings-reply", frozen=True):
 class ClassesReply(msgspec.Struct, tag="classes-reply", frozen=True, kw_only=True):
     """The classes can be loaded."""
 
-    environment: str  # `sys.prefix`
+    build: dict[str, str] = {}  # the parts of `zraft.machine.build.Build`
+    shape: int = 0  # the fingerprint of their names, versions and types
 
 
 class RetireReply(msgspec.Struct, tag="retire-reply", frozen=True):

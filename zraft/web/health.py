@@ -37,7 +37,10 @@ def ready(host: HostSample) -> Health:
     Nodes that an operator stopped or paused do not count.
     """
     says = {
-        name: node_trouble(status, host.leader) or _gateway_trouble(host.rows[name]) or "ready"
+        name: node_trouble(status, host.leader)
+        or ("is comparing its results" if name in host.unsettled else "")
+        or _gateway_trouble(host.rows[name])
+        or "ready"
         for name, status in host.statuses.items()
         if host.rows[name].desired == "up"
     }

@@ -11,8 +11,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft import clock
 from zraft.cluster.access.view import ASK_MS, ClusterView
 from zraft.cluster.backup.last_backup import backup_age_ms
+from zraft.cluster.health.conditions import catch_up_index, settled_index
 from zraft.cluster.health.quorum import Statuses, is_in_contact
 from zraft.cluster.supervisors.record import rows_without_supervisor
 from zraft.config import Timing
@@ -23,6 +25,7 @@ from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.web.recent import CachedCall
 
 LEADER_MS = 250  # a probe waits a second, and a silent leader must not fail it
+SETTLE_MS = 50  # a few round trips, in which a busy node settles what it had been told of
 
 
 class HostSample(NamedTuple):
@@ -34,6 +37,32 @@ class HostSample(NamedTuple):
     statuses: dict[str, NodeStatus | None]
     leader: NodeStatus | None = None  # of these nodes, on any host
     backup_age_ms: int | None = None  # None: this host knows of no backup
+    unsettled: frozenset[str] = frozenset()  # see `StartGoals`
+
+
+class StartGoals:
+    """Tells which nodes with a user's code have yet to settle what they missed while down.
+
+    Such a node may still find that its code computes other results, and exit. A rollout that took
+    it for ready would by then have stopped the next one.
+    """
+
+    def __init__(self) -> None:
+        self._goals: dict[str, tuple[tuple[str, int], int]] = {}  # by name: its process, its goal
+
+    def unsettled(self, statuses: Statuses) -> frozenset[str]:
+        """Return the nodes that lack what was committed when they were first seen with a leader."""
+        names = set()
+        for name, status in statuses.items():
+            if status is None or not status.build or not is_in_contact(status):
+                continue
+            process = status.member_id, status.incarnation
+            if name not in self._goals or self._goals[name][0] != process:
+                self._goals[name] = process, max(catch_up_index(status), status.told_commit)
+            # A repaired node is a new member, and the quorum needs its vote before the next stops.
+            if settled_index(status) < self._goals[name][1] or name in status.joining:
+                names.add(name)
+        return frozenset(names)
 
 
 class HostPoller:
@@ -51,6 +80,7 @@ class HostPoller:
         """
         cluster = read_cluster_file(link)
         self._environ = environ
+        self._goals = StartGoals()
         self._nodes, supervisor = (ClusterView(link, cluster, environ) for _ in range(2))
         self.names = frozenset({"localhost", cluster.host} - {""})
         self.host = CachedCall(self._sample)
@@ -63,7 +93,11 @@ class HostPoller:
         if view.file.key != key:  # a view keeps its key, which other hosts now refuse
             view.close()
             self._nodes = ClusterView(view.link, view.file, self._environ)
-        return _ask_nodes(self._nodes)
+        sample = _ask_nodes(self._nodes)
+        if self._goals.unsettled(sample.statuses):  # the next probe may be ten seconds away
+            clock.pause(SETTLE_MS)
+            sample = _ask_nodes(self._nodes)
+        return sample._replace(unsettled=self._goals.unsettled(sample.statuses))
 
 
 def _ask_nodes(view: ClusterView) -> HostSample:

@@ -26,7 +26,14 @@ from zraft.cluster.health.addresses import duplicate_warnings
 from zraft.cluster.health.conditions import backlog
 from zraft.cluster.health.failures import COMPARE_LOGS, lost_file_text, strangers_text
 from zraft.cluster.health.memory import memory_warnings, more_memory_advice
-from zraft.cluster.health.objects import ObjectState, database_warnings, object_states
+from zraft.cluster.health.objects import (
+    ObjectState,
+    database_warnings,
+    deploy_warnings,
+    held_ms,
+    nodes_by_build,
+    object_states,
+)
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.cluster.health.timeouts import timeout_warnings
@@ -166,6 +173,8 @@ def status_document(
         "class": _class(answers),
         "objects": [state._asdict() for state in object_states(statuses)],
         "database_warnings": database_warnings(answers),
+        "held_ms": held_ms(answers),
+        "builds": nodes_by_build(answers),
         "store": _store(answers),
         "settings": settings_document(answers),
         "configuration": _configuration(newest),
@@ -260,6 +269,7 @@ def _verdict(document: Mapping[str, Any]) -> str:
     whole &= not any(node["stuck_ms"] or node["lost_file"] for node in nodes)
     whole &= all(node["etcd"]["state"] == "running" for node in nodes if node["etcd"])
     hindered = document["contact"]["apart"] or document["store"]["full"]
+    hindered = hindered or document["held_ms"] is not None
     return "ok" if sound and whole and not hindered else "degraded"
 
 
@@ -582,6 +592,10 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(out.paint(text, "yellow"))
     for text in [*settings_lines(document), *map(printable, document.get("database_warnings", ()))]:
         out.line(out.paint(text, "yellow"))
+    if texts := deploy_warnings(document.get("held_ms"), document.get("builds", {})):
+        for text in texts:
+            out.line(out.paint(f"deploy  {text}", "yellow"))
+        out.line(f"        unless one is running: zraft cluster deploy -C {document['cluster']}")
     if document.get("class") is not None:
         out.line(class_text(document["class"]))
     for state in document.get("objects", ()):

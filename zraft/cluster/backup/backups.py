@@ -23,12 +23,14 @@ from zraft.cluster.backup.state_copies import copy_state
 from zraft.config import Machine
 from zraft.core.model import Configuration, SnapshotMeta
 from zraft.errors import (
+    ChangedResultError,
     ControlError,
     CorruptLogError,
     DecodeError,
     StorageError,
     UnusableStateError,
 )
+from zraft.inputs.text import quoted
 from zraft.machine.access import KeyTable
 from zraft.machine.base import CommandError, Ctx, StateMachine
 from zraft.machine.durable.directories import Directories, TemporaryDirectories
@@ -58,6 +60,7 @@ from zraft.storage.directory import Member, open_member
 from zraft.storage.files import DiskStep
 from zraft.storage.inspection import LogSummary, inspect_log
 from zraft.storage.segment import corrupt
+from zraft.storage.settled import Record, RecordFile
 from zraft.storage.snapshots.format import parse_snapshot_name, snapshot_name
 from zraft.storage.snapshots.reader import read_chunks, read_snapshot_meta
 from zraft.storage.state_directories import STATE_DIRECTORY
@@ -287,7 +290,9 @@ def replay(
 
     The commands at `skip` count as refused. `before` gets each index before its entry is applied.
     Like a node's start, this passes over a damaged snapshot if the log reaches back far enough.
+    It goes on to the member's recorded digest, and raises ChangedResultError if that differs.
     """
+    file = RecordFile(member.directory, member.identity)  # before the log, which then has its entry
     for attempt in range(READ_ATTEMPTS):
         meta, damaged = newest_whole_snapshot(member, up_to=index)
         path = None if meta is None else member.snapshot_directory / snapshot_name(*meta.last_id)
@@ -306,12 +311,44 @@ def replay(
         if replica.durables is not None:  # their files have only entries that are committed
             index = max(index, *(runner.stored_index for runner in replica.durables))
         if replica.applied.index >= min(index, log.entries.first_index - 1):
+            is_recorded = _is_comparable(file.record, replica, log, skip)
+            first = replica.applied.index + 1
+            if is_recorded:
+                configuration = _apply(
+                    replica, log, member, configuration, file.record.index, skip, before
+                )
+                if replica.history.at(file.record.index) != file.record.digest:
+                    raise _changed_results(member, first, file)
+                index = max(index, file.record.index)
             return replica, _apply(replica, log, member, configuration, index, skip, before)
         if damaged:
             raise damaged[0]
         if attempt == READ_ATTEMPTS - 1 or not writing:
             raise _hole(member, replica.applied.index, log)
     raise _outrun(member)
+
+
+def _is_comparable(
+    record: Record, replica: Replica, log: LogSummary, skip: Collection[int]
+) -> bool:
+    """Return whether a replay from this state will reach the recorded entry, skipping none."""
+    entries = log.entries
+    if not replica.applied.index < record.index <= entries.last_index:
+        return False
+    has_entry = entries.terms[record.index - entries.first_index] == record.term
+    return has_entry and all(skipped > record.index for skipped in skip)
+
+
+def _changed_results(member: Member, first: int, file: RecordFile) -> ChangedResultError:
+    return ChangedResultError(
+        f"the installed code changes results among the entries {first} to {file.record.index}",
+        why=f"{member.name} ran them with another class, library, data file, Python or SQLite,"
+        " or a command is not deterministic",
+        try_=(
+            "repeat this with the code that the node ran",
+            f"if that code is lost, this lets earlier results change: rm {quoted(file.path)}",
+        ),
+    )
 
 
 def _outrun(member: Member) -> StorageError:

@@ -13,8 +13,15 @@ import msgspec
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.health.addresses import duplicate_warnings
 from zraft.cluster.health.conditions import leader_status
-from zraft.cluster.health.failures import COMPARE_LOGS, can_replace, lost_file_text, strangers_text
+from zraft.cluster.health.failures import (
+    COMPARE_LOGS,
+    can_replace,
+    cannot_replay,
+    lost_file_text,
+    strangers_text,
+)
 from zraft.cluster.health.memory import memory_warnings
+from zraft.cluster.health.objects import deploy_warnings, held_ms, nodes_by_build
 from zraft.cluster.health.quorum import Statuses, assess_quorum, electorates, majority
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.cluster.health.timeouts import timeout_warnings
@@ -47,6 +54,16 @@ def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
     warnings += timeout_warnings(filter(None, statuses.values()))
     return [
         *judge_progress(link.name, statuses),
+        *(
+            _check(
+                link.name,
+                "warn",
+                f"{row.name} has stopped, because its installed code does not fit its log",
+                f"zraft logs tail {row.name}",
+            )
+            for row in rows.values()
+            if cannot_replay(row)
+        ),
         *(Check(name=f"cluster {link.name}", verdict="warn", says=says) for says in warnings),
     ]
 
@@ -92,6 +109,9 @@ def judge_progress(cluster: str, statuses: Statuses) -> Iterator[Check]:
             yield _check(cluster, "warn", strangers_text(status), try_)
     if index := _differing_index(answers.values()):  # no error: 0.6.0 exits with 0 for this
         yield _check(cluster, "warn", f"the nodes' states differ at index {index}", COMPARE_LOGS)
+    running = [*answers.values()]
+    for says in deploy_warnings(held_ms(running), nodes_by_build(running)):
+        yield _check(cluster, "warn", says, "zraft cluster deploy")
     stuck = {name: stuck_ms(status, leader) for name, status in answers.items()}
     for name, elapsed_ms in stuck.items():
         if elapsed_ms:

@@ -33,6 +33,7 @@ __all__ = [
     "majority",
     "may_recover",
     "members",
+    "settled_index",
     "unmet",
 ]
 
@@ -102,6 +103,11 @@ def catch_up_index(leader: NodeStatus) -> int:
     That commits the log with which it started.
     """
     return max(leader.commit, min(leader.restored_index or 0, leader.last_index))
+
+
+def settled_index(status: NodeStatus) -> int:
+    """Return the last entry that a node has applied, and whose results it has found to stand."""
+    return status.applied if status.settled_index is None else status.settled_index
 
 
 def backlog(status: NodeStatus) -> int:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.quorum import Statuses, assess_quorum
-from zraft.errors import EXIT_DATA
+from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, LevelError
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
 
@@ -21,6 +21,17 @@ def has_failed(row: NodeRow) -> bool:
         return False
     crashed = row.last_exit is not None and not row.last_exit.expected
     return row.state in {"fatal", "foreign"} or (crashed and row.desired == "up")
+
+
+def has_stopped_for_its_code(row: NodeRow) -> bool:
+    """Return whether a node is down until its code or its settings change."""
+    return row.state == "fatal" and row.last_exit is not None and row.last_exit.code == EXIT_CONFIG
+
+
+def cannot_replay(row: NodeRow) -> bool:
+    """Return whether a node has stopped because its code does not fit the entries of its log."""
+    reason = "" if row.last_exit is None else row.last_exit.reason
+    return has_stopped_for_its_code(row) and reason in {ChangedResultError.code, LevelError.code}
 
 
 def why_not_serving(row: NodeRow) -> str:

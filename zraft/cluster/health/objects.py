@@ -1,4 +1,4 @@
-"""Which classes beside the store are in force, and what the others wait for."""
+"""Which classes are in force, what the others wait for, and whether a deploy is unfinished."""
 
 from __future__ import annotations
 
@@ -41,6 +41,32 @@ def database_warnings(answers: Sequence[NodeStatus]) -> list[str]:
     if len({*versions.values()}) > 1:
         listed = ", ".join(f"{name} has {version}" for name, version in versions.items())
         warnings.append(f"the versions of SQLite differ, and so may results: {listed}")
+    return warnings
+
+
+def nodes_by_build(answers: Sequence[NodeStatus]) -> dict[str, list[str]]:
+    """Return the nodes that run each build of the user's code."""
+    builds: dict[str, list[str]] = {}
+    for status in answers:
+        if status.build:
+            builds.setdefault(status.build, []).append(status.name)
+    return builds
+
+
+def held_ms(answers: Sequence[NodeStatus]) -> int | None:
+    """Return for how long the classes' commands have been held; None if they are not."""
+    newest = max(answers, key=lambda status: status.applied, default=None)
+    return None if newest is None or newest.hold is None else newest.hold.elapsed_ms
+
+
+def deploy_warnings(elapsed_ms: int | None, builds: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return sentences about the results of `held_ms` and `nodes_by_build`. A deploy ends each."""
+    warnings = []
+    if elapsed_ms is not None:
+        warnings.append(f"a deploy has held the classes' commands for {elapsed_ms // 1000}s")
+    if len(builds) > 1:
+        groups = "; ".join(f"{build[:8]} on {', '.join(names)}" for build, names in builds.items())
+        warnings.append(f"the nodes run different builds of your code: {groups}")
     return warnings
 
 

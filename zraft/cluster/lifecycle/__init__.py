@@ -2,8 +2,11 @@
 
 up            the `up` operation: start the nodes and wait for a leader
 restarts      rolling and full restarts
+deploy        changing the code of the classes: hold, repair, restart, release
 preflight     trying the installed classes on every host
 class_check   the process that tries them on one host
+installed     what that process checks
+kept_lines    the lines that a class must keep in a rollback
 environments  moving a host's nodes into another Python environment
 readiness     waiting for started nodes to apply their logs
 catchup       waiting until started nodes have caught up with the leader

@@ -42,7 +42,7 @@ def wait_caught_up(
     stops waiting for a node that the supervisor will not restart.
     """
     from zraft.cluster.access.view import NotYet
-    from zraft.cluster.health.conditions import catch_up_index, leader_status
+    from zraft.cluster.health.conditions import catch_up_index, leader_status, settled_index
     from zraft.transport.deadlines import Deadline
 
     if not results:
@@ -59,7 +59,7 @@ def wait_caught_up(
         goal = catch_up_index(leader) if goal is None else goal
         for result in results:
             status = statuses.get(result.name)
-            if status is not None and _follows(status, leader) and status.applied >= goal:
+            if status is not None and _follows(status, leader) and settled_index(status) >= goal:
                 reached.setdefault(result.name, status)
         behind = [result.name for result in results if result.name not in reached]
         if behind and all(statuses.get(name) is None for name in behind):
@@ -81,7 +81,12 @@ def wait_all_caught_up(cluster: Cluster, timeout_ms: int) -> NodeStatus:
     Unlike the condition "converged", this also ends while writes continue.
     """
     from zraft.cluster.access.view import NotYet
-    from zraft.cluster.health.conditions import catch_up_index, leader_status, members
+    from zraft.cluster.health.conditions import (
+        catch_up_index,
+        leader_status,
+        members,
+        settled_index,
+    )
     from zraft.transport.deadlines import Deadline
 
     conditions = ["leader", f"up={len(cluster.file.names)}"]
@@ -95,7 +100,7 @@ def wait_all_caught_up(cluster: Cluster, timeout_ms: int) -> NodeStatus:
             return NotYet("there is no leader")
         for name in members(leader, statuses):
             status = statuses.get(name)
-            if status is None or status.leader != leader.name or status.applied < goal:
+            if status is None or status.leader != leader.name or settled_index(status) < goal:
                 return NotYet(f"{name} has not applied index {goal} under {leader.name}")
         return None
 

@@ -19,13 +19,13 @@ import msgspec
 
 from zraft.cluster.supervisors.launch import child_environment
 from zraft.cluster.supervisors.record import recorded_config
-from zraft.config import BUILT_IN_MACHINE, Machine
+from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ConfigError, ZraftError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import CheckClasses, ClassesReply
 from zraft.storage.private import disk_errors
 from zraft.system.signals import end_with_parent
-from zraft.topology.paths import ClusterFile, read_cluster
+from zraft.topology.paths import ClusterFile
 from zraft.transport.control import failure_of
 
 PROGRAM = "zraft.cluster.lifecycle.class_check"
@@ -94,22 +94,14 @@ class ClassCheck:
         self._files.close()
 
 
-def _check(directory: Path, request: CheckClasses) -> ClassesReply:
-    from zraft.machine.load import load_machine  # only the child needs these
-    from zraft.machine.object_settings import load_objects
-
-    settings: Machine = recorded_config(read_cluster(directory)).machine
-    load_machine(settings.name, settings.directory)
-    load_objects(settings)
-    return ClassesReply(environment=sys.prefix)
-
-
 def _run_child(job: _Job) -> None:
+    from zraft.cluster.lifecycle.installed import check_installed  # only the child needs it
+
     if not end_with_parent(job.parent):
         return
     reply: ClassesReply | ControlFailure
     try:
-        reply = _check(Path(os.fsdecode(job.directory)), job.request)
+        reply = check_installed(Path(os.fsdecode(job.directory)), job.request)
     except ZraftError as error:
         reply = failure_of(error)
     with open(job.reply_fd, "wb") as file:

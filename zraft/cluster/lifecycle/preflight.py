@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from zraft.cluster.access.view import ClusterView
+from zraft.cluster.health.conditions import leader_status
 from zraft.cluster.lifecycle.class_check import has_users_code
-from zraft.cluster.supervisors.remote import Host, other_hosts
+from zraft.cluster.supervisors.remote import Host, host_of, other_hosts
 from zraft.errors import ConfigError, ZraftError
+from zraft.machine.build import Build
+from zraft.machine.levels import WITH_HOLDS
 from zraft.protocol.node import ControlFailure
-from zraft.protocol.supervisor import CheckClasses, SupervisorReply, SupervisorRequest
+from zraft.protocol.supervisor import CheckClasses, ClassesReply, SupervisorReply, SupervisorRequest
 from zraft.transport.control import error_of
 
 MARGIN_MS = 5_000  # for a supervisor to report that its child took too long
@@ -46,8 +49,70 @@ def check_restart(cluster: ClusterView, ask: AskHosts) -> None:
 
     A host that is silent, or runs an older zraft, is not checked.
     """
-    if has_users_code(cluster.file) or not cluster.file.members:  # a client's file does not tell
+    if cluster.file.members and not has_users_code(cluster.file):  # a client's file does not tell
+        return
+    leader = leader_status(cluster.statuses())
+    if leader is None or leader.newest_level < WITH_HOLDS:  # no node can list the recorded classes
         check_hosts(cluster, ask, CheckClasses())
+    else:
+        check_hosts(cluster, ask, CheckClasses(against=leader.name, held=leader.hold is not None))
+
+
+def check_deploy(
+    cluster: ClusterView, ask: AskHosts, leader: str, nodes: Collection[str], *, compares: bool
+) -> list[str]:
+    """Refuse a deploy unless the hosts of these nodes can run the new code; return warnings.
+
+    Args:
+        compares: they must all have the same code, too.
+
+    Raises:
+        ZraftError: as `check_hosts`, or one of these hosts cannot be checked.
+    """
+    replies = check_hosts(cluster, ask, CheckClasses(against=leader, held=True))
+    installed: dict[str, ClassesReply] = {}
+    for host in dict.fromkeys(host_of(cluster.file, name) for name in nodes):
+        reply = replies[host]
+        if isinstance(reply, ControlFailure):
+            raise refusal_of(host, reply)
+        assert isinstance(reply, ClassesReply), f"not an answer about classes: {reply}"
+        installed[host_name(host)] = reply
+    return compare_hosts(installed) if compares else []
+
+
+def compare_hosts(installed: Mapping[str, ClassesReply]) -> list[str]:
+    """Raise ConfigError if hosts have different code; return warnings of lesser differences."""
+    (first_host, first), *others = installed.items()
+    warnings = []
+    for host, other in others:
+        changes = Build(other.build).changes_since(Build(first.build))
+        difference = f"compared with {first_host}, on {host} {changes or 'the classes differ'}"
+        if other.shape != first.shape or _has_other_code(first.build, other.build):
+            raise ConfigError(
+                "the hosts have different code; nothing was changed",
+                why=difference,
+                try_=(
+                    "install the same code on every host",
+                    "for a new environment, on each host: zraft cluster up, or reload its service",
+                ),
+            )
+        if changes:
+            warnings.append(f"{difference}; so the nodes compare digests before each reply")
+    return warnings
+
+
+def _has_other_code(first: Mapping[str, str], second: Mapping[str, str]) -> bool:
+    """Compare two builds, but not in what follows from a host's operating system.
+
+    That is SQLite, and which modules one version of a library imports.
+    """
+
+    def identity(part: str) -> str:
+        version, _, source_hash = part.partition("#")
+        return version or source_hash
+
+    names = first.keys() & second.keys() - {"SQLite"}
+    return any(identity(first[name]) != identity(second[name]) for name in names)
 
 
 def refusal_of(host: Host | None, failure: ControlFailure) -> ZraftError:

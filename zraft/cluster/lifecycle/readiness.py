@@ -10,7 +10,13 @@ import contextlib
 from collections.abc import Callable, Collection
 
 from zraft.cluster.access.view import ClusterView, NotYet
-from zraft.cluster.health.conditions import Statuses, catch_up_index, leader_status, unmet
+from zraft.cluster.health.conditions import (
+    Statuses,
+    catch_up_index,
+    leader_status,
+    settled_index,
+    unmet,
+)
 from zraft.cluster.health.failures import has_failed, why_not_serving
 from zraft.cluster.health.objects import object_states
 from zraft.errors import Unavailable
@@ -43,7 +49,7 @@ def wait_for_replay(
             return statuses if is_hopeless else NotYet(unmet("leader", statuses))
         for status in filter(None, statuses.values()):
             is_due = status.name in started and status.leader is not None
-            if status.applied < min(goal, status.last_index if is_due else status.commit):
+            if settled_index(status) < min(goal, status.last_index if is_due else status.commit):
                 text = f"replaying its log, entry {status.applied} of {goal}"
                 progress(status, text)
                 return NotYet(f"{status.name} is still {text}")

@@ -12,7 +12,7 @@ Simultaneous: every node gets SIGKILL, then all are started. Every acknowledged 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Literal, Protocol
 
 import msgspec
@@ -27,6 +27,7 @@ from zraft.cluster.health.conditions import (
     leadership,
     majority,
     may_recover,
+    settled_index,
     unmet,
 )
 from zraft.cluster.health.failures import has_failed
@@ -101,8 +102,15 @@ class RollingRestart:
         act: ActFunction,
         timeout_ms: int,
         progress: Progress | None = None,
+        *,
+        names: Collection[str] | None = None,
+        before_stop: Callable[[str], None] | None = None,
     ) -> None:
         """Select the nodes to restart; those that were stopped on purpose stay down.
+
+        Args:
+            names: restart only these.
+            before_stop: is called with each node's name, and may wait or raise.
 
         Raises:
             ControlError: see `check_restartable`.
@@ -113,8 +121,11 @@ class RollingRestart:
         self._act = act
         self._deadline = Deadline(timeout_ms)
         self._report = progress or ignore
+        self._before_stop = before_stop
         rows = cluster.table()
         self.left = [name for name, row in rows.items() if row.desired != "down"]
+        if names is not None:
+            self.left = [name for name in self.left if name in names]
         # A node that has failed goes first. It may fail again, and then the others must not stop.
         self.left.sort(key=lambda name: not has_failed(rows[name]))
         _check_gateways(cluster, self.left)
@@ -144,6 +155,8 @@ class RollingRestart:
         while self.left:
             name = self._next()
             self._wait_until_dispensable(name)
+            if self._before_stop is not None:
+                self._before_stop(name)
             self._report(RestartEvent(kind="stopping", name=name))
             (result,) = self._act("restart", [name], timeout_ms=self._deadline.step_ms)
             self._deadline.on_progress()
@@ -219,6 +232,8 @@ class RollingRestart:
                 return NotYet(f"{name} does not answer")
             if status.leader != leader.name or status.applied < goal:
                 return NotYet(f"{name} has applied {status.applied} of {goal} entries")
+            if settled_index(status) < goal:
+                return NotYet(f"{name} is comparing its results with those of the others")
             return None
 
         self._watch(name, caught_up)

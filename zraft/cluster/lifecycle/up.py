@@ -96,6 +96,7 @@ class UpSpec(msgspec.Struct, frozen=True, kw_only=True):
     listen: str | None = None  # the address to listen on, if it differs from `host`
     http: str | None = None  # the HTTP listen address: HOST:PORT or "off"
     etcd: dict[str, str | bool] = {}  # `etcd` settings that override the others: {"listen": "0"}
+    accept_replay: bool = False  # stopped nodes forget which results their logs had
     timeout_ms: int = DEFAULT_TIMEOUT_MS
 
 
@@ -258,6 +259,7 @@ class UpOperation:
             etcd=spec.etcd,
             timeout_ms=int(spec.timeout_ms),
             extends=self._deadline.is_renewable,
+            accept_replay=spec.accept_replay,
         )
         if spec.nodes is not None:
             check_nodes(spec.nodes)
@@ -319,6 +321,7 @@ class UpOperation:
                 names=[*host.nodes],
                 timeout_ms=self._up.timeout_ms,
                 extends=self._up.extends,
+                accept_replay=self._up.accept_replay,
             )
             for host in hosts
         }

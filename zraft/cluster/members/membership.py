@@ -27,9 +27,12 @@ from zraft.cluster.health.conditions import (
     is_settled,
     leader_status,
     majority,
+    may_recover,
     members,
+    settled_index,
     unmet,
 )
+from zraft.cluster.health.failures import has_failed, why_not_serving
 from zraft.cluster.health.quorum import in_contact
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.supervisors.remote import Host, host_of
@@ -226,8 +229,9 @@ class MembershipOperation:
         spec = self._addition(kind, reply.name, member_id)
         return self._join("add", [spec], spec, learner=learner, wait=wait)
 
-    def replace(self, name: str, *, force: bool, wait: bool) -> MemberResult:
-        """See `Cluster.replace_node`."""
+    def replace(self, name: str, *, force: bool, wait: bool, learner: bool = False) -> MemberResult:
+        """See `Cluster.replace_node`. A `learner` is not promoted."""
+        kind: Literal["add", "add-learner"] = "add-learner" if learner else "add"
         self._wait_until_settled()
         file = self._cluster.reload()
         self._owner = host_of(file, name)
@@ -236,23 +240,23 @@ class MembershipOperation:
         note = ReplacementNote(self._cluster.directory, name)
         is_successor = name in self._leader.joining or note.old_id() not in {"", old}
         if is_successor and self._cluster.table()[name].state in ALIVE:  # nothing left but to wait
-            spec = self._addition("add", name, old)
+            spec = self._addition(kind, name, old)
             self._data = self._put_aside(note.old_id())
             self._message = f"{name} is a new member already; it was not replaced again"
-            result = self._join("replace", [spec], spec, learner=False, wait=wait)
+            result = self._join("replace", [spec], spec, learner=learner, wait=wait)
         else:
             self._check_quorum("replace", name, force=force)
             member_id = self._successor_id(name, old, current)
             note.write(old)
             try:
-                spec = self._start_successor(name, old, member_id)
+                spec = self._start_successor(self._addition(kind, name, member_id), old)
             except (ControlError, Conflict, Unavailable):  # refused: nothing was begun
                 note.remove()
                 raise
             lost = [one.member_id for one in _named(self._leader, name)]
             specs = [ChangeSpec(kind="remove", name=name, member_id=one) for one in lost] + [spec]
             self._data = self._put_aside(old)
-            result = self._join("replace", specs, spec, learner=False, wait=wait)
+            result = self._join("replace", specs, spec, learner=learner, wait=wait)
         note.remove()
         return result
 
@@ -387,7 +391,7 @@ class MembershipOperation:
         """Wait for a member to catch up; return the duration, or None if it was removed.
 
         Raises:
-            Unavailable: timed out; catching up continues in the background.
+            Unavailable: its node has failed; or timed out, and catching up continues.
         """
         began_ms = self._deadline.elapsed_ms
         goal: int | None = None
@@ -403,7 +407,13 @@ class MembershipOperation:
                 return None
             peer = _peer(leader, member_id)
             goal = catch_up_index(leader) if goal is None else goal
+            status = statuses.get(name)
+            if status is None:
+                self._check_alive(name)
             if self._is_caught_up(leader, name, peer, goal, learner=learner):
+                # The leader sees only what a member has stored. A user's code may still reject it.
+                if leader.build and (status is None or settled_index(status) < goal):
+                    return NotYet(f"{name} has not applied and compared its entries yet")
                 self._report(MemberEvent(kind="promoted", name=name))
                 return self._deadline.elapsed_ms - began_ms
             event = _catching_up(name, peer, leader)
@@ -421,6 +431,16 @@ class MembershipOperation:
                 f"zraft node remove {name}    undoes it",
             ),
         )
+
+    def _check_alive(self, name: str) -> None:
+        """Raise Unavailable if a node has failed, and its supervisor will not start it again."""
+        row = self._cluster.table().get(name)
+        if row is not None and has_failed(row) and not may_recover(row, self._deadline.left_ms):
+            raise Unavailable(
+                f"{name} has joined, but stopped before it had caught up",
+                why=why_not_serving(row),
+                try_=f"zraft logs tail {name} -C {self._cluster.name}",
+            )
 
     def _is_caught_up(
         self, leader: NodeStatus, name: str, peer: PeerStatus | None, goal: int, *, learner: bool
@@ -462,11 +482,11 @@ class MembershipOperation:
             )
         return current
 
-    def _start_successor(self, name: str, old: str, member_id: str) -> ChangeSpec:
+    def _start_successor(self, spec: ChangeSpec, old: str) -> ChangeSpec:
         """Have the node's host create and start the new member; return the step that adds it."""
-        spec = self._addition("add", name, member_id)
+        name = spec.name
         request = ReplaceMember(
-            name=name, old_id=old, member_id=member_id, timeout_ms=self._deadline.left_ms
+            name=name, old_id=old, member_id=spec.member_id, timeout_ms=self._deadline.left_ms
         )
         try:
             return msgspec.structs.replace(spec, member_id=self._ask(request).member_id)

@@ -22,7 +22,8 @@ class Scripted(Cluster):
         super().__init__(Path("/t"), file, {})
         peers = [PeerStatus(name, connected=True, member_id=ids[name]) for name in names[:-1]]
         self.nodes = {
-            name: replace(view(name, names[-1], 2), voters=names, peers=peers) for name in names
+            name: replace(view(name, names[-1], 2), voters=names, peers=peers, member_id=ids[name])
+            for name in names
         }
         self.rows = {name: NodeRow(name=name, desired="up", state="running") for name in names}
         self.after_restart = {}
@@ -40,6 +41,9 @@ class Scripted(Cluster):
             self._due.pop(0)()
         running = {name for name, row in self.rows.items() if row.state == "running"}
         return {name: status if name in running else None for name, status in self.nodes.items()}
+
+    def overview(self):
+        return self.statuses(), self.table()
 
     def act(self, action, names, **_options):
         (name,) = names

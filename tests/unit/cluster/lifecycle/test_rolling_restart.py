@@ -49,3 +49,11 @@ def test_a_node_that_has_failed_before_is_tried_first():
     cluster.after_restart["n3"] = [lambda: cluster.exit("n3")]
     cluster.rolling_restart(timeout_ms=LONG_MS)
     assert cluster.restarted == ["n3"]
+
+
+def test_a_node_that_has_applied_its_entries_has_not_caught_up_before_they_are_settled():
+    cluster = Scripted(3)
+    cluster.change("n1", settled_index=0)
+    cluster.after_restart["n1"] = [nothing] * 5 + [lambda: cluster.exit("n1")]
+    cluster.rolling_restart(timeout_ms=LONG_MS)
+    assert cluster.restarted == ["n1"]

@@ -83,7 +83,7 @@ def _rolling(run: Run) -> int:
     timeout_ms = run.timeout_ms(TIMEOUT_MS)
     told: set[str] = set()
     rolling = RollingRestart(
-        cluster, cluster.act, timeout_ms, lambda event: _show_event(run, event, told)
+        cluster, cluster.act, timeout_ms, lambda event: show_restart_event(run, event, told)
     )
     try:
         with run.out.working("restarting"):
@@ -113,7 +113,8 @@ def _all_at_once(run: Run) -> int:
     return EXIT_OK
 
 
-def _show_event(run: Run, event: RestartEvent, told: set[str]) -> None:
+def show_restart_event(run: Run, event: RestartEvent, told: set[str]) -> None:
+    """Print the progress of a rolling restart. `told` has the nodes whose wait was printed."""
     match event.kind:
         case "waiting":
             run.out.progress(f"waiting: {event.message}")  # only a terminal shows this

@@ -123,6 +123,13 @@ Ephemeral = Annotated[
         "--ephemeral", help="Keep the data in a temporary directory, deleted by cluster down."
     ),
 ]
+AcceptReplay = Annotated[
+    bool,
+    typer.Option(
+        "--accept-replay",
+        help="Let stopped nodes replay their logs with edited code. Past results may change.",
+    ),
+]
 Faults = Annotated[
     bool | None,
     typer.Option("--faults/--no-faults", help="Allow or forbid zraft fault (default: allow)."),
@@ -147,6 +154,7 @@ class UpFlags(NamedTuple):
     foreground: bool
     no_restart: bool
     ephemeral: bool
+    accept_replay: bool
     faults: bool | None
     etcd: EtcdFlags
 
@@ -156,7 +164,7 @@ class UpCommand(ZraftCommand):
 
     option_groups: Mapping[str, str] = {
         "Everyday options": "--nodes --object --dashboard --config",
-        "Data": "--dir --ephemeral --state-machine",
+        "Data": "--dir --ephemeral --state-machine --accept-replay",
         "Processes": "--foreground --no-restart --faults",
         "Network and several hosts": "--host --listen --hosts --absent --transport --http",
         "The etcd API": "--etcd --etcd-cert --etcd-key --etcd-ca --etcd-insecure",
@@ -201,6 +209,7 @@ def up(
     etcd_key: EtcdKey = None,
     etcd_ca: EtcdCa = None,
     etcd_insecure: EtcdInsecure = False,
+    accept_replay: AcceptReplay = False,
 ) -> int:
     """Start a cluster and wait until it has a leader. Create the cluster if there is none.
 
@@ -223,6 +232,7 @@ def up(
         foreground=foreground,
         no_restart=no_restart,
         ephemeral=ephemeral,
+        accept_replay=accept_replay,
         faults=faults,
         etcd=EtcdFlags(etcd, etcd_cert, etcd_key, etcd_ca, etcd_insecure),
     )
@@ -323,6 +333,7 @@ def _make_spec(run: Run, flags: UpFlags, host: str, port: int, listen: str | Non
         settings=settings,
         etcd=flags.etcd.overrides({} if settings is None else settings["etcd"], recorded),
         ephemeral=flags.ephemeral,
+        accept_replay=flags.accept_replay,
         foreground=flags.foreground,
         restart=False if flags.no_restart else None,
         host=host,

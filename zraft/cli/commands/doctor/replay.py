@@ -4,6 +4,8 @@ A command that crashes the interpreter, exhausts memory or never returns stops e
 at each start, because it is in the log. Such a node cannot report which entry it was. So a child
 process replays the log and writes each index to a pipe before it applies the entry. If the child
 dies or stops writing, the last index is the answer, and the next child skips that entry.
+
+The replay also shows whether the installed code gives the results that the node has recorded.
 """
 
 from __future__ import annotations
@@ -25,17 +27,26 @@ from zraft.cli.options import Run
 from zraft.cli.render.entries import describe_entry
 from zraft.cluster.backup.backups import replay
 from zraft.core.model import EntryType
-from zraft.errors import MachineError, UnusableStateError, ZraftError, say_last_words
+from zraft.errors import (
+    ChangedResultError,
+    MachineError,
+    UnusableStateError,
+    ZraftError,
+    say_last_words,
+)
 from zraft.inputs.text import printable, quoted
 from zraft.protocol.entries import decode_entry
+from zraft.protocol.node import ControlFailure
 from zraft.storage.backups import BackupOrigin
 from zraft.storage.directory import open_member
 from zraft.storage.survivors import Survivor
 from zraft.system.signals import end_with_parent
+from zraft.transport.control import error_of, failure_of
 
 ENTRY_TIMEOUT_MS = 30_000
 _INDEX_BYTES = 8
 _DONE = 2**64 - 1  # in the pipe, after the last index
+_CHANGED = 2**64 - 2  # instead of that; the last line of the output has the error
 
 
 class FatalEntry(NamedTuple):
@@ -62,21 +73,30 @@ class _Job(msgspec.Struct):
 
 def report_replay(run: Run, best: Survivor, note: BackupOrigin, directories: Sequence[str]) -> int:
     """Replay the best log, print what stops it, and return the exit code."""
-    fatal = find_fatal_entries(run, best, note)
+    changed: ChangedResultError | None = None
+    try:
+        fatal = find_fatal_entries(run, best, note)
+    except ChangedResultError as error:
+        fatal, changed = [], error
     skips = [f"--skip-entry {one.log_index}" for one in fatal]
     repair = " ".join(["zraft doctor", *map(quoted, directories), "--new-cluster rescued", *skips])
     document = {
         "schema": "zraft.doctor.replay/1",
-        "ok": not fatal,
+        "ok": not (fatal or changed),
         "node": best.member.name,
         "last_index": best.last_id.index,
         "fatal": [
             {"index": one.log_index, "command": one.command, "effect": one.effect} for one in fatal
         ],
+        "changed": None if changed is None else changed.what,
     }
 
     def human() -> None:
         out = run.out
+        if changed is not None:
+            out.line(f"{out.paint('✗', 'red')} {changed.what}: {changed.why}")
+            out.hint("undo the change, start the cluster, and then: zraft cluster deploy")
+            return
         for one in fatal:
             out.line(f"{out.paint('✗', 'red')} {printable(str(one))}")
         which = "all other entries" if fatal else "all entries"
@@ -86,7 +106,7 @@ def report_replay(run: Run, best: Survivor, note: BackupOrigin, directories: Seq
             out.hint(f"correct the state machine and start the cluster again, or: {repair}")
 
     run.out.result(document, human)
-    return EXIT_CHECK_FAILED if fatal else EXIT_OK
+    return EXIT_CHECK_FAILED if fatal or changed else EXIT_OK
 
 
 def find_fatal_entries(run: Run, best: Survivor, note: BackupOrigin) -> list[FatalEntry]:
@@ -94,6 +114,7 @@ def find_fatal_entries(run: Run, best: Survivor, note: BackupOrigin) -> list[Fat
 
     Raises:
         MachineError: the replay fails for another reason than a command.
+        ChangedResultError: the results differ from those that the node has recorded.
     """
     fatal: list[FatalEntry] = []
     entries = best.log.entries
@@ -152,6 +173,10 @@ def _try_replay(
                     output.seek(max(0, output.seek(0, os.SEEK_END) - 1000))
                     return index, _effect(code, output.read())
                 index = int.from_bytes(data[-_INDEX_BYTES:])
+                if index == _CHANGED:
+                    output.seek(0)
+                    line = output.read().rpartition(b"\n")[2]
+                    raise error_of(msgspec.json.decode(line, type=ControlFailure))
             return index, ""
         finally:
             child.kill()
@@ -173,6 +198,10 @@ def _run_child(job: _Job) -> int:
     try:
         member = open_member(Path(os.fsdecode(job.directory)))
         replay(member, job.note, index=job.last_index, writing=True, skip=job.skip, before=announce)
+    except ChangedResultError as error:
+        os.write(sys.stderr.fileno(), b"\n" + msgspec.json.encode(failure_of(error)))
+        announce(_CHANGED)
+        os._exit(error.exit_code)  # Buffered output of the user's code must not follow that line.
     except ZraftError as error:
         if isinstance(error, UnusableStateError):
             announce(0)  # the command that has met the damage is sound, and must not be skipped

@@ -1,0 +1,140 @@
+"""The order of a deploy's steps, and what it refuses before the first one."""
+
+import pytest
+
+from tests.unit.cluster.lifecycle.scripted import Scripted
+from zraft.cluster.lifecycle.deploy import Deploy
+from zraft.cluster.members.membership import MemberResult
+from zraft.errors import ControlError, StorageError, Unavailable
+from zraft.protocol.node import Accepted, HoldClasses, HoldStatus
+from zraft.protocol.supervisor import ClassesReply, NodeRow
+
+
+class Deployed(Scripted):
+    """It records its steps. A hold is ready one look after it was applied."""
+
+    def __init__(self, count):
+        super().__init__(count)
+        self.steps = []
+        self.everywhere(build="old", newest_level=8)
+
+    def everywhere(self, **fields):
+        for name in self.nodes:
+            self.change(name, **fields)
+
+    def ask_all(self, names, request, *, timeout_ms=1_000):
+        (leader,) = names
+        if not isinstance(request, HoldClasses):
+            self.steps.append("release")
+            self.everywhere(hold=None)
+        elif self.nodes[leader].hold is None:
+            self.steps.append("hold")
+            self.everywhere(hold=HoldStatus(index=9, elapsed_ms=0, is_ready=False))
+            self._due += [lambda: None, self.finish_snapshots]
+        return {leader: Accepted(index=self.nodes[leader].applied, term=2)}
+
+    def finish_snapshots(self):
+        self.everywhere(hold=HoldStatus(index=9, elapsed_ms=0, is_ready=True))
+
+    def act(self, action, names, **options):
+        assert self.nodes[names[0]].hold.is_ready
+        self.steps += names
+        return super().act(action, names, **options)
+
+    def replace(self, name, is_learner, _timeout_ms):
+        self.steps.append(f"replace {name}" + " as a learner" * is_learner)
+        self.rows[name] = NodeRow(name=name, desired="up", state="running")
+        self.change(name, member_id=f"{int(name[1:]):016x}", leader=[*self.nodes][-1])
+        return MemberResult(action="replace", name=name, member_id="", role="voter", changed=True)
+
+    def stop_for_the_edit(self, name):
+        self.exit(name, reason="changed_result")
+        self.after_restart[name] = [lambda: self.exit(name, reason="changed_result")]
+
+    def run(self, *, hold_only=False):
+        def ask(requests, _timeout_ms):
+            return dict.fromkeys(requests, ClassesReply())
+
+        deploy = Deploy(self, ask=ask, act=self.act, replace=self.replace, timeout_ms=60_000)
+        return deploy.run(hold_only=hold_only)
+
+
+@pytest.fixture(autouse=True)
+def no_handover(monkeypatch):
+    monkeypatch.setattr(
+        "zraft.cluster.lifecycle.restarts.RollingRestart._hand_over", lambda *_: None
+    )
+
+
+def test_a_node_that_cannot_replay_is_replaced_under_the_hold_and_not_restarted_again():
+    cluster = Deployed(3)
+    cluster.stop_for_the_edit("n2")
+    result = cluster.run()
+    assert cluster.steps == ["hold", "n2", "replace n2", "n1", "n3", "release"]
+    assert (result.repaired, result.restarted) == (["n2"], ["n1", "n3"])
+
+
+def test_a_repaired_learner_stays_a_learner_and_a_hold_alone_restarts_no_sound_node():
+    cluster = Deployed(4)
+    cluster.everywhere(voters=["n2", "n3", "n4"], learners=["n1"])
+    cluster.stop_for_the_edit("n1")
+    assert cluster.run(hold_only=True).is_held
+    assert cluster.steps == ["hold", "n1", "replace n1 as a learner"]
+
+
+def test_a_replacement_that_a_killed_deploy_had_begun_is_finished():
+    cluster = Deployed(3)
+    cluster.change("n1", member_id="f" * 16, leader=None)
+    cluster.run()
+    assert cluster.steps == ["hold", "replace n1", "n2", "n3", "release"]
+
+
+def test_the_commands_are_held_again_if_the_leader_has_released_them_too_early():
+    cluster = Deployed(3)
+    cluster.after_restart["n1"] = [lambda: cluster.everywhere(hold=None)]
+    cluster.run()
+    assert cluster.steps == ["hold", "n1", "hold", "n2", "n3", "release"]
+
+
+@pytest.mark.parametrize(("failing", "last_step"), [("n1", "release"), ("n2", "n2")])
+def test_a_failed_deploy_releases_only_if_no_node_runs_the_new_code(failing, last_step):
+    cluster = Deployed(3)
+    cluster.after_restart[failing] = [lambda: cluster.exit(failing)]
+    with pytest.raises(Exception, match=f"{failing} started, and then ended") as raised:
+        cluster.run()
+    assert cluster.steps[-1] == last_step
+    assert ("may still be held" in str(raised.value)) == (last_step != "release")
+
+
+@pytest.mark.parametrize(
+    ("count", "down", "is_refused"),
+    [(1, 0, False), (2, 0, True), (3, 1, True), (5, 1, False), (5, 2, True)],
+)
+def test_a_deploy_is_refused_before_the_hold_if_a_restart_would_lose_the_quorum(
+    count, down, is_refused
+):
+    cluster = Deployed(count)
+    names = [f"n{number + 1}" for number in range(down)]
+    cluster.rows |= {name: NodeRow(name=name, desired="down", state="down") for name in names}
+    if is_refused:
+        with pytest.raises(Unavailable, match="would lose the quorum"):
+            cluster.run()
+        assert cluster.steps == []
+    else:
+        assert cluster.run().absent == names
+
+
+@pytest.mark.parametrize(
+    ("fields", "error", "said"),
+    [
+        ({"newest_level": 7}, ControlError, "an older zraft runs n3"),
+        ({"build": ""}, ControlError, "nothing to deploy"),
+        ({"snapshot_failure": "the disk is full"}, StorageError, "the disk is full"),
+    ],
+)
+def test_nothing_is_held_for_a_deploy_that_cannot_work(fields, error, said):
+    cluster = Deployed(3)
+    cluster.change("n3", **fields)
+    with pytest.raises(error, match=said):
+        cluster.run()
+    assert cluster.steps == []

@@ -1,0 +1,75 @@
+"""Compares the classes that are installed on this host with those that the log has recorded.
+
+This imports the user's code, so it runs only in the child process of `class_check`.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import cast
+
+from zraft.cluster.lifecycle.kept_lines import lines_to_keep
+from zraft.cluster.supervisors.record import recorded_config
+from zraft.errors import LevelError
+from zraft.machine.build import imported_build
+from zraft.machine.levels import NEWEST, ClassVersion
+from zraft.machine.load import load_machine, make_machine
+from zraft.machine.object_settings import load_objects, split_names
+from zraft.machine.objects.machine import ObjectMachine
+from zraft.machine.objects.table import fingerprint_of
+from zraft.protocol.supervisor import CheckClasses, ClassesReply
+from zraft.topology.paths import read_cluster
+
+
+def check_installed(directory: Path, request: CheckClasses) -> ClassesReply:
+    """Load the classes of the cluster in `directory`, and describe them.
+
+    Raises:
+        ConfigError, LevelError: a node could not start with them (exit 78).
+        ZraftError: the node that the request names does not answer.
+    """
+    cluster = read_cluster(directory)
+    settings = recorded_config(cluster).machine
+    earlier_modules = set(sys.modules)
+    machine = load_machine(settings.name, settings.directory)
+    kinds = load_objects(settings)
+    modules = [name.partition(":")[0] for name in (settings.name, *split_names(settings.objects))]
+    build = imported_build(modules, earlier_modules)
+    classes = {
+        kind.__name__: cast(ObjectMachine, make_machine(kind, kind.__name__)) for kind in kinds
+    }
+    if isinstance(machine, ObjectMachine):
+        classes[""] = machine
+    return ClassesReply(build={**build.parts}, shape=fingerprint_of(classes))
+
+
+def check_fit(classes: Mapping[str, ObjectMachine], logged: ClassVersion, *, held: bool) -> None:
+    """Raise LevelError, with advice for a cluster that still runs, unless a class fits the log."""
+    machine = classes.get(logged.name)
+    if machine is None:
+        raise LevelError(
+            f"the class {logged.name} is missing",
+            why="the cluster holds its data, so it cannot be removed or renamed",
+            try_=f"on that host: zraft cluster up --object MODULE:{logged.name}",
+        )
+    name = machine.kind.__name__
+    try:
+        machine.check(logged, held=True)
+    except LevelError as error:
+        installed = machine.describe_installed(machine.newest_version, NEWEST.number)
+        lines = lines_to_keep(logged, installed)
+        keep = "fields, migrations and versions stay, so keep these lines in the class:"
+        undo = "undo that change; add a new field or a new migration instead"
+        raise LevelError(
+            f"{name} does not fit the cluster's data",
+            why="\n".join([keep, *(f"    {line}" for line in lines)]) if lines else error.why,
+            try_=() if lines else undo,
+        ) from error
+    try:
+        machine.check(logged, held=held)
+    except LevelError as error:
+        raise LevelError(
+            f"the commands of {name} have changed", why=error.why, try_="zraft cluster deploy"
+        ) from error
