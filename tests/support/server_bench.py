@@ -127,6 +127,10 @@ class FakePort:
         bench.forwards.append((self._me, leader, requests))
         return True
 
+    def reconnect(self, leader: MemberId, keep_until_ms: int) -> None:
+        """Record the request for a new connection."""
+        self._bench.reconnects.append((self._me, leader, keep_until_ms))
+
 
 class ServerBench:
     """`nodes` servers with ids 1 … n. `answers[request_id]` holds the replies that clients got."""
@@ -150,6 +154,7 @@ class ServerBench:
         self.ids = tuple(range(1, nodes + 1))
         self.network: list[Message] = []
         self.forwards: list[tuple[MemberId, MemberId, list[Request]]] = []
+        self.reconnects: list[tuple[MemberId, MemberId, int]] = []
         self.answers: dict[int, list[Reply]] = defaultdict(list)
         self.notices: list[tuple[MemberId, Notice]] = []
         self.down: set[MemberId] = set()

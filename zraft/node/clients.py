@@ -23,6 +23,9 @@ before the handshake and nothing is kept after a loss. The next request gets a n
 inbound frames have no size limit: a connecting socket that refuses a frame never works again, and
 the leader splits its replies.
 
+A connection that stays silent is replaced (`reconnect`). The former one is still read until its
+requests have expired, because the leader may only be slow.
+
 When the socket has reached its connection limit (`transport/listeners`), each request on a further
 one is refused as UNAVAILABLE, so its client goes to another node. Members must still be able to
 forward, so they begin each connection with a frame without requests, which no client sends.
@@ -77,6 +80,7 @@ MAX_FRAMES = 512  # from clients, per turn; the rest waits in the socket
 MAX_REQUESTS = 1024  # per turn; the frame that exceeds it is still taken completely
 MAX_BYTES = 4 << 20  # per turn
 MAX_FORWARDED_FRAMES = 256  # from one leader, per turn
+MAX_FORMER = 4  # replaced connections that are still read
 RECONNECT_MS = 25  # between two attempts to reach the same leader
 REFUSED_DELAY_MS = 2 * REFUSED_MS  # so that no request is in flight when the connection is closed
 REPLY_FRAME_BYTES = 1 << 20  # a frame is closed if the next reply would exceed this
@@ -93,7 +97,7 @@ _body_of, _flags_of = attrgetter("body"), attrgetter("flags")
 _Item = TypeVar("_Item", Request, Reply)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Connection:
     """A DEALER to a leader's client socket, with the monitor that watches its connection."""
 
@@ -150,6 +154,7 @@ class ClientSockets:
         self._ready: Polled = {}
         self._is_full = False  # of connections, which are counted only in full turns
         self._connections: dict[MemberId, _Connection] = {}
+        self._former: dict[_Connection, int] = {}  # and until when each is read
         self._broken: list[ForwardBatch] = []
         self._expected: MemberId = NOBODY
         self._reconnect_ms = 0
@@ -158,6 +163,7 @@ class ClientSockets:
         self.replies_sent = 0
         self.replies_dropped = 0
         self.requests_forwarded = 0
+        self.connections_replaced = 0
 
     def bind(self, endpoint: str, listeners: Listeners | None = None) -> zmq.Socket[bytes]:
         """Bind the client socket and return it: requests arrive from now on.
@@ -354,6 +360,8 @@ class ClientSockets:
         This closes connections to other members that never answered, and replaces a lost
         connection, at most every RECONNECT_MS.
         """
+        if self._former:
+            self._close_former(now_ms)
         if leader == self._expected and (leader == NOBODY or leader in self._connections):
             return
         if leader == self._expected and now_ms < self._reconnect_ms:
@@ -365,6 +373,22 @@ class ClientSockets:
                 self._close(connection)
         if leader != NOBODY and leader not in self._connections:
             self._connect(leader)
+
+    def reconnect(self, leader: MemberId, keep_until_ms: int) -> None:
+        """Forward on a new connection from now on, and read the old one until the given time."""
+        connection = self._connections.pop(leader, None)
+        if connection is None:
+            return
+        self.connections_replaced += 1
+        self._former[connection] = keep_until_ms
+        if len(self._former) > MAX_FORMER:
+            self._close(min(self._former, key=self._former.__getitem__))
+        self._connect(leader)
+
+    def _close_former(self, now_ms: int) -> None:
+        for connection, until_ms in [*self._former.items()]:
+            if now_ms >= until_ms:
+                self._close(connection)
 
     def can_forward(self, leader: MemberId) -> bool:
         """Return whether there is a connection to `leader`, as far as this node knows."""
@@ -408,7 +432,7 @@ class ClientSockets:
         """Return the leaders' replies, and which connections were lost after them."""
         ready = self._ready
         batches, self._broken = self._broken, []
-        for connection in [*self._connections.values()]:
+        for connection in [*self._former, *self._connections.values()]:
             if connection.socket in ready:
                 replies = self._drain(connection, MAX_FORWARDED_FRAMES)
                 if replies:
@@ -462,8 +486,11 @@ class ClientSockets:
     def _lose(self, connection: _Connection) -> None:
         """Close a connection; first deliver what arrived on it, then report the loss."""
         replies = self._drain(connection, sys.maxsize)
+        current = self._connections.get(connection.leader, connection)
+        # A loss ends all requests at that leader, so a former one must not report it over others.
+        is_lost = current is connection or not current.sent
         if connection.sent or replies:
-            self._broken.append(ForwardBatch(connection.leader, replies, lost=True))
+            self._broken.append(ForwardBatch(connection.leader, replies, lost=is_lost))
         self._close(connection)
 
     def _drain(self, connection: _Connection, limit: int) -> list[Reply]:
@@ -489,7 +516,8 @@ class ClientSockets:
         return replies
 
     def _close(self, connection: _Connection) -> None:
-        del self._connections[connection.leader]
+        if self._former.pop(connection, None) is None:
+            del self._connections[connection.leader]
         self._poller.unregister(connection.socket)
         self._poller.unregister(connection.monitor)
         connection.socket.disable_monitor()
@@ -505,11 +533,12 @@ class ClientSockets:
             "client.replies": self.replies_sent,
             "client.replies_dropped": self.replies_dropped,
             "client.forwarded": self.requests_forwarded,
+            "client.forward_reconnects": self.connections_replaced,
         }
 
     def close(self, linger_ms: int = 0) -> None:
         """Close every socket; flushed replies may take `linger_ms` to leave."""
-        for connection in [*self._connections.values()]:
+        for connection in [*self._former, *self._connections.values()]:
             self._close(connection)
         if self.router is not None:
             self._poller.unregister(self.router)

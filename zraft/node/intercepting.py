@@ -171,6 +171,10 @@ class InterceptedClients:
         """Send requests to the leader."""
         return self._sockets.forward(leader, requests)
 
+    def reconnect(self, leader: MemberId, keep_until_ms: int) -> None:
+        """Replace the connection to the leader."""
+        self._sockets.reconnect(leader, keep_until_ms)
+
     # The faults' side
 
     async def sleep(self, duration_ms: int) -> None:

@@ -399,3 +399,29 @@ def test_a_request_that_arrives_just_before_a_reply_leaves_is_seen(bench: Bench)
     bench.node.reply(batch.client, reply(1))
     bench.node.flush_replies()
     assert bench.receive(bench.node)[0].requests == [request(2)]
+
+
+def test_a_replaced_connection_is_read_until_its_requests_have_expired(bench: Bench) -> None:
+    leader = bench.leader()
+    bench.connect()
+    assert bench.node.forward(LEADER, [request(1)])
+    (slow,) = bench.receive(leader)
+    until_ms = clock.now_ms() + 10 * DEADLINE_MS
+    bench.node.reconnect(LEADER, until_ms)
+    bench.connect()
+    assert bench.node.forward(LEADER, [request(2)])
+    (later,) = bench.receive(leader)
+    assert later.client != slow.client
+    leader.reply(slow.client, reply(1))
+    leader.flush_replies()
+    assert bench.forwarded(bool) == [ForwardBatch(LEADER, [reply(1)], lost=False)]
+    bench.node.expect_leader(LEADER, until_ms)
+
+    def is_closed() -> bool:
+        leader.receive()
+        leader.reply(slow.client, reply(1))
+        leader.flush_replies()
+        return leader.replies_dropped > 0
+
+    bench.until(is_closed)
+    assert bench.node.can_forward(LEADER)

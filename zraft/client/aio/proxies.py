@@ -117,7 +117,11 @@ def _caller(
             if fence.key and refusal.why.endswith(FENCED):
                 raise guard.lost(f"{kind.__name__}.{method.name}") from None
             raise
-        return decode_result(kind, method, answer.body)
+        try:
+            return decode_result(kind, method, answer.body)
+        except Unsupported as error:
+            sender.client._found.complete_advice(error)
+            raise
 
     vars(call)["__signature__"] = method.signature.python
     return guarded(call)

@@ -70,7 +70,12 @@ def _watching(
     @stoppable
     async def values(query: bytes) -> AsyncIterator[Any]:
         async for result in follow_query(client, query, kind, **options):
-            yield decode_result(kind, method, result)
+            try:
+                value = decode_result(kind, method, result)
+            except Unsupported as error:
+                client._found.complete_advice(error)
+                raise
+            yield value
 
     @wraps(method.function)
     def watch(*args: object, **kwargs: object) -> AsyncIterator[Any]:

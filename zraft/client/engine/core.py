@@ -7,9 +7,9 @@
                     ▲                        │
                     └── later ◀── refused; or repeatable, and overdue or its node lost
 
-A shell opens the connections that `take_connects` lists, reports their events, sends what
-`outgoing` returns and passes in the replies. Every submitted request appears exactly once in
-`results` or in its inbox, unless it is cancelled.
+A shell opens the connections that `take_connects` and `take_replacements` list, reports their
+events, sends what `outgoing` returns and passes in the replies. Every submitted request appears
+exactly once in `results` or in its inbox, unless it is cancelled.
 
 Reads, idempotent writes and writes in a session (thesis §6.3) can be retried at any time. Any other
 write is retried only if it was certainly not applied: it was refused as UNAVAILABLE, NOT_LEADER or
@@ -99,6 +99,8 @@ class ClientCore:
         self.cluster = cluster
         self.counters: Counter[str] = Counter()
         self.witnesses = Witnesses(self.nodes, self._new_id, self.counters)
+        self.complete_advice: Callable[[ZraftError], None] = lambda _error: None
+        """Lets the shell name the cluster in the advice of an error."""
         self._rng = rng
         self._last_id = (rng.getrandbits(32) | WITHOUT_SESSION) << 32  # a nonce, and a count
         self._now_ms = 0  # of the last `outgoing`
@@ -333,6 +335,7 @@ class ClientCore:
             self._on_overdue(pending, node, now_ms)
         frames += self._keep_alives.take_due(ring, now_ms)
         timers.recompute(self.nodes.next_silence_ms() or NEVER_MS, self._keep_alives.next_ms)
+        timers.wake_at(self.nodes.plan_replacements(now_ms) or NEVER_MS)
         if transfers is not None:
             timers.wake_at(transfers.next_look_ms(ring) or NEVER_MS)
         return frames
@@ -393,6 +396,10 @@ class ClientCore:
         """Return the nodes to connect to now; the shell closes an older socket first."""
         return self.nodes.take_connects()
 
+    def take_replacements(self) -> list[int]:
+        """Return the silent nodes to which to open a second connection; see `on_replaced`."""
+        return self.nodes.take_replacements()
+
     def next_deadline_ms(self) -> int | None:
         """Return the latest time to call `outgoing`; None: no request is pending."""
         if not self._table:
@@ -411,6 +418,31 @@ class ClientCore:
         self._keep_alives.forget(self.nodes[key])
         self.nodes[key].traffic = None
         self._timers.wake_at(now_ms + SILENCE_MS)
+
+    def on_replaced(self, key: int, now_ms: int) -> list[Pending]:
+        """Use the second connection to a silent node from now on, because its handshake is done.
+
+        Returns the requests for whose replies the shell must keep reading the first connection.
+        Those that can be repeated are also sent again, because that connection may be dead.
+        """
+        node = self.nodes[key]
+        self.counters["connections_replaced"] += 1
+        self.on_connected(key, now_ms)
+        node.waiting_since_ms = now_ms
+        for pending in [*node.in_flight.values()]:
+            if pending.subscription is not None:
+                node.take(pending.wire_id)
+                self._queue.append(pending)
+            elif pending.repeatable:
+                self._try_again(pending, node)
+        return [*node.in_flight.values(), *node.earlier.values()]
+
+    def _try_again(self, pending: Pending, node: Node) -> None:
+        node.set_aside(pending)
+        if pending.refusal is not None and pending.refusal[1].code in _REFUSED:  # see `_fall_back`
+            self._refuse(pending, node, pending.refusal[1])
+        else:
+            self._queue.append(pending)
 
     def on_members(self, members: Sequence[Member]) -> list[int]:
         """Update the members; return the nodes whose connections the shell must close."""
@@ -735,6 +767,8 @@ class ClientCore:
         return context_of(pending, self.nodes)
 
     def _finish(self, pending: Pending, outcome: Reply | ZraftError, via: str) -> None:
+        if type(outcome) is not Reply and isinstance(outcome, ZraftError):  # the first is faster
+            self.complete_advice(outcome)
         if pending.subscription is not None:
             pending.subscription.fail(FinishedRequest(pending.request_id, outcome, via))
             self._close(pending)

@@ -14,6 +14,10 @@ A node that is UP but sends no reply for a second while it has requests in fligh
 hangs, is paused, or has no leader to forward to. New requests then prefer other nodes, and the
 client reconnects once it awaits nothing there. Requests in flight have their own timers.
 
+A load balancer may forget a connection, which then stays open and carries nothing. So if a node
+stays silent while replies are awaited, the client opens a second connection. That one takes over
+once its handshake is done. The first stays open for its replies, because the node may only be slow.
+
 A path may drop only large packets, as one with a wrong MTU does. A new connection then looks
 healthy, and the next large request is lost too. So a node that falls silent on more than a small
 packet is avoided for a minute, even if it leads. Any reply from it ends that: it was only slow.
@@ -36,6 +40,9 @@ SILENCE_MS = 1000  # without a reply to requests in flight, before preferring ot
 MAX_WAIT_MS = 8000  # for an attempt's reply, before the next attempt
 WATCH_MS = 2000  # the longest that a node holds a watch request without replying
 RECREATE_MS = 2000  # to wait for a connection before recreating its socket
+REPLACE_MS = 1500  # from falling silent to a second connection; it doubles with each further one
+MAX_REPLACE_MS = 12_000
+FORGET_REPLACEMENTS_MS = 60_000
 FULL_MS = 30_000  # to prefer others to a node with too many clients, even if it leads
 LOSES_LARGE_MS = 60_000  # the same, for a node that fell silent on large requests
 SMALL_BYTES = 1000  # with all headers, this fits the 1,280 bytes that every IPv6 path carries
@@ -76,6 +83,7 @@ class NodeTable:
         self._by_member = {node.key: node for node in self.ring if node.key >= 0}
         self._current = int(rng.random() * len(self.ring))
         self._connects: list[int] = []
+        self._replacements: dict[Node, None] = {}
         self.leader: Node | None = None
         self._leader_term = 0
         self.processes: dict[int, int] = {}
@@ -149,6 +157,25 @@ class NodeTable:
         """Return the nodes to connect to now; the shell closes an older connection first."""
         connects, self._connects = self._connects, []
         return connects
+
+    def take_replacements(self) -> list[int]:
+        """Return the nodes to which to open a second connection now."""
+        if not self._replacements:
+            return []
+        nodes, self._replacements = self._replacements, {}
+        return [node.key for node in nodes if node.state is _UP and node.key in self._by_key]
+
+    def plan_replacements(self, now_ms: int) -> int | None:
+        """Ask for the second connections that are due; return when the next one is."""
+        due_times = []
+        for node in self.ring:
+            if node.silent and node.state is _UP and node.is_awaited:
+                if now_ms >= _replace_ms(node):
+                    node.suspected_ms = now_ms
+                    node.replacements += 1
+                    self._replacements[node] = None
+                due_times.append(_replace_ms(node))
+        return min(due_times, default=None)
 
     def route(self, now_ms: int, *, spread: bool = False) -> Node | None:
         """Return the node for the next requests; with `spread`, the leader is not preferred.
@@ -251,8 +278,7 @@ class NodeTable:
             if node.in_flight and not node.silent and now_ms >= silence_ms(node)
         ]
         for node in found:
-            node.silent = True
-            self._suspect_path(node, now_ms)
+            self._fall_silent(node, now_ms)
             self.leave(node)
         return found
 
@@ -261,11 +287,20 @@ class NodeTable:
         if node.waiting_since_ms <= sent_ms:
             self.leave(node)
             if not node.silent and now_ms - sent_ms >= SLOW_CONNECT_MS:
-                node.silent = True
-                self._suspect_path(node, now_ms)
+                self._fall_silent(node, now_ms)
 
-    def _suspect_path(self, node: Node, now_ms: int) -> None:
-        """Avoid a silent node if its requests in flight may have needed a large packet."""
+    def on_missing_witness(self, node: Node, now_ms: int) -> None:
+        """Reconnect to a node that answers no questions, unless other replies are awaited there."""
+        if not node.is_awaited:
+            node.silent = True
+            self.want(node, now_ms)
+
+    def _fall_silent(self, node: Node, now_ms: int) -> None:
+        """Mark a node as silent, and avoid it if its requests may have needed a large packet."""
+        if now_ms - node.suspected_ms >= FORGET_REPLACEMENTS_MS:
+            node.replacements = 0
+        node.silent = True
+        node.suspected_ms = now_ms
         if sum(len(pending.body) for pending in node.in_flight.values()) > SMALL_BYTES:
             node.lossy_until_ms = now_ms + LOSES_LARGE_MS
 
@@ -283,6 +318,12 @@ class NodeTable:
             elif node.state is State.DOWN:
                 times.append(node.retry_ms)
         return min((time for time in times if time > routed_ms), default=None)
+
+
+def _replace_ms(node: Node) -> int:
+    """Return when a silent node gets a second connection. A slow cluster must not get many."""
+    wait_ms = min(REPLACE_MS << min(node.replacements, 10), MAX_REPLACE_MS)
+    return max(node.suspected_ms, node.progress_ms) + wait_ms
 
 
 def silence_ms(node: Node) -> int:

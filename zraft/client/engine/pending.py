@@ -61,6 +61,8 @@ class Node:
     has_replied: bool = False  # since that look
     progress_ms: int = 0  # when a large transfer last advanced
     earlier: dict[int, Pending] = field(default_factory=dict)
+    suspected_ms: int = 0  # when it fell silent, or a second connection was last asked for
+    replacements: int = 0  # how many were asked for, with less than a minute between them
 
     @property
     def is_awaited(self) -> bool:

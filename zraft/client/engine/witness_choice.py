@@ -22,6 +22,7 @@ SURVEY_ROUNDS = 16  # times that reads are sent, between two surveys
 FIRST_PAUSE_MS = 5  # between surveys; it doubles with each
 LOSS_PAUSE_MS = 100  # after a client has run out of witnesses
 MAX_PAUSE_MS = 1000
+RECONNECT_MS = 10_000  # without an answer to any survey, before a new connection
 SLACK_MS = 1  # by which a witness may be slower than the leader
 
 _UP = State.UP  # faster than through the class
@@ -42,7 +43,7 @@ class WitnessChoice:
         self.survey_rounds = SURVEY_ROUNDS
         self._nodes = nodes
         self._surveyed: dict[Node, _Surveyed] = {}
-        self._unanswered: set[Node] = set()  # in the last survey
+        self._unanswered: dict[Node, int] = {}  # in the last survey, and since when
         self._chosen: list[Node] | None = None
         self._chosen_for: Node | None = None  # the leader; None: choose again
         self._rounds = 0
@@ -86,8 +87,11 @@ class WitnessChoice:
             return None
         self._rounds, self._due_ms = 0, now_ms + self._pause_ms
         self._pause_ms = min(2 * self._pause_ms, MAX_PAUSE_MS)
-        for node in self._unanswered:
+        for node, since_ms in self._unanswered.items():
             self._surveyed.pop(node, None)  # if it is a witness now, it stays one for this round
+            is_idle = node is not server and node.state is _UP and node in self._nodes.ring
+            if is_idle and now_ms - since_ms >= RECONNECT_MS:
+                self._nodes.on_missing_witness(node, now_ms)
         asked = []
         for node in self._nodes.ring:
             may_vote = node.key < 0 or node.key in voters.ids or node in (self._chosen or ())
@@ -95,7 +99,8 @@ class WitnessChoice:
                 asked.append(node)
             elif may_vote and node.full_until_ms <= now_ms:
                 self._nodes.want(node, now_ms)
-        self._unanswered, self._chosen_for = set(asked), None
+        self._unanswered = {node: self._unanswered.get(node, now_ms) for node in asked}
+        self._chosen_for = None
         return asked
 
     def on_surveyed(self, node: Node, reply: Reply, round_trip_ms: int) -> None:
@@ -103,7 +108,7 @@ class WitnessChoice:
         if node.key < 0:  # questions are never forwarded
             self._nodes.learn_member(node, reply.member_id)
         self._surveyed[node] = _Surveyed(round_trip_ms, reply.member_id, (reply.leader, reply.term))
-        self._unanswered.discard(node)
+        self._unanswered.pop(node, None)
         self._chosen_for = None
 
     def on_refusal(self, node: Node, reply: Reply, now_ms: int) -> None:

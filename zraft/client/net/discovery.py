@@ -19,6 +19,7 @@ from zraft.client.engine.core import ANY_CLUSTER
 from zraft.client.engine.nodes import Member
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable, ZraftError
 from zraft.topology.addresses import KNOWN_FILE
+from zraft.topology.advice import Advisor
 from zraft.topology.hostnames import NAMES_FILE
 from zraft.topology.keys import KeyPair
 from zraft.topology.paths import (
@@ -47,6 +48,11 @@ class DiscoveredCluster(NamedTuple):
     file: ClusterFile | None = None
     is_exempt: bool = False  # from the faults of calls, like a gateway, which has its own
     has_home: bool = False  # the first member gets the requests; see `zraft.client.engine.home`
+
+    def complete_advice(self, error: ZraftError) -> None:
+        """Make the commands that an error advises act on this cluster, if it has a name."""
+        if self.directory is not None:
+            Advisor.of(self.directory).complete_error(error)
 
 
 class Discovery:

@@ -11,6 +11,9 @@ IMMEDIATE is off, unlike on the sockets between nodes: with it, libzmq drops wha
 was not read yet when a connection ends (measured), and acknowledged writes would look unknown. What
 it guards against cannot happen here, since nothing is sent before the handshake and nothing is kept
 after a loss.
+
+A node that stays silent gets a *spare* connection, which becomes the current one after its
+handshake. The *former* one is still read until the requests that were sent on it have ended.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ import struct
 import warnings
 import weakref
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import count
 
@@ -30,7 +33,7 @@ import zmq
 from zraft import clock
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.home import HomeCore
-from zraft.client.engine.pending import State
+from zraft.client.engine.pending import Pending, State
 from zraft.client.net.descriptors import check_descriptors
 from zraft.client.net.discovery import DiscoveredCluster, Discovery
 from zraft.client.net.threads import Process
@@ -48,6 +51,7 @@ __all__ = ["FRAMES_PER_TURN", "Connection", "Process", "Sockets", "check_descrip
 
 MEMBERS_MS = 1000  # between two membership checks, while no connection is lost
 HANG_UP_MS = 1000  # well below the timeout of a handshake
+MAX_FORMER = 4  # connections to one node
 FRAMES_PER_TURN = 64  # of one node
 _NOBLOCK = int(zmq.NOBLOCK)
 _FAILURES = (
@@ -155,7 +159,12 @@ class Sockets:
         rng = random.Random(os.urandom(16))
         kind = HomeCore if found.has_home else ClientCore
         self.core = kind(found.members, rng=rng, cluster=found.cluster_id)
+        self.core.complete_advice = found.complete_advice
         self.connections: dict[int, Connection] = {}
+        """The current connection to each node."""
+        self._spares: dict[int, Connection] = {}
+        self._former: dict[Connection, list[Pending]] = {}  # and the requests that were sent on it
+        self._open_connections: dict[Connection, None] = {}  # of all three kinds
         if found.keys is not None:
             self.core.watch_transfers(partial(_traffic_of, self.connections))
         self.discovery = Discovery(found)
@@ -167,7 +176,7 @@ class Sockets:
         # A context that is collected before its sockets waits for them forever. What `finalize`
         # holds is not collected before it has run, whatever order the collector picks.
         self._finalizer = weakref.finalize(
-            self, _close_dropped, Process.current, self._context, self.connections
+            self, _close_dropped, Process.current, self._context, self._open_connections
         )
         self._finalizer.atexit = False  # pyzmq releases everything at exit
 
@@ -186,6 +195,7 @@ class Sockets:
         if now_ms >= self._members_due_ms:
             self._members_due_ms = now_ms + MEMBERS_MS
             self._update_members()
+            self._close_unused_former()
         for key, requests in core.outgoing(now_ms):
             frame, connection = encode_requests(core.cluster, requests), self.connections[key]
             used.append(connection)
@@ -196,6 +206,8 @@ class Sockets:
         for key in core.take_connects():
             self._open(key, now_ms)
             used = [connection for connection in used if self.is_open(connection)]
+        for key in core.take_replacements():
+            self._open_spare(key)
         return used
 
     def look_for(self, name: str) -> None:
@@ -213,7 +225,7 @@ class Sockets:
 
     def is_open(self, connection: Connection) -> bool:
         """Return whether a connection is still in use."""
-        return self.connections.get(connection.key) is connection
+        return connection in self._open_connections
 
     def receive(self, connection: Connection, most: int | None) -> bool:
         """Read up to `most` frames; None: all there are. Return whether more may wait."""
@@ -248,13 +260,49 @@ class Sockets:
             if event == zmq.EVENT_CONNECTED:
                 connection.tcp_descriptor = value
             elif event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-                self.core.on_connected(connection.key, clock.now_ms())
+                self._on_handshake(connection)
             elif event != zmq.EVENT_MONITOR_STOPPED:
-                self.receive(connection, None)  # it had arrived before the connection ended
-                self._close_connection(connection.key)
-                self._members_due_ms = 0  # the membership may have changed
-                self._count_hang_up(connection, event)
-                self.core.on_disconnected(connection.key, clock.now_ms(), _PROBLEMS.get(event, ""))
+                self._on_lost(connection, event)
+
+    def _on_handshake(self, connection: Connection) -> None:
+        key = connection.key
+        if self.connections.get(key) is connection:
+            self.core.on_connected(key, clock.now_ms())
+        elif not self.core.nodes[key].silent:  # the current connection has answered after all
+            self._close(connection)
+        else:
+            former = self.connections[key]
+            self._former[former] = self.core.on_replaced(key, clock.now_ms())
+            self.connections[key] = self._spares.pop(key)
+            self._limit_former(key)
+
+    def _on_lost(self, connection: Connection, event: int) -> None:
+        key = connection.key
+        if self.connections.get(key) is not connection:
+            self.receive(connection, None)
+            self._close(connection)  # its plain writes stay undecided until their deadlines
+            return
+        for same_node in self._connections_to(key):
+            self.receive(same_node, None)  # it had arrived before the connection ended
+        self._close_connection(key)
+        self._members_due_ms = 0  # the membership may have changed
+        self._count_hang_up(connection, event)
+        self.core.on_disconnected(key, clock.now_ms(), _PROBLEMS.get(event, ""))
+
+    def _close_unused_former(self) -> None:
+        for connection, requests in [*self._former.items()]:
+            if all(request.done for request in requests):
+                self._close(connection)
+
+    def _limit_former(self, key: int) -> None:
+        """Close the former connection whose loss leaves the fewest outcomes unknown, if needed."""
+        undecided = {
+            connection: sum(not (request.done or request.repeatable) for request in requests)
+            for connection, requests in reversed(self._former.items())
+            if connection.key == key
+        }
+        if len(undecided) > MAX_FORMER:
+            self._close(min(undecided, key=undecided.__getitem__))
 
     def _count_hang_up(self, connection: Connection, event: int) -> None:
         """Note whether a node ended a CURVE handshake. One that timed out has the same event."""
@@ -265,8 +313,7 @@ class Sockets:
 
     def repair(self) -> None:
         """Restart with new connections, after an exception has interrupted a step."""
-        for key in list(self.connections):
-            self._close_connection(key)
+        self._close_all()
         self._members_due_ms = 0
         self.core.restart(clock.now_ms())
 
@@ -275,35 +322,61 @@ class Sockets:
         self._finalizer.detach()
         self.core.end_all()
         self.discovery.close()
-        for key in list(self.connections):
-            self._close_connection(key)
+        self._close_all()
         self._context.destroy(linger=0)  # also closes a socket that an interrupt left untracked
 
     def _open(self, key: int, now_ms: int) -> None:
         self._close_connection(key)
+        try:
+            is_member = self._connect(key, self.connections)
+        except (OSError, zmq.ZMQError) as error:  # usually: this process is out of descriptors
+            self.core.on_disconnected(key, now_ms, f"was not tried ({error.strerror})")
+        else:
+            if not is_member:
+                self.core.on_disconnected(key, now_ms, "was removed from the cluster")
+
+    def _open_spare(self, key: int) -> None:
+        if key in self._spares:
+            self._close(self._spares[key])
+        with suppress(OSError, zmq.ZMQError):  # the core asks again while the node is silent
+            self._connect(key, self._spares)
+
+    def _connect(self, key: int, table: dict[int, Connection]) -> bool:
+        """Start a connection and put it into a table; return False if the node is no member."""
         self.discovery.renew_addresses()
         found = self._found
         endpoint = next((one.endpoint for one in found.members if one.key == key), None)
         if endpoint is None:
-            self.core.on_disconnected(key, now_ms, "was removed from the cluster")
-            return
-        try:
-            with interrupt_later():
-                check_descriptors()
-                self.connections[key] = Connection(
-                    self._context, key, endpoint, found.keys, is_exempt=found.is_exempt
-                )
-        except (OSError, zmq.ZMQError) as error:  # usually: this process is out of descriptors
-            self.core.on_disconnected(key, now_ms, f"was not tried ({error.strerror})")
-        else:
-            self._watch(self.connections[key])
+            return False
+        with interrupt_later():
+            check_descriptors()
+            table[key] = connection = Connection(
+                self._context, key, endpoint, found.keys, is_exempt=found.is_exempt
+            )
+            self._open_connections[connection] = None
+        self._watch(connection)
+        return True
+
+    def _connections_to(self, key: int) -> list[Connection]:
+        return [connection for connection in self._open_connections if connection.key == key]
 
     def _close_connection(self, key: int) -> None:
-        connection = self.connections.get(key)
-        if connection is not None:
-            self._unwatch(connection)
-            connection.close()
-            del self.connections[key]
+        """Close the current connection to a node, and with it the spare and the former ones."""
+        for connection in self._connections_to(key):
+            self._close(connection)
+
+    def _close_all(self) -> None:
+        for connection in [*self._open_connections]:
+            self._close(connection)
+
+    def _close(self, connection: Connection) -> None:
+        self._unwatch(connection)
+        connection.close()
+        for table in self.connections, self._spares:
+            if table.get(connection.key) is connection:
+                del table[connection.key]
+        self._former.pop(connection, None)
+        del self._open_connections[connection]  # last, so that `repair` finds what is left
 
 
 def _traffic_of(connections: dict[int, Connection], key: int) -> Traffic | None:
@@ -315,13 +388,13 @@ def _traffic_of(connections: dict[int, Connection], key: int) -> Traffic | None:
 
 
 def _close_dropped(
-    process: object, context: zmq.Context[zmq.Socket[bytes]], connections: dict[int, Connection]
+    process: object, context: zmq.Context[zmq.Socket[bytes]], connections: dict[Connection, None]
 ) -> None:
     """Do what `close` does, for a client that was dropped; not in a fork of its process."""
     if process is not Process.current:
         Process.inherited.append((context, connections))
         return
-    for connection in connections.values():
+    for connection in connections:
         connection.close()
     context.term()
     warnings.warn("a zraft client was not closed", ResourceWarning, stacklevel=2)

@@ -71,7 +71,12 @@ def _watching(
     @stoppable
     def values(query: bytes) -> Iterator[Any]:
         for result in follow_query(client, query, kind, **options):
-            yield decode_result(kind, method, result)
+            try:
+                value = decode_result(kind, method, result)
+            except Unsupported as error:
+                client._found.complete_advice(error)
+                raise
+            yield value
 
     @wraps(method.function)
     def watch(*args: object, **kwargs: object) -> Iterator[Any]:

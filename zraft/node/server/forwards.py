@@ -2,6 +2,9 @@
 
 Each request gets a serial number as its id, which the leader's reply echoes. A leader usually
 answers the requests of a run in order, and their replies are then passed on together.
+
+A leader that is heard in Raft, but answers no forwarded request, may be behind a connection that a
+load balancer has forgotten. So that connection is replaced. Its replies still count if they come.
 """
 
 from __future__ import annotations
@@ -10,10 +13,14 @@ from collections.abc import Iterator
 from itertools import count, repeat
 from operator import attrgetter, eq
 
-from zraft.core.model import MemberId
+from zraft.core.model import NOBODY, MemberId
 from zraft.node.server.ports import ForwardPort
 from zraft.node.server.tickets import FORWARDED, ID, Deadlines, Ticket
 from zraft.protocol.client import Code, Reply, Request, forwarded_requests, with_request_ids
+
+SILENCE_MS = 2000
+"""How long a leader may leave all requests unanswered. This doubles until it answers one."""
+MAX_SILENCE_MS = 16_000
 
 _ID_AND_CODE = attrgetter("request_id", "code")
 
@@ -26,6 +33,10 @@ class Forwards:
         self._deadlines = deadlines
         self._tickets: dict[int, Ticket] = {}
         self._next_id = 1
+        self.awaited: MemberId = NOBODY
+        """The leader that has not answered since it was last sent a request."""
+        self._awaited_since_ms = 0
+        self._silence_ms = SILENCE_MS
 
     def __len__(self) -> int:
         return len(self._tickets)
@@ -42,11 +53,30 @@ class Forwards:
             requests += forwarded_requests(ticket.requests, self._next_id + len(requests), left_ms)
         if not self._port.forward(leader, requests):
             return False
+        if leader != self.awaited:
+            self.awaited = leader
+            self._awaited_since_ms = now_ms
         for ticket in tickets:
             ticket.state, ticket.forward_id, ticket.leader = FORWARDED, self._next_id, leader
             self._next_id += len(ticket.requests)
             self._tickets.update(zip(range(ticket.forward_id, self._next_id), repeat(ticket)))
         return True
+
+    def on_heard(self, leader: MemberId) -> None:
+        """Record that the connection to a leader has carried a reply, or has ended."""
+        if leader == self.awaited:
+            self.awaited = NOBODY
+            self._silence_ms = SILENCE_MS
+
+    def check_silence(self, leader: MemberId, now_ms: int, patience_ms: int) -> None:
+        """Replace the connection to the present leader if it has been silent for too long."""
+        silence_ms = now_ms - self._awaited_since_ms
+        if leader != self.awaited or silence_ms < max(self._silence_ms, patience_ms):
+            return
+        deadlines = (ticket.deadline_ms for ticket in self if ticket.leader == leader)
+        self._port.reconnect(leader, max(deadlines, default=now_ms))
+        self.awaited = NOBODY
+        self._silence_ms = min(2 * self._silence_ms, MAX_SILENCE_MS)
 
     def match(self, replies: list[Reply]) -> Iterator[tuple[Ticket, list[Reply]]]:
         """Yield each ticket that is answered, with its replies; several replies are all OK."""

@@ -30,6 +30,10 @@ class ForwardPort(Protocol):
         """Send without waiting; False means that nothing was sent."""
         ...
 
+    def reconnect(self, leader: MemberId, keep_until_ms: int) -> None:
+        """Forward on a new connection from now on, and read the old one until the given time."""
+        ...
+
 
 class KeyedClient(bytes):
     """The identity of a client, with the access key of its connection.

@@ -336,6 +336,7 @@ class RequestRouter:
 
         Requests that reached a node that no longer leads go to the next leader, once it is known.
         """
+        self._forwarded.on_heard(leader)
         again: list[Ticket] = []
         for ticket, answers in self._forwarded.match(replies):
             code = answers[0].code
@@ -355,6 +356,7 @@ class RequestRouter:
 
     def on_forward_lost(self, leader: MemberId, *, now_ms: int) -> None:
         """Handle a lost connection to a leader: retry reads; writes may have been applied."""
+        self._forwarded.on_heard(leader)
         lost = [ticket for ticket in self._forwarded if ticket.leader == leader]
         again: list[Ticket] = []
         for ticket in lost:
@@ -377,6 +379,9 @@ class RequestRouter:
                 self.outcomes.expire(ticket, "the deadline passed")
         if self.watching and self.watching.take_confirmation(now_ms):
             self.reading.confirm(now_ms)
+        if self._forwarded.awaited:
+            st = self._raft.state
+            self._forwarded.check_silence(st.leader_id, now_ms, st.election_min_ms)
         while self._parked and self._park_ends_ms() <= now_ms:
             ticket = next(iter(self._parked))
             self.outcomes.refuse(ticket, Code.UNAVAILABLE, "this node reached no leader")

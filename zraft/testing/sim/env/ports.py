@@ -124,6 +124,9 @@ class SimClients:
         self.forwarded: list[ForwardBatch] = []
         self._replies: dict[bytes, list[Reply]] = {}
 
+    def reconnect(self, leader: MemberId, keep_until_ms: int) -> None:
+        """Do nothing: forwarded requests share the fate of their link."""
+
     def receive(self) -> list[RequestBatch]:
         """Take out the frames of clients."""
         if not self.requests:
