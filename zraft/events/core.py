@@ -218,6 +218,27 @@ CORE_EVENTS: dict[str, EventSpec] = {
         "the state of this node differs from that of {peer} from index {index} on (exact: {exact})",
         "This replica found the first entry after which its digest differs, and stops (exit 70).",
     ),
+    "replay.unchecked": _log(
+        "warning",
+        "first last",
+        "entries {first} to {last} ran with changed code, and no record has their earlier results",
+        "The node's build has changed since it stored these entries, and neither its own record nor"
+        " a peer has a digest for them. That happens if they were never applied, after a power cut"
+        " of all hosts, or if the leader that answered them is down.",
+    ),
+    "record.failed": _log(
+        "warning",
+        "error why",
+        "{error}: {why}",
+        "The node could not record what its commands computed, and tries again. Until then, its"
+        " next start can check the newest results only against its peers.",
+    ),
+    "record.damaged": _log(
+        "warning",
+        "path",
+        "{path} is damaged or another member's, and is made anew",
+        "This start checks the results of its replay only against its peers.",
+    ),
     "apply.failed": _log(
         "warning",
         "index error",

@@ -4,15 +4,19 @@ That may take minutes, and a peer waits a second at most (docs/adr/0024). Withou
 on restored disks would elect a leader although this one knows better. The marks need no log: they
 are facts about the others, in a file of their own.
 
+A node with a user's code also names its record, so that no majority that replays with other code
+can outvote it meanwhile (`zraft.node.server.settling`).
+
 The node takes no part in Raft yet, so it drops those messages, which their senders repeat.
 """
 
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 
 from zraft import clock
-from zraft.core.messages import MarksAndStarts, Watermark, Watermarks
+from zraft.core.messages import DigestReport, MarksAndStarts, Watermark, Watermarks
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, OutdatedDataError
 from zraft.node.server.rollbacks import ASK_MS
@@ -28,6 +32,8 @@ class EarlyAnswers:
 
     def __init__(self, peers: PeerSockets, gate: ZapHandler | None, marks: list[Watermark]) -> None:
         """`marks` are those of the other members."""
+        self.answer_report: Callable[[DigestReport], DigestReport] | None = None
+        """With a user's code: returns the answer to a peer's report."""
         self._peers = peers
         self._gate = gate
         self._marks = MarksAndStarts(marks, [])
@@ -53,6 +59,9 @@ class EarlyAnswers:
         self._peers.send(
             [Watermarks(m.dst, m.src, 0, 0, m.nonce, self._marks) for m in questions.values()]
         )
+        if self.answer_report is not None:
+            reports = {m.src: m for m in messages if type(m) is DigestReport and m.asks}
+            self._peers.send([*map(self.answer_report, reports.values())])
 
     def finish(self, observer: PeerObserver) -> None:
         """Hand the socket to the running node, with what peers announce only once.

@@ -112,6 +112,7 @@ from zraft.transport.reports import InvalidFrameCounter
 
 if TYPE_CHECKING:
     from zraft.node.intercepting import InterceptedClients
+    from zraft.node.server.settling.settler import UsersCode
     from zraft.storage.state_directories import StateDirectories
 
 LINGER_MS = 100  # how long the last replies may take to leave
@@ -209,6 +210,7 @@ class NodeProcess:
             self._node_faults.inherit(os.environ)
         self._files = self._node_faults.files
         self.incarnation = next_incarnation(directory, files=self._files)
+        self._users_code: UsersCode | None = None
         self._tokens: TokenLedger | None = None
         if plan.keys is not None:
             cluster_id = plan.cluster.cluster_id
@@ -276,6 +278,9 @@ class NodeProcess:
         side = self._connect()
         marks = WatermarkFile(self.directory, files=self._files).load()
         early = EarlyAnswers(side.peers, side.gate, [m for m in marks if m.member != self.plan.me])
+        self._users_code = self._open_record()
+        if self._users_code is not None:
+            early.answer_report = self._users_code.answer_while_loading
 
         def on_step() -> None:
             early.on_step()
@@ -293,6 +298,16 @@ class NodeProcess:
         self._progress.clear()
         self._announce()
         return loop, durable.marker
+
+    def _open_record(self) -> UsersCode | None:
+        if self.plan.build is None:  # the store alone starts faster without these modules
+            return None
+        from zraft.node.server.settling.settler import UsersCode
+        from zraft.storage.settled import RecordFile
+
+        file = RecordFile(self.directory, self._member.identity, files=self._files)
+        self._stack.callback(file.close)
+        return UsersCode(self.plan.build, file, self.incarnation, self._book.name_of)
 
     def fail(self, error: Exception) -> None:
         """Record why this process ends, as far as the disk allows, and close.
@@ -643,6 +658,7 @@ class NodeProcess:
             usage=clock.thread_usage,
             reader=durable.storage,
             directories=self._state_directories(),
+            users_code=self._users_code,
         )
         self._stack.callback(server.replica.close)
         server.routing.trace = RequestTrace(telemetry, self.plan.name_of, clock.now_ms)

@@ -15,6 +15,8 @@ These rules make the files safe without a sync for each write:
 5. During a replay, the files are ahead of the rest of the state, and nothing may read them.
 6. After a failure of the files, nothing calls the machine again: a second sync could succeed
    although the first has lost pages.
+7. The node commits only settled entries (`zraft.node.server.settling`). Otherwise wrong rows would
+   be stored, their notes would vouch for them, and undoing an edit would no longer help.
 """
 
 from __future__ import annotations
@@ -82,6 +84,8 @@ class DurableRunner:
         """The last entry that the files have."""
         self.group: list[Record] = []
         """The entries since the last commit."""
+        self.has_open_migration = False
+        """Whether the group is a migration, which must be committed before the next entry."""
         self.noted_bytes = 0
         """The size of the notes that were written since the owner reset this."""
         self.with_files = True
@@ -164,7 +168,8 @@ class DurableRunner:
     @property
     def is_group_full(self) -> bool:
         """Whether to commit now."""
-        return len(self.group) >= GROUP_ENTRIES or self._group_bytes >= GROUP_BYTES
+        is_large = len(self.group) >= GROUP_ENTRIES or self._group_bytes >= GROUP_BYTES
+        return is_large or self.has_open_migration
 
     def commit(self) -> None:
         """Store the open group, if there is one."""
@@ -175,9 +180,19 @@ class DurableRunner:
         with self._using_files(is_change=True):
             self._durable.commit(index, note)
         self.stored_index, self.group, self._group_bytes = index, [], 0
+        self.has_open_migration = False
         self._note_sizes.append((index, len(note)))
         self.noted_bytes += len(note)
         crashpoints.reach("state.committed")
+
+    def drop_group(self) -> None:
+        """Undo the open group, if there is one. A restore must follow."""
+        if self.group:
+            with self._using_files(is_change=True):
+                self.close()
+                self._open(self.directory)
+            self.group, self._group_bytes = [], 0
+            self.has_open_migration = False
 
     def _sync(self) -> Steps[None]:
         self.commit()

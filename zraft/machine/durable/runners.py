@@ -51,6 +51,21 @@ class DurableRunners:
         """Whether all files are at the replica's applied index, and so may be read."""
         return not self.is_restoring and not any(runner.is_replaying for runner in self)
 
+    @property
+    def has_open_groups(self) -> bool:
+        """Whether any entry has reached a machine since its last commit."""
+        return any(runner.group for runner in self)
+
+    @property
+    def has_open_migration(self) -> bool:
+        """Whether a migration is not committed yet. No command may join its group."""
+        return any(runner.has_open_migration for runner in self)
+
+    def commit(self) -> None:
+        """Store all open groups."""
+        for runner in self:
+            runner.commit()
+
     def commit_full_groups(self) -> int:
         """Call this after applying entries. It returns the bytes of notes since its last call."""
         noted_bytes = 0

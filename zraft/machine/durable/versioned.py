@@ -92,7 +92,7 @@ class VersionedRunner(DurableRunner):
         if ok:
             self._class.raise_version(version, ctx)
         self._record(ctx, ok, b"")
-        self.commit()
+        self.has_open_migration = True  # the node commits it as soon as it is settled
 
     def _version_in_force(self) -> ClassVersion:
         return self.logged

@@ -157,6 +157,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         strangers=[] if sources.gate is None else sources.gate.strangers(now_ms),
         has_digest=server.replica.has_digest,
         settings=sources.settings,
+        build="" if server.settler is None else f"{server.settler.build.fingerprint:014x}",
+        settled_index=server.settled_index,
         hold=_hold_status(server, now_ms),
     )
 

@@ -29,6 +29,7 @@ The real event loop and the simulator both run this package, and inject all I/O.
     levels               raises the cluster's level once every member supports it
     holds                holds the commands of the user's code during a deploy
     cuts                 cuts the log, so that new code runs no old command
+    settling/            keeps a change of the user's code from changing what a command did
     digests              detects replicas whose state has diverged
     rollbacks            stops this node if it has lost data, and refuses others that have
     watermarks           how far each other member is known to have got

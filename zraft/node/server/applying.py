@@ -2,6 +2,7 @@
 
 The replica takes the entries run by run (`Replica.start`). A run never passes the entry after which
 a snapshot is due, and none starts while an outrun snapshot has to advance first.
+With a user's code, entries may have to wait until earlier ones are settled (`Settler.admit`).
 While a crash point is armed, each entry is a run of its own.
 """
 
@@ -10,6 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable
 from itertools import accumulate
+from typing import TYPE_CHECKING
 
 from zraft.core.model import Entries
 from zraft.core.raft import Raft
@@ -18,6 +20,9 @@ from zraft.machine.replica import ApplyBatch, Replica
 from zraft.node.server.outcomes import Outcomes
 from zraft.node.server.snapshots import Snapshotter
 from zraft.protocol.entries import Entry, decode_each
+
+if TYPE_CHECKING:
+    from zraft.node.server.settling.settler import Settler
 
 MAX_RUN_ENTRIES = 256  # decoded at once; what a time slice leaves of them is decoded again
 MAX_RUN_BYTES = 256 << 10  # the same, plus one entry
@@ -33,7 +38,9 @@ class Applier:
         outcomes: Outcomes,
         snapshots: Snapshotter,
         clock_ns: Callable[[], int],
+        settler: Settler | None = None,
     ) -> None:
+        self._settler = settler
         self._raft = raft
         self._replica = replica
         self._outcomes = outcomes
@@ -41,6 +48,8 @@ class Applier:
         self._clock_ns = clock_ns
         self.batch: ApplyBatch | None = None
         """What is left to apply, if anything."""
+        self.is_paused = False
+        """Whether `batch` waits until the entries before it are settled."""
 
     def take(self, committed: Entries) -> None:
         """Accept the next entries. The core hands them out once the last ones are applied."""
@@ -50,6 +59,7 @@ class Applier:
     def drop(self) -> None:
         """Forget the entries that are left, because a snapshot covers them."""
         self.batch = None
+        self.is_paused = False
 
     def apply_until(self, slice_ends_ns: int) -> None:
         """Apply entries until the time slice is used up; reply to their requests."""
@@ -59,12 +69,20 @@ class Applier:
             return
         (first_index, _, payloads), position = batch.entries, batch.position
         entries: list[Entry] = []
-        is_mid_entry = replica.is_mid_entry
+        is_mid_entry, settler = replica.is_mid_entry, self._settler
+        if settler is not None:
+            self.is_paused = False
+            settler.begin_slice()
         while True:
             if is_mid_entry:
                 outcome, is_mid_entry = replica.resume(), False
             else:
                 entries = entries or self._decode_next(payloads, position)
+                if settler is not None and settler.is_checking:
+                    del entries[settler.admit(entries) :]
+                    if not entries:
+                        self.is_paused = True
+                        break
                 outcome = replica.start(first_index + position, entries, clock_ns, slice_ends_ns)
             while outcome is None and clock_ns() < slice_ends_ns:
                 outcome = replica.resume()
@@ -85,6 +103,9 @@ class Applier:
         applied_index = replica.applied.index
         self._raft.on_applied(applied_index)
         self._outcomes.on_applied(applied_index)
+        if settler is not None:
+            settler.end_slice(self._raft.state.now_ms)
+            self.is_paused = self.is_paused and not settler.is_settled()
         crashpoints.reach("apply.slice-done")
 
     def _decode_next(self, payloads: list[bytes], position: int) -> list[Entry]:

@@ -72,7 +72,12 @@ class Checkpointer(Snapshotter):
 
     def next_deadline_ms(self) -> int:
         """Return when `work` has something to do."""
+        if not self.is_settled():
+            return self.sending.next_deadline_ms()
         return min(self._commit_ms, super().next_deadline_ms())
+
+    def _can_step(self) -> bool:
+        return self.is_settled()  # a step may commit the open groups
 
     def _min_log_bytes(self) -> int:
         return max(1, super()._min_log_bytes() // (1 if self._full else FREQUENCY))
@@ -85,17 +90,33 @@ class Checkpointer(Snapshotter):
 
     def on_entries(self, size_bytes: int) -> None:
         """Commit full groups. Their notes count like entries: a result may dwarf its command."""
-        super().on_entries(size_bytes + self._durables.commit_full_groups())
+        if self.is_settled():
+            super().on_entries(size_bytes + self._durables.commit_full_groups())
+        else:
+            super().on_entries(size_bytes)
+            self.owed_bytes = 0  # no snapshot can advance before more entries are applied
+
+    def on_settled(self, now_ms: int) -> None:
+        """Do the work that has waited for the state to be settled."""
+        self.on_entries(0)
+        super().on_settled(now_ms)
+        self.work(now_ms)
+
+    def restore(self, meta: SnapshotMeta) -> None:
+        """Start to restore a received snapshot. Entries that are not settled must not be stored."""
+        super().restore(meta)
+        if not self.is_settled():
+            for runner in self._durables:
+                runner.drop_group()
 
     def work(self, now_ms: int) -> None:
         """Commit groups that have waited, and do one slice of a snapshot's work."""
         self._now_ms, applied_index = now_ms, self._replica.applied.index
         self.wants_entry = False
         self._durables.check_progress(applied_index)
-        if now_ms >= self._commit_ms:
-            for runner in self._durables:
-                runner.commit()
-        is_open = any(runner.group for runner in self._durables)
+        if now_ms >= self._commit_ms and self.is_settled():
+            self._durables.commit()
+        is_open = self._durables.has_open_groups
         self._commit_ms = min(self._commit_ms, now_ms + COMMIT_MS) if is_open else FAR_MS
         super().work(now_ms)
         if (full := self._full) is not None and not self.is_taking:
@@ -153,7 +174,7 @@ class Checkpointer(Snapshotter):
 
     def begin(self) -> int:
         """Freeze the current state, unless the files are at another index."""
-        if not self._durables.are_current:
+        if not self._durables.are_current or (self._taking is None and self._puts_off()):
             return self._replica.applied.index
         index = super().begin()
         self._wants_full &= self._is_requested

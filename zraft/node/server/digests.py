@@ -1,6 +1,6 @@
 """Divergence detection: replicas compare their state digests at every 1,024th index.
 
-Each node keeps the digest after each of its last few thousand entries. When it has applied a
+Each node keeps the digest after each of its last few thousand entries. When it has settled a
 multiple of the interval (a checkpoint), it reports that digest to its leader, and it reports the
 latest one to each new leader. The leader adds its own, and decides as soon as they differ:
 
@@ -31,7 +31,7 @@ sends what `flush` returns.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from zraft.core.messages import DigestPurpose, StateDigest
@@ -83,7 +83,7 @@ class DigestChecker:
         self._me = me
         self._report = report
         self._history = history
-        self._latest = 0  # the last checkpoint that was applied
+        self._latest = 0  # the last checkpoint that was settled
         self._last_report = (NOBODY, 0, 0)  # leader, term and checkpoint of the last report
         self._reports: dict[int, dict[MemberId, int]] = {}
         self._since_ms: dict[int, int] = {}  # when a difference at a checkpoint was first seen
@@ -96,6 +96,8 @@ class DigestChecker:
         self._outgoing: list[StateDigest] = []
         self.compared = 0
         """The number of checkpoints at which all nodes agreed."""
+        self.on_diverged: Callable[[], None] | None = None
+        """Called before this node stops because it has lost the vote."""
 
     # Messages from peers
 
@@ -143,15 +145,16 @@ class DigestChecker:
             return self._page_request.until_ms
         return min(self._since_ms.values()) + WAIT_MS if self._since_ms else FAR_MS
 
-    def flush(self, view: CoreView, *, now_ms: int) -> list[StateDigest]:
+    def flush(self, view: CoreView, *, settled_index: int, now_ms: int) -> list[StateDigest]:
         """Return what to send; compare the digests, if this node leads.
+
+        Only settled entries count. Otherwise a replay with other code could outvote a sound node.
 
         Raises:
             DivergedError: this node is a diverged leader, and its page did not arrive in time.
         """
-        last_index = self._history.last_index
-        if last_index >= self.next_index:
-            self._latest = last_index // self.interval * self.interval
+        if settled_index >= self.next_index:
+            self._latest = settled_index // self.interval * self.interval
             self.next_index = self._latest + self.interval
             self._changed = True
             self._history.trim()
@@ -196,10 +199,11 @@ class DigestChecker:
 
     def _compare(self, index: int, view: CoreView, now_ms: int) -> None:
         """Compare the digests at a checkpoint, which stays open until it is decided."""
+        if index > self._latest:
+            return
         mine = self._history.at(index)
         if mine is None:
-            if index <= self._latest:
-                self._drop_checkpoint(index)  # too long ago
+            self._drop_checkpoint(index)  # too long ago
             return
         configuration = view.configuration
         members = configuration.everybody
@@ -257,6 +261,8 @@ class DigestChecker:
 
     def _diverged(self, at: int, compared: int, *, exact: bool, peer: MemberId) -> DivergedError:
         self._report("digest.diverged", peer=peer, index=at, exact=exact, compared=compared)
+        if self.on_diverged is not None:
+            self.on_diverged()
         error = DivergedError(at, compared, exact=exact)
         # Not in the class: a user's command may raise it, so its own text is replicated bytes.
         error.try_ += (
@@ -273,7 +279,7 @@ def _groups(reports: dict[MemberId, int]) -> dict[int, list[MemberId]]:
 
 
 def compare_states(
-    watch: DigestChecker, raft: Raft, peers: Peers, *, applied_index: int, now_ms: int
+    watch: DigestChecker, raft: Raft, peers: Peers, *, settled_index: int, now_ms: int
 ) -> None:
     """Exchange and compare digests at the end of a turn. A diverged leader steps down.
 
@@ -281,10 +287,10 @@ def compare_states(
         DivergedError: this node's state differs from that of the others.
     """
     st = raft.state
-    if applied_index < watch.next_index and watch.idle_for == (st.leader_id, st.term):
+    if settled_index < watch.next_index and watch.idle_for == (st.leader_id, st.term):
         return  # as in most turns
     view = CoreView(st.term, st.leader_id, st.configurations.newest)
-    messages = watch.flush(view, now_ms=now_ms)
+    messages = watch.flush(view, settled_index=settled_index, now_ms=now_ms)
     if messages:
         peers.send(messages)
     if st.leadership is not None and watch.has_diverged:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from zraft.core.messages import (
     AppendEntriesResponse,
+    DigestReport,
     InstallSnapshotResponse,
     Message,
     Pace,
@@ -53,6 +54,7 @@ from zraft.transport.base import Bulk, PeerDown, Peers
 
 if TYPE_CHECKING:
     from zraft.machine.durable.directories import Directories
+    from zraft.node.server.settling.settler import Settler, UsersCode
 
 ELECTION_SLICES = 10
 """How much shorter time slices are during an election: each of its messages may wait for one."""
@@ -93,6 +95,7 @@ class Server:
         objects: Sequence[type] = (),
         reader: EntryReader | None = None,
         directories: Directories | None = None,
+        users_code: UsersCode | None = None,
     ) -> None:
         """Connect the parts.
 
@@ -100,7 +103,8 @@ class Server:
         chooses the store's first revision after a restore from a backup. Without a `guard`, this
         node trusts every disk, as releases before 0.6.0 do. Without `usage`, all time on `clock_ns`
         counts as processor time. `objects` live beside the store. A core with a window needs a
-        `reader`, and durable machines need `directories`.
+        `reader`, and durable machines need `directories`. Without `users_code`, each entry is
+        settled as soon as it is applied.
         """
         self.raft = raft
         self.storage = storage
@@ -115,6 +119,10 @@ class Server:
         self._steady = SteadyState(raft.state)
         self._campaign_waits = False
         self._commit_notifications: list[Message] = []
+        self.settler: Settler | None = None
+        if users_code is not None:
+            self.settler = users_code.make_settler(raft, self.replica, peers, replies, report)
+            replies = self.settler.replies
         self.digests = DigestChecker(
             raft.state.me, self.replica.history, report, interval=limits.digest_interval
         )
@@ -134,7 +142,7 @@ class Server:
             limits=limits.snapshots,
         )
         self._cutter = LogCutter(raft, self.replica, self.snapshots)
-        self.holds = Holder(raft, self.replica, self.levels, self._cutter, report, lambda _: 0)
+        self.holds = Holder(raft, self.replica, self.levels, self._cutter, report, self._build_of)
         self.routing = RequestRouter(
             raft=raft,
             replica=self.replica,
@@ -147,9 +155,24 @@ class Server:
             limits=limits,
             usage=usage,
         )
-        self._applier = Applier(raft, self.replica, self.routing.outcomes, self.snapshots, clock_ns)
+        self._applier = Applier(
+            raft, self.replica, self.routing.outcomes, self.snapshots, clock_ns, self.settler
+        )
         self._backlog = Backlog(raft, report)
         self._fetcher = Fetcher(raft, reader, self.snapshots, report)
+        if self.settler is not None:
+            self._start_settling(self.settler)
+
+    def _start_settling(self, settler: Settler) -> None:
+        self.snapshots.is_settled = settler.is_settled
+        self.snapshots.on_restored = settler.on_restored
+        self.digests.on_diverged = settler.on_diverged
+        settler.start()
+        if settler.has_new_build and self.replica.last_call_index:
+            self._cutter.cut_through(self.replica.last_call_index)
+
+    def _build_of(self, member: MemberId) -> int | None:
+        return 0 if self.settler is None else self.settler.build_of(member)
 
     # State
 
@@ -159,9 +182,14 @@ class Server:
         return self.replica.applied.index
 
     @property
+    def settled_index(self) -> int:
+        """The last index whose result this node may answer from (`zraft.node.server.settling`)."""
+        return self.replica.applied.index if self.settler is None else self.settler.settled_index
+
+    @property
     def drained(self) -> bool:
         """Whether every write is decided, so that stopping leaves no outcome unknown."""
-        return not self.routing.undecided
+        return not self.routing.undecided and self.snapshots.is_settled()
 
     @property
     def handing_over(self) -> bool:
@@ -182,12 +210,15 @@ class Server:
             self.pace.due_ms,
             self.digests.next_deadline_ms(),
             self.lessor.next_deadline_ms(),
+            FAR_MS if self.settler is None else self.settler.next_deadline_ms(),
             FAR_MS if self.guard is None else self.guard.next_deadline_ms(),
         )
 
     def note_if_steady(self) -> bool:
         """Return whether upkeep can wait; if so, `flush_quickly` works until that changes."""
-        return self._steady.begin(is_settled=self.levels.settled and not self.handing_over)
+        is_idle = self.settler is None or self.settler.is_idle
+        is_calm = is_idle and self.levels.settled and not self.handing_over
+        return self._steady.begin(is_settled=is_calm)
 
     def full_turn_due_ms(self, now_ms: int) -> int:
         """After `flush_quickly`, return when a full turn is due. No reply should wait for this."""
@@ -231,6 +262,10 @@ class Server:
         elif type(message) is InstallSnapshotResponse:
             self._steady.has_ended = True
             self.snapshots.sending.on_answer(message, now_ms)
+        elif type(message) is DigestReport:
+            self._steady.has_ended = True
+            if self.settler is not None:
+                self.settler.on_report(message, now_ms)
         elif self.snapshots.wants_messages:
             self.snapshots.on_message(message, now_ms)
 
@@ -305,6 +340,8 @@ class Server:
         self.raft.step_down(now_ms=now_ms, reason=Reason.STOP)
         self.flush(now_ms=now_ms)
         self.routing.end()
+        if self.settler is not None:
+            self.settler.on_stop()
 
     # Output
 
@@ -316,12 +353,19 @@ class Server:
         Raises:
             StorageError: a write failed, or a read of entries to apply. The node must stop.
             DivergedError: this node's state differs from that of the others.
+            ChangedResultError: its code computes other results than those that stand.
         """
         slice_ns = self._slice_ns // ELECTION_SLICES if self.raft.awaits_leader else self._slice_ns
         slice_ends_ns = self._clock_ns() + slice_ns
         self._steady.has_ended = True
         if self.snapshots.is_restoring:
             self.snapshots.restore_until(slice_ends_ns)
+        settler = self.settler
+        if settler is not None:
+            was_settled = settler.is_settled()
+            settler.begin_turn(now_ms)
+            if not was_settled and settler.is_settled():
+                self.snapshots.on_settled(now_ms)  # the next entries would put that off again
         self.routing.retry(now_ms)
         if not self.levels.settled:
             self.levels.maybe_raise(now_ms=now_ms)
@@ -336,8 +380,10 @@ class Server:
         if is_readable:
             self.routing.answer_reads(now_ms)
         compare_states(
-            self.digests, self.raft, self.peers, applied_index=self.applied_index, now_ms=now_ms
+            self.digests, self.raft, self.peers, settled_index=self.settled_index, now_ms=now_ms
         )
+        if settler is not None:
+            settler.end_turn(now_ms)
         has_proposed = self.holds.on_flush(now_ms)
         if now_ms >= self._cutter.due_ms:
             self._cutter.work(now_ms)
@@ -347,7 +393,8 @@ class Server:
         is_watched = is_readable and self.routing.outcomes.watches > 0
         more = is_watched and self.routing.answer_watches(now_ms, self._clock_ns)
         more |= has_proposed
-        return more or is_fetching or self._applier.batch is not None or self.snapshots.is_restoring
+        can_apply = self._applier.batch is not None and not self._applier.is_paused
+        return more or is_fetching or can_apply or self.snapshots.is_restoring
 
     def flush_quickly(self, *, now_ms: int) -> None:
         """Do only the part of `flush` that others wait for; see also `full_turn_due_ms`.
@@ -364,6 +411,8 @@ class Server:
             leads = self.raft.state.leadership is not None
             applies = leads or outcomes.watches > 0 or routing.waiting > 0
             self._process(now_ms, self._clock_ns() + self._slice_ns, applies=applies)
+            if self.settler is not None and not self.settler.is_idle:
+                self._steady.has_ended = True
             if applies and self._applier.batch is not None:
                 self._steady.has_ended = True
                 return
@@ -435,6 +484,8 @@ class Server:
 
     def _restore(self, snapshot: SnapshotMeta, slice_ends_ns: int) -> None:
         self._applier.drop()
+        if self.settler is not None:
+            self.settler.on_replaced()
         self.snapshots.restore(snapshot)
         self.snapshots.restore_until(slice_ends_ns)
         self.routing.outcomes.on_restored(snapshot.index)
@@ -451,3 +502,5 @@ class Server:
 
     def _report_apply_error(self, ctx: Ctx, error: BaseException) -> None:
         self._report("apply.failed", index=ctx.index, error=describe_error(error))
+        if self.settler is not None and isinstance(error, OSError):
+            self.settler.on_suspect(ctx.index)  # it may come from this node's disk

@@ -115,6 +115,7 @@ class Snapshotter:
         self._limits = limits
         self._taking: PendingSnapshot | None = None
         self._is_requested = False  # by an operator, and could not begin yet
+        self._is_put_off = False  # one was to begin, but the state was not settled
         self._restoring: Steps[None] | None = None
         self._restoring_index = 0
         self._due_ms = FAR_MS
@@ -125,6 +126,10 @@ class Snapshotter:
         self._retake_ms = 0
         self._abandoned: list[object] = []  # pieces of a snapshot that was not finished
         self._round = self._round_ms = 0  # the leader's last round, and when it arrived
+        self.is_settled: Callable[[], bool] = lambda: True
+        """Whether the state may go into a snapshot: see `zraft.node.server.settling`."""
+        self.on_restored: Callable[[], None] = lambda: None
+        """Called at the moment when a received snapshot has become the state."""
         self.request_ms = 0
         """When a client's request last reached this node."""
         self.wants_messages = False
@@ -152,7 +157,7 @@ class Snapshotter:
     @property
     def is_taking(self) -> bool:
         """Whether a snapshot is being written, or a requested one is about to begin."""
-        return self._taking is not None or self._is_requested
+        return self._taking is not None or self._is_requested or self._is_put_off
 
     @property
     def is_cutting(self) -> bool:
@@ -208,6 +213,9 @@ class Snapshotter:
     def _can_send(self, newest: SnapshotMeta) -> bool:
         return not self._store.lacks(newest.index)
 
+    def _can_step(self) -> bool:
+        return True
+
     def _retake(self) -> None:
         self.begin()
 
@@ -235,6 +243,11 @@ class Snapshotter:
         if taking is not None and not taking.was_outrun:
             taking.was_outrun = True
             self._report("snapshot.outrun", index=taking.meta.index)
+
+    def on_settled(self, now_ms: int) -> None:
+        """Do what has waited for the state to be settled."""
+        if self._is_put_off and not self._to_compact:
+            self.begin()
 
     def on_message(self, message: Message, now_ms: int) -> None:
         """Note whether a client of another node may be waiting for this one."""
@@ -305,6 +318,8 @@ class Snapshotter:
         ctx, raft = self._replica.applied, self._raft
         if self._taking is not None:
             return self._taking.meta.index
+        if self._puts_off():
+            return ctx.index
         if self._replica.is_mid_entry:
             self._log_bytes = max(self._log_bytes, self.limit_bytes)  # due right after the entry
             return ctx.index + 1
@@ -332,6 +347,13 @@ class Snapshotter:
         self._report("snapshot.begun", index=meta.index, snapshot_term=meta.term)
         crashpoints.reach("snapshot.begun")
         return meta.index
+
+    def _puts_off(self) -> bool:
+        """Return whether a snapshot has to wait for settled state. If so, it begins then."""
+        self._is_put_off = not self.is_settled()
+        if self._is_put_off and self._due_ms == FAR_MS:
+            self._due_ms = 0
+        return self._is_put_off
 
     def replace_entry(self, index: int, now_ms: int) -> None:
         """Cut the log through an applied entry, after a new snapshot if necessary."""
@@ -376,7 +398,7 @@ class Snapshotter:
             StorageError: compacting the log failed (exit 74).
         """
         is_time = now_ms >= self._due_ms or self.owed_bytes > 0
-        if is_time:
+        if is_time and self._can_step():
             self._due_ms = now_ms + EVERY_MS
             if self._restoring is None:
                 self._step(now_ms)
@@ -396,7 +418,7 @@ class Snapshotter:
             self._storage.compact(self._to_compact)
             self._to_compact = self.owed_bytes = 0
             crashpoints.reach("snapshot.log-cut")
-        elif self._taking is None and (self._is_requested or self._is_due()):
+        elif self._taking is None and (self.is_taking or self._is_due()):
             self.begin()  # it was requested, or became due, while the last one was written
         elif self._free_piece():
             return
@@ -502,7 +524,7 @@ class Snapshotter:
         crashpoints.reach("install.persisted")
         if self._taking is not None:
             self._abandon(self._taking)
-        self._is_requested = False  # the received one covers more
+        self._is_requested = self._is_put_off = False  # the received one covers more
         self._log_bytes = self._to_compact = self._due_ms = self.owed_bytes = 0
         self._restoring, self._restoring_index = self._install(meta), meta.index
 
@@ -524,6 +546,7 @@ class Snapshotter:
         old_pieces = yield from self._load(meta)
         self.limit_bytes = self._next_limit()
         self._raft.on_applied(meta.index)
+        self.on_restored()
         crashpoints.reach("install.restored")
         while old_pieces:
             yield

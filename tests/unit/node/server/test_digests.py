@@ -78,7 +78,7 @@ class Bench:
                 watch,
                 cast("Raft", raft),
                 cast("Peers", peers),
-                applied_index=applied_index,
+                settled_index=applied_index,
                 now_ms=self.now_ms,
             )
         except DivergedError as error:

@@ -1,0 +1,11 @@
+"""Keeps a change of the user's code from changing what a command did (docs/adr/0039).
+
+Only a node with a user's code imports this package.
+
+    settler    `Settler`: decides which applied entries are settled, and stops a node that differs
+    reports    exchanges builds and digests with the other members
+    evidence   what those digests say about this node's own
+    recorder   keeps the record on disk at the last settled command
+    replies    holds the replies that rest on unsettled state
+    refusals   the errors with which a node stops
+"""

@@ -1,0 +1,102 @@
+"""Keeps a node's record (`zraft.storage.settled`) at its last settled command.
+
+The record is written before the replies of a turn leave, which makes it survive the process. It is
+synced every few seconds, like the mark, so no write waits for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from zraft.core.state import RaftState
+from zraft.errors import StorageError
+from zraft.events.spec import EventReporter
+from zraft.machine.build import Build
+from zraft.storage.settled import NO_RECORD, Record, RecordFile
+
+SYNC_EVERY_MS = 5_000
+
+
+class Recorder:
+    """Decides when the record is written.
+
+    A failure does not stop the node: the record stays true, and only lags. The next write to the
+    log shows whether the disk is broken.
+    """
+
+    def __init__(
+        self, file: RecordFile, build: Build, st: RaftState, report: EventReporter
+    ) -> None:
+        """Take over what the file has, as far as it is about this log."""
+        self.record = file.record
+        """The newest record, even if writing it has failed."""
+        self.common_build = Build(file.build) if file.build else None
+        """The build that the members last had in common, if this member has recorded one."""
+        self._file = file
+        self._own_build = build
+        self._report = report
+        self._sync_ms = st.now_ms + SYNC_EVERY_MS
+        self._has_failed = False
+        if file.is_damaged:
+            report("record.damaged", path=str(file.path))
+        index, term, _ = self.record
+        if index > st.log.compacted.index and st.log.term(index) != term:
+            self.record = NO_RECORD  # a rescue has cut or replaced the log
+        self._replace()
+
+    def write(self, record: Record) -> None:
+        """Record a later entry."""
+        self.record = record
+        if not self._has_failed:
+            try:
+                self._file.write(record)
+            except StorageError as error:
+                self._fail(error)
+
+    def correct(self, record: Record) -> None:
+        """Replace a record that was wrong. Neither slot of the file may keep it."""
+        self.record = record
+        self._replace()
+
+    def adopt_build(self) -> None:
+        """Record that the members have this node's build in common."""
+        if self.common_build != self._own_build:
+            self.common_build = self._own_build
+            self._replace()
+
+    def maybe_sync(self, now_ms: int) -> None:
+        """Make the record durable, if that is due."""
+        if now_ms >= self._sync_ms:
+            self._sync_ms = now_ms + SYNC_EVERY_MS
+            self.sync()
+
+    def sync(self) -> None:
+        """Make the record durable now."""
+        if self._has_failed:
+            self._replace()
+        else:
+            with self._tolerating_failure():
+                self._file.sync()
+
+    def erase(self) -> None:
+        """Forget the record, because this node's state has turned out to be wrong."""
+        self.record = NO_RECORD
+        with self._tolerating_failure():
+            self._file.erase()
+
+    def _replace(self) -> None:
+        self._has_failed = False
+        with self._tolerating_failure():
+            self._file.replace(self.record, (self.common_build or self._own_build).parts)
+
+    @contextmanager
+    def _tolerating_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except StorageError as error:
+            self._fail(error)
+
+    def _fail(self, error: StorageError) -> None:
+        self._has_failed = True
+        self._report("record.failed", error=error.what, why=error.why)

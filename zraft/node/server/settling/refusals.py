@@ -1,0 +1,54 @@
+"""The errors with which a node stops if its code computes other results than those that stand."""
+
+from __future__ import annotations
+
+from zraft.errors import ChangedResultError
+from zraft.machine.build import Build
+
+_UNDO = "to go back, undo the change, then: zraft cluster up"
+_DEPLOY = "to keep the change, while a majority of the nodes runs: zraft cluster deploy"
+_ACCEPT = (
+    "if the old code is lost, this lets earlier results change: zraft cluster up --accept-replay"
+)
+_UNSEEN = (
+    "The code and its libraries seem unchanged. So a data file, an environment variable or an "
+    "import inside a method has changed, or a command reads a clock, draws random numbers or has "
+    "failed on this host alone"
+)
+
+
+def _entries(entries: range) -> str:
+    if len(entries) == 1:
+        return f"entry {entries[0]}"
+    return f"one of the entries {entries[0]} to {entries[-1]}"
+
+
+def against_record(entries: range, build: Build, earlier: Build | None) -> ChangedResultError:
+    """Return the error for a replay that differs from this node's own record."""
+    changes = "" if earlier is None else build.changes_since(earlier)
+    return ChangedResultError(
+        f"the installed code would change the result of {_entries(entries)}",
+        why="this node ran them before with another outcome, which clients may have seen. "
+        + (f"Since then, {changes}" if changes else _UNSEEN)
+        + ". No data was lost",
+        try_=(_UNDO, _DEPLOY, _ACCEPT),
+    )
+
+
+def against_peer(
+    entries: range, peer: str, build: Build, *, peers_build: Build | None, earlier: Build | None
+) -> ChangedResultError:
+    """Return the error for results that differ from those of another member."""
+    cause = _UNSEEN
+    if peers_build is not None and peers_build != build:
+        cause = f"Compared with {peer}, here {build.changes_since(peers_build)}"
+    elif earlier is not None and earlier != build:
+        cause = f"Since this node last ran, {build.changes_since(earlier)}"
+    return ChangedResultError(
+        f"the code on this node gives {_entries(entries)} another result than {peer} has",
+        why=f"{cause}. This node has answered nothing from that result, and no data was lost",
+        try_=(
+            f"to go back, install what {peer} runs, then: zraft cluster up",
+            _DEPLOY,
+        ),
+    )

@@ -1,0 +1,522 @@
+"""Decides which applied entries are *settled*. A node answers, records and snapshots no others.
+
+Normally an entry is settled once it is applied. A node *checks* digests instead while it starts,
+while the members' builds may differ, and after a command has failed for what may be a local cause.
+An entry that ran the user's code is then settled once this node's digest after it equals
+
+    1  its own record, or
+    2  a peer's settled digest, or
+    3  a majority's, provided that no member has settled further.
+
+So a replay never outvotes a live node. A node that starts first waits a second for all peers:
+their answers show how far they have settled, and that they know its build, and so check too. Below
+level 8 a peer may be unable to answer, so the third rule then needs no majority.
+
+While it checks, a node applies a slice of entries and waits until they are settled, unless a member
+has settled further. That costs a round trip, and gives snapshots and commits a moment at which all
+of the state is settled.
+
+A node whose digest differs stops with exit code 78:
+
+    from its own record     at once if its build has changed; otherwise as in the next row
+    from a settled digest   unless a peer confirms its own within a second
+    from other votes        after a second without a majority, unless it wins the tie-break
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import filterfalse
+from typing import NamedTuple, NoReturn
+
+from zraft.core.messages import DigestReport
+from zraft.core.model import NOBODY, EntryType, MemberId
+from zraft.core.quorum import holds_quorum
+from zraft.core.raft import Raft
+from zraft.core.state import FAR_MS
+from zraft.errors import DivergedError
+from zraft.events.spec import EventReporter
+from zraft.machine.build import Build
+from zraft.machine.levels import WITH_SETTLING
+from zraft.machine.replica import Replica
+from zraft.node.server.ports import ReplyPort
+from zraft.node.server.settling import refusals
+from zraft.node.server.settling.evidence import Evidence, winners
+from zraft.node.server.settling.recorder import Recorder
+from zraft.node.server.settling.replies import HeldReplies
+from zraft.node.server.settling.reports import WINDOW, Position, Reports, answer_while_loading
+from zraft.protocol.entries import Entry
+from zraft.storage.settled import Record, RecordFile
+from zraft.transport.base import Peers
+
+POLL_MS = 50  # between two questions to the peers, while this node waits for them
+IDLE_POLL_MS = 1_000  # the same, while it only lacks an answer, or checks without waiting
+PATIENCE_POLLS = 20  # a second. Waits are counted in polls, so that a stall does not use them up
+VOTE_MS = 500  # a member that waits repeats its vote, so an older one is that of a dead process
+
+
+class UsersCode(NamedTuple):
+    """What a node with a user's code needs in order to settle."""
+
+    build: Build
+    file: RecordFile
+    incarnation: int
+    name_of: Callable[[MemberId], str]
+
+    def answer_while_loading(self, question: DigestReport) -> DigestReport:
+        """Return the answer to a peer's report, before the node has a settler."""
+        return answer_while_loading(question, self.incarnation, self.build, self.file.record)
+
+    def make_settler(
+        self, raft: Raft, replica: Replica, peers: Peers, replies: ReplyPort, report: EventReporter
+    ) -> Settler:
+        """Return the node's settler. `Server` does not import it, so the store starts faster."""
+        return Settler(self, raft, replica, peers, replies, report)
+
+
+class Settler:
+    """Settles one node's entries. `Server` calls it around each turn's and each slice's work."""
+
+    def __init__(
+        self,
+        code: UsersCode,
+        raft: Raft,
+        replica: Replica,
+        peers: Peers,
+        replies: ReplyPort,
+        report: EventReporter,
+    ) -> None:
+        """Read the record. Call `start` once the replica has its snapshot."""
+        st = self._st = raft.state
+        self.build = code.build
+        self.replies = HeldReplies(replies, st)
+        """The port through which the node must send all replies."""
+        self.settled_index = 0
+        self.is_checking = False
+        self._raft = raft
+        self._replica = replica
+        self._peers = peers
+        self._report = report
+        self._name_of = code.name_of
+        self._recorder = Recorder(code.file, code.build, st, report)
+        self._reports = Reports(st, peers, replica.history, code.build, code.incarnation)
+        self._earlier_build = self._recorder.common_build
+        self._settled_digest = 0
+        self._limit_index = 0  # the last entry that may be applied while it checks
+        self._votes = False
+        self._is_starting = True
+        self._start_index = 0  # the start lasts until this entry is settled
+        self._logged_index = raft.last_id.index  # at the start
+        self._is_record_wrong = False
+        self._suspect_index = 0
+        self._replaced_index: int | None = None  # during a restore: what was unsettled before it
+        self._notes_vouch = _has_only_durable_code(replica)
+        self._configuration = st.configuration
+        self._members = st.peers
+        self._incarnations: list[int] = []
+        self._builds_may_differ = False
+        self._is_idle = False  # there is nothing to send, until a report or a member arrives
+        self._poll_ms = st.now_ms
+        self._waiting_polls = PATIENCE_POLLS  # that are left to wait for all peers
+        self._silent: set[MemberId] = set()  # not waited for again, until they report
+        self._disputed_polls = 0
+        self._blocked_polls = 0  # for which a migration has waited
+
+    def start(self) -> None:
+        """Begin at the snapshot, and replay the log as far as the record covers it."""
+        self.on_restored()
+        self._set_checking(is_checking=True)
+        if self._recorder.record.index > self.settled_index:
+            # This needs no quorum, so an edit is refused even if no other node is left to lead.
+            self._raft.on_applied_before(self._recorder.record.index)
+
+    # State
+
+    @property
+    def has_new_build(self) -> bool:
+        """Whether this process started with another build than the members last had in common."""
+        return self._earlier_build not in (None, self.build)
+
+    def build_of(self, member: MemberId) -> int | None:
+        """Return the fingerprint of the build of a member's newest process, if it is known."""
+        if member == self._st.me:
+            return self._reports.fingerprint
+        report = self._reports.current(member)
+        return None if report is None else report.build
+
+    def is_settled(self) -> bool:
+        """Return whether all of the present state is settled."""
+        return not (self.is_checking and self._unsettled_index())
+
+    def _unsettled_index(self) -> int:
+        """Return the last entry that ran the user's code, if it is not settled; otherwise 0."""
+        if self._replaced_index is not None:
+            return self._replaced_index
+        index, durables = self._replica.last_call_index, self._replica.durables
+        if index <= self.settled_index:
+            return 0
+        if self._notes_vouch and durables is not None and not durables.has_open_groups:
+            return 0  # a replay has taken the results from notes, and only settled ones are noted
+        return index
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether neither this node nor a peer checks digests, so that quick turns will do."""
+        return self._is_idle
+
+    def next_deadline_ms(self) -> int:
+        """Return when `end_turn` has a question to send."""
+        return self._poll_ms
+
+    # Input
+
+    def on_report(self, report: DigestReport, now_ms: int) -> None:
+        """Take a peer's report. The next `begin_turn` draws the conclusions."""
+        if self._is_starting and self._reports.current(report.src) is None:
+            self._start_index = max(self._start_index, report.claim_index)
+        self._reports.take(report, now_ms)
+        self._silent.discard(report.src)
+        self._review_builds()
+
+    def on_suspect(self, index: int) -> None:
+        """Check the result of the running entry, which may have failed on this host alone."""
+        if self._replica.level.number >= WITH_SETTLING and index > self._replica.applied.index:
+            self._suspect_index = self._limit_index = index
+            self._waiting_polls = PATIENCE_POLLS  # the peers may not be checking
+            self._set_checking(is_checking=True)
+
+    def on_replaced(self) -> None:
+        """Stop checking the present state, because a snapshot is about to replace it."""
+        self._replaced_index = self._unsettled_index()
+        self._votes = False
+
+    def on_restored(self) -> None:
+        """Continue from a snapshot. Only settled state goes into one."""
+        self.settled_index = self._limit_index = self._replica.applied.index
+        self._settled_digest = self._replica.running_digest
+        self._is_record_wrong = False
+        self._replaced_index = None
+        self.replies.drop()
+
+    def on_diverged(self) -> None:
+        """Erase the record of a node that has lost the vote, so that a restart can repair it."""
+        self._recorder.erase()
+
+    def on_stop(self) -> None:
+        """Make the record durable."""
+        self._recorder.sync()
+
+    # Around a slice of entries
+
+    def begin_slice(self) -> None:
+        """Call this before applying entries: they may have come from a peer that has restarted."""
+        members, incarnations = self._members, self._incarnations
+        has_same_members = self._configuration is self._st.configuration
+        if not has_same_members or incarnations != [*map(self._peers.incarnation, members)]:
+            self._review_builds()
+
+    def admit(self, entries: list[Entry]) -> int:
+        """While this node checks, return how many of the next entries it may apply now."""
+        applied_index, durables = self._replica.applied.index, self._replica.durables
+        if self.is_settled():
+            self._limit_index = max(self._limit_index, applied_index + WINDOW)
+        elif durables is not None and applied_index < self._limit_index:
+            needs_commit = entries[0].type == EntryType.LEVEL or durables.has_open_migration
+            if needs_commit and not self._commit_unsettled():
+                self._limit_index = applied_index
+        return max(0, self._limit_index - applied_index)
+
+    def _commit_unsettled(self) -> bool:
+        """Commit before or after a migration, if the entries can be checked only later.
+
+        A migration is a group of its own, so it waits until the group before it is settled, and
+        the next command waits for it in turn. But the members that have settled further may no
+        longer know their digests here. The rows are then stored unchecked. Nothing is answered from
+        them before a later digest is equal.
+        """
+        ahead = self._gather().claims_ahead
+        has_one_build = not self._is_changed and not self._builds_may_differ
+        if not ahead or not (has_one_build or self._blocked_polls >= PATIENCE_POLLS):
+            self._blocked_polls = self._blocked_polls or 1
+            return False
+        assert self._replica.durables is not None
+        self._notes_vouch = False
+        self._blocked_polls = 0
+        self._replica.durables.commit()
+        return True
+
+    def end_slice(self, now_ms: int) -> None:
+        """Settle and record what can be, before the replies leave; ChangedResultError."""
+        if self.is_checking:
+            self._check(now_ms)
+            return
+        replica = self._replica
+        self.settled_index, self._settled_digest = replica.applied.index, replica.running_digest
+        if replica.last_call_index > self._recorder.record.index:
+            record = Record(self.settled_index, replica.applied.term, self._settled_digest)
+            self._recorder.write(record)
+
+    # Around a full turn
+
+    def begin_turn(self, now_ms: int) -> None:
+        """Settle what the reports of this turn confirm.
+
+        Raises:
+            ChangedResultError: this node computes other results than those that stand.
+            DivergedError: its settled state differs from that of a majority.
+        """
+        self.begin_slice()
+        if self.is_checking:
+            self._check(now_ms)
+            self._raft.on_client(now_ms)  # replies wait for this node's vote: it must not lag
+
+    def end_turn(self, now_ms: int) -> None:
+        """Send the reports that are due, and count the time that this node has waited."""
+        self._recorder.maybe_sync(now_ms)
+        is_poll = now_ms >= self._poll_ms
+        if self._is_idle and not is_poll:
+            return
+        if is_poll:
+            self._count_poll()
+            self.replies.expire(now_ms)
+            self._reports.forget_strangers(self._members, now_ms)
+        position = self._position()
+        self._reports.send(position, self._members, votes=self._votes, asks=is_poll, now_ms=now_ms)
+        self._is_idle = not self.is_checking and not self._reports.is_wanted(now_ms)
+        next_ms = now_ms + self._poll_interval_ms()
+        self._poll_ms = min(FAR_MS, next_ms) if is_poll else min(self._poll_ms, next_ms)
+
+    def _poll_interval_ms(self) -> int:
+        if self.is_checking and (self._is_waiting() or not self.is_settled()):
+            return POLL_MS
+        lacks_answer = not all(map(self._reports.has_answered, self._members))
+        return IDLE_POLL_MS if self.is_checking or lacks_answer else FAR_MS
+
+    def _count_poll(self) -> None:
+        # A new member runs for a while before the cluster adds it, and only then do peers answer.
+        is_added = self._logged_index > 0 or self._st.leader_id != NOBODY
+        if self._waiting_polls and is_added:
+            self._waiting_polls -= 1
+            if not self._waiting_polls:
+                self._silent = set(filterfalse(self._has_joined_check, self._members))
+        self._disputed_polls += self._disputed_polls > 0
+        self._blocked_polls += self._blocked_polls > 0
+
+    def _position(self) -> Position:
+        record = self._recorder.record
+        claim = self.settled_index, self._settled_digest
+        if record.index > self.settled_index:
+            claim = record.index, record.digest
+        return Position(
+            self.is_checking,
+            self._is_changed,
+            self._reports.sees_other_build(self._members),
+            *claim,
+            self.settled_index,
+            self._replica.applied.index,
+        )
+
+    # When to check
+
+    @property
+    def _is_changed(self) -> bool:
+        """Whether this node's build is not known to be the one that all members have run."""
+        return self._recorder.common_build != self.build
+
+    def _review_builds(self) -> None:
+        self._configuration, self._members = self._st.configuration, self._st.peers
+        self._incarnations = [*map(self._peers.incarnation, self._members)]
+        self._builds_may_differ = self._reports.may_differ(self._members)
+        self._is_idle = False
+        if self._builds_may_differ:
+            self._set_checking(is_checking=True)
+
+    def _set_checking(self, *, is_checking: bool) -> None:
+        self.is_checking = is_checking
+        self.replies.unsettled_index = self._unsettled_index if is_checking else None
+        self._is_idle = False
+
+    def _maybe_end_check(self) -> None:
+        """Go back to settling entries as they are applied. All of the state must be settled."""
+        st, applied = self._st, self._replica.applied
+        if self._is_starting:
+            is_current = applied.term == st.term and st.leader_id != NOBODY
+            is_replayed = applied.index >= max(self._start_index, self._recorder.record.index)
+            if self._is_waiting() or not (is_current and is_replayed):
+                return
+            self._is_starting = False
+        self._waiting_polls = 0
+        if not self._reports.sees_other_build(self._members):
+            self._recorder.adopt_build()
+        if not self._builds_may_differ and applied.index >= self._suspect_index:
+            self._set_checking(is_checking=False)
+
+    def _is_waiting(self) -> bool:
+        """Return whether a peer may yet turn out to have settled further than this node."""
+        is_new_member = self._logged_index == 0
+        has_level = self._replica.level.number >= WITH_SETTLING
+        if not self._waiting_polls or not (has_level or is_new_member):
+            return False
+        return not all(map(self._has_joined_check, set(self._members) - self._silent))
+
+    def _has_joined_check(self, member: MemberId) -> bool:
+        """Return whether a member knows of this process, and settles nothing more by itself."""
+        if not self._reports.has_answered(member):
+            return False
+        report = self._reports.by_member[member].report
+        return report.is_checking or report.claim_index >= self._unsettled_index()
+
+    # Checking
+
+    def _check(self, now_ms: int) -> None:
+        if self._replaced_index is not None:
+            return
+        applied_index = self._replica.applied.index
+        self._check_record()
+        if self.is_settled():
+            self._settle(applied_index)
+        evidence = self._gather()
+        self._settle(evidence.confirmed_index)
+        objections = self._objections(evidence)
+        self._votes = not (objections or evidence.claims_ahead or self._is_waiting())
+        if self._votes and not self.is_settled():
+            self._settle_by_majority(evidence)
+        if self.is_settled():
+            self._settle(applied_index)
+            self._disputed_polls = self._blocked_polls = 0
+            if self._replica.durables is not None:
+                self._replica.durables.commit()  # the next entry would put it off again
+            self._maybe_end_check()
+        self._limit_index = min(evidence.claims_ahead.values(), default=applied_index)
+        if self.is_checking and not self.is_settled():
+            self._end_dispute(evidence, objections, now_ms)
+
+    def _check_record(self) -> None:
+        index, _, digest = self._recorder.record
+        own = self._replica.history.at(index) if index > self.settled_index else None
+        if own is None:
+            return
+        self._is_record_wrong = own != digest
+        if not self._is_record_wrong:
+            self._settle(index)
+        elif self.has_new_build:
+            self._stop_for_record()
+
+    def _gather(self) -> Evidence:
+        evidence, history = Evidence(), self._replica.history
+        for member, peer in self._reports.by_member.items():
+            evidence.add_report(peer.report, history, self.settled_index)
+            if self._reports.current(member) is None:  # its claims stand, but it has lost its vote
+                evidence.equal_votes.pop(member, None)
+                evidence.other_votes.pop(member, None)
+        if self._recorder.record.index > history.last_index:
+            evidence.claims_ahead[self._st.me] = self._recorder.record.index
+        return evidence
+
+    def _objections(self, evidence: Evidence) -> dict[MemberId, range]:
+        """Return the claims that differ from entries that are not settled here.
+
+        A claim that differs from a settled entry means that one of the two nodes has diverged.
+        """
+        contradictions = evidence.contradictions
+        diverged = {m: at for m, at in contradictions.items() if at[-1] <= self.settled_index}
+        if diverged and holds_quorum(diverged, self._st.configuration):
+            peer, entries = min(diverged.items(), key=lambda item: item[1][-1])
+            index = entries[-1]
+            self._report("digest.diverged", peer=peer, index=index, exact=False, compared=index)
+            self.on_diverged()
+            raise DivergedError(index, index, exact=False)
+        objections = {m: at for m, at in contradictions.items() if m not in diverged}
+        if self._is_record_wrong:
+            objections[self._st.me] = range(self.settled_index + 1, self._recorder.record.index + 1)
+        return objections
+
+    def _settle_by_majority(self, evidence: Evidence) -> None:
+        first, index = self.settled_index + 1, self._replica.applied.index
+        if self._replica.level.number >= WITH_SETTLING:
+            index = evidence.majority_index(self._st, index)
+        if self.has_new_build and first <= min(index, self._logged_index):
+            self._report("replay.unchecked", first=first, last=min(index, self._logged_index))
+        self._settle(index)
+
+    def _settle(self, index: int) -> None:
+        """Record that the entries up to an index are settled, and release their replies."""
+        replica, recorder = self._replica, self._recorder
+        digest = replica.history.at(index)
+        if index <= self.settled_index or digest is None:
+            return
+        term = self._st.log.term(index)
+        self.settled_index, self._settled_digest = index, digest
+        self._disputed_polls = 0
+        if term is not None and index >= recorder.record.index:
+            if self._is_record_wrong:  # a peer has outweighed it: the last process had diverged
+                self._is_record_wrong = False
+                recorder.correct(Record(index, term, digest))
+            elif replica.last_call_index > recorder.record.index:
+                recorder.write(Record(index, term, digest))
+        self.replies.release(index)
+
+    # Stopping
+
+    def _end_dispute(
+        self, evidence: Evidence, objections: dict[MemberId, range], now_ms: int
+    ) -> None:
+        """Stop if other digests stand against this node's, and waiting cannot change that."""
+        objections = {m: at for m, at in objections.items() if at[-1] > self.settled_index}
+        other_votes = {
+            member: index
+            for member, index in evidence.other_votes.items()
+            if now_ms - self._reports.by_member[member].received_ms < VOTE_MS
+        }
+        peers = objections.keys() - {self._st.me}
+        is_outvoted = bool(peers) and holds_quorum(peers, self._st.configuration)
+        if objections and (is_outvoted or peers >= set(self._members)):
+            self._stop_for_claim(objections)
+        if evidence.claims_ahead or not (objections or other_votes):
+            self._disputed_polls = 0
+            return
+        self._disputed_polls = self._disputed_polls or 1
+        if self._disputed_polls <= PATIENCE_POLLS:
+            return
+        if objections:
+            self._stop_for_claim(objections)
+        if self._votes:
+            self._break_tie(other_votes, now_ms)
+
+    def _break_tie(self, other_votes: dict[MemberId, int], now_ms: int) -> None:
+        index = min(other_votes.values())
+        digest = self._replica.history.at(index)
+        if digest is None or index <= self.settled_index:
+            return
+        peers = self._reports.by_member.values()
+        reports = [peer.report for peer in peers if now_ms - peer.received_ms < VOTE_MS]
+        new_builds = {report.src: report.has_new_build for report in reports}
+        new_builds[self._st.me] = self._is_changed
+        staying = winners(index, digest, reports, new_builds, self._st)
+        if self._st.me not in staying:
+            self._stop_for_peer(min(staying), range(index, index + 1))
+
+    def _stop_for_claim(self, objections: dict[MemberId, range]) -> NoReturn:
+        member = min(objections, key=lambda member: (len(objections[member]), member))
+        if member == self._st.me:
+            self._stop_for_record()
+        self._stop_for_peer(member, objections[member])
+
+    def _stop_for_record(self) -> NoReturn:
+        entries = range(self.settled_index + 1, self._recorder.record.index + 1)
+        raise refusals.against_record(entries, self.build, self._earlier_build)
+
+    def _stop_for_peer(self, member: MemberId, entries: range) -> NoReturn:
+        raise refusals.against_peer(
+            entries,
+            self._name_of(member),
+            self.build,
+            peers_build=self._reports.by_member[member].build,
+            earlier=self._earlier_build,
+        )
+
+
+def _has_only_durable_code(replica: Replica) -> bool:
+    if replica.durables is None:
+        return False
+    return replica.objects.loaded.keys() <= replica.durables.by_name.keys()
