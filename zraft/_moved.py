@@ -1084,6 +1084,10 @@ NAMES: dict[str, dict[str, str]] = {
     "zraft.testing.sim.listener": {
         "Life": "ProcessEvent",
     },
+    "zraft.testing.sim.plan": {
+        "HOSTS_SHARE": "zraft.testing.sim.features:HOSTS_SHARE",
+        "HOST_FAULTS": "zraft.testing.sim.features:HOST_FAULTS",
+    },
     "zraft.testing.sim.runner": {
         "BREAKS": "BUG_ERRORS",
         "FINDS_US": "DISCOVERY_US",

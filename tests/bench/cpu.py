@@ -10,6 +10,7 @@ import resource
 from typing import NamedTuple
 
 SEEDS = (0, 1, 2, 3)
+WORLD = "leases,sessions,snapshots,store"
 TIME_S = 8.0
 ADDITIONS = 2_000_000
 
@@ -52,7 +53,7 @@ def measure_round() -> CpuRound:
     plain = additions_per_s()
     began_s, events = cpu_s(), 0
     for seed in SEEDS:
-        outcome = run_seed(seed, time_s=TIME_S)
+        outcome = run_seed(seed, time_s=TIME_S, world=WORLD)
         assert not outcome.violations, outcome.violations
         events += outcome.events
     return CpuRound(events / (cpu_s() - began_s), plain)

@@ -6,48 +6,60 @@ from collections.abc import Sequence
 
 import pytest
 
+from zraft.cli.main import main
 from zraft.testing.sim.campaign import run_campaign
 from zraft.testing.sim.campaign_results import CampaignProgress, Totals
+from zraft.testing.sim.features import FEATURES
 from zraft.testing.sim.marks import missing
 from zraft.testing.sim.plan import draw_plan
+from zraft.testing.sim.runner import run_seed
 
 TIME_S = 15.0
-CI_SEEDS = (range(200, 203), range(203, 210), (213, 216, 217, 218, 223), (225, 228, 231, 235, 237))
-"""Chosen by what they cover: the sixty below have neither guarded puts nor gateways."""
+MAX_SEEDS = 400
 
 
-def run_seeds(seeds: Sequence[int]) -> Totals:
+def run_seeds(seeds: Sequence[int], progress: CampaignProgress) -> Totals:
     """Run seeds one after the other, beside other tests; none breaks an invariant."""
-    totals = run_campaign(seeds, time_s=TIME_S, jobs=1, progress=CampaignProgress(None, TIME_S))
+    totals = run_campaign(seeds, time_s=TIME_S, jobs=1, progress=progress)
     trace = "\n".join(totals.failed[0]["trace"][-80:]) if totals.failed else ""
     assert not totals.failed, "\n".join([*totals.lines(), trace])
-    assert totals.seeds == len(seeds)
+    assert progress.done >= {*seeds}
     return totals
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", CI_SEEDS, ids=str)
-def test_a_few_seeds_hold(seeds: Sequence[int]) -> None:
-    """The quick form of the search below, with other seeds."""
-    assert run_seeds(seeds).operations > 0
-
-
-def test_the_seeds_of_ci_cover_every_kind_of_world() -> None:
-    plans = [draw_plan(seed) for seeds in CI_SEEDS for seed in seeds]
-    least = {"guarded_puts": 10, "gateways": 8, "watchers": 5, "hosts": 5, "upgrade_us": 5}
-    least |= {"spares": 5, "guarded": 3, "lockers": 3, "read_faults": 3}
-    for kind, count in least.items():
-        assert sum(bool(getattr(plan, kind)) for plan in plans) >= count, kind
+@pytest.mark.parametrize("feature", FEATURES)
+def test_a_world_with_the_feature_holds(feature: str) -> None:
+    """The quick form of the search below. The seed draws the other features."""
+    seed = int.from_bytes(feature.encode()) % 9973
+    outcome = run_seed(seed, time_s=TIME_S, world=f"+{feature}")
+    assert outcome.violations == [], outcome.replay
+    assert outcome.marks
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(1200)
-def test_sixty_seeds_hold_and_reach_every_situation() -> None:
+@pytest.mark.timeout(2400)
+def test_many_seeds_hold_and_reach_every_situation() -> None:
     """No seed breaks an invariant, and together they prove that they tested something."""
-    totals = run_seeds(range(60))
+    progress = CampaignProgress(None, TIME_S)
+    busy = [seed for seed in range(MAX_SEEDS) if draw_plan(seed).clients > 1][:60]
+    totals = run_seeds(busy, progress)
     report = "\n".join(totals.lines())
-    assert missing(totals.marks) == [], report
     under_faults_s = totals.seeds * TIME_S
     assert totals.operations >= 100 * under_faults_s, report
     assert sum(totals.faults.values()) >= 2 * under_faults_s, report
+    for end in range(20, MAX_SEEDS + 1, 20):
+        if missing(totals.marks):
+            totals = run_seeds(range(end), progress)
+    report = "\n".join(totals.lines())
+    assert missing(totals.marks) == [], report
     assert totals.undecided_keys == 0, report
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("flags", "exit_code"),
+    [("", 0), ("--break quorum-off-by-one", 8), ("--object examples.inventory:Inventory", 0)],
+)
+def test_the_seed_of_the_manual_shows_what_it_says(flags: str, exit_code: int) -> None:
+    assert main(["sim", "run", "42", "-q", *flags.split()]) == exit_code

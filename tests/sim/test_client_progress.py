@@ -2,35 +2,41 @@
 
 import pytest
 
-from zraft.testing.sim.marks import WITH_PROGRESS, missing
-from zraft.testing.sim.plan import PROGRESS_SEEDS
+from tests.support.sim_worlds import MS, find_bug, named, reach
+from zraft.testing.sim.marks import required
 from zraft.testing.sim.runner import run_seed
-from zraft.testing.zoo.catalog import planted
 
-SEEDS = PROGRESS_SEEDS[:10]
-FOUND_BY = {
-    ("slow-result-dropped", "although a renewal was answered in time"): 1,
-    ("any-reply-restarts-the-timer", "no progress: a gateway's"): 7,
-    ("short-timeout-strands-others", "no progress: a client's"): 2,
+WORLD = "progress,slow-clients"
+TIME_S = 15
+BUGS = {
+    "slow-result-dropped": (500 * MS, "although a renewal was answered in time"),
+    "any-reply-restarts-the-timer": (500, "no progress: a gateway's"),
+    "short-timeout-strands-others": (500, "no progress: a client's"),
 }
-"""Each bug, what the simulator says, and which of the seeds to try first."""
+"""The latency that each needs, and what the simulator says of it."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", range(10))
 def test_the_client_keeps_both_rules(seed):
-    outcome = run_seed(seed)
-    assert outcome.violations == []
-    assert outcome.marks["progress_checked"]
+    assert run_seed(seed, time_s=TIME_S, world=WORLD).violations == []
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("bug", "complaint"), FOUND_BY)
-def test_a_planted_stall_breaks_a_rule(bug, complaint):
-    seeds = SEEDS[FOUND_BY[bug, complaint]], *SEEDS
-    with planted(bug):
-        assert any(complaint in "".join(run_seed(seed).violations) for seed in seeds)
+def test_a_few_worlds_reach_every_situation():
+    reach(required(WORLD), named(WORLD), time_s=TIME_S)
 
 
-def test_a_campaign_of_these_worlds_needs_only_their_situations():
-    assert missing({"progress_checked": 1}) == list(WITH_PROGRESS)[1:]
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_stall_breaks_a_rule(bug):
+    latency_us, complaint = BUGS[bug]
+    hung_leaders = named(
+        "progress",
+        nodes=3,
+        faults=("pause",),
+        aims_at_leader=0.8,
+        heals_all=False,
+        latency_us=latency_us,
+    )
+    find_bug(bug, hung_leaders, complaint, time_s=10)

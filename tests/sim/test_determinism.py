@@ -14,13 +14,15 @@ from zraft.testing.sim.runner import run_seed
 pytestmark = pytest.mark.slow
 
 TIME_S = 4.0
-SEEDS = (3, 8, 35, 11)  # the first goes without the codec, the last with it; 35 has hosts
+SEEDS = range(4)
+WORLD = "+hosts,store,users"
 
 
-def hashes_elsewhere(seeds: tuple[int, ...], hash_seed: str) -> dict[int, str]:
+def hashes_elsewhere(seeds: range, hash_seed: str) -> dict[int, str]:
     """Run seeds in a process of their own; return their trace hashes."""
+    arguments = "--time-s", f"{TIME_S:g}", "--world", WORLD
     done = subprocess.run(
-        [sys.executable, "-m", "zraft.testing.sim.worker", "--time-s", f"{TIME_S:g}"],
+        [sys.executable, "-m", "zraft.testing.sim.worker", *arguments],
         input="".join(f"{seed}\n" for seed in seeds).encode(),
         env={**os.environ, "PYTHONHASHSEED": hash_seed},
         stdout=subprocess.PIPE,
@@ -34,8 +36,8 @@ def hashes_elsewhere(seeds: tuple[int, ...], hash_seed: str) -> dict[int, str]:
 @pytest.mark.thorough
 def test_the_same_seed_twice_is_the_same_run() -> None:
     """Nothing is left over from one run that the next could see."""
-    first = [run_seed(seed, time_s=TIME_S) for seed in SEEDS]
-    second = [run_seed(seed, time_s=TIME_S) for seed in reversed(SEEDS)]
+    first = [run_seed(seed, time_s=TIME_S, world=WORLD) for seed in SEEDS]
+    second = [run_seed(seed, time_s=TIME_S, world=WORLD) for seed in reversed(SEEDS)]
     assert [o.trace_hash for o in first] == [o.trace_hash for o in reversed(second)]
     assert [o.events for o in first] == [o.events for o in reversed(second)]
 
@@ -43,7 +45,7 @@ def test_the_same_seed_twice_is_the_same_run() -> None:
 @pytest.mark.thorough
 def test_other_processes_and_hash_seeds_give_the_same_run() -> None:
     """Neither the order of sets nor that of earlier runs decides anything."""
-    here = {seed: run_seed(seed, time_s=TIME_S).trace_hash for seed in SEEDS}
+    here = {seed: run_seed(seed, time_s=TIME_S, world=WORLD).trace_hash for seed in SEEDS}
     assert hashes_elsewhere(SEEDS, "1") == here
     assert hashes_elsewhere(SEEDS[::-1], "4242") == here
 
@@ -57,7 +59,7 @@ def test_other_seeds_are_other_runs() -> None:
 
 def test_keeping_more_steps_or_the_trace_changes_nothing() -> None:
     """Who looks at a run does not change it: a replay is the run."""
-    plain = run_seed(SEEDS[0], time_s=TIME_S)
-    looked_at = run_seed(SEEDS[0], time_s=TIME_S, steps=10_000, trace=True)
+    plain = run_seed(0, time_s=TIME_S, world="snapshots")
+    looked_at = run_seed(0, time_s=TIME_S, world="snapshots", steps=10_000, trace=True)
     assert looked_at.trace_hash == plain.trace_hash
     assert len(looked_at.trace) > 1000

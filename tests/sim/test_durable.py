@@ -28,6 +28,7 @@ from zraft.testing.sim.env import node_parts
 from zraft.testing.sim.env.disk import Stopped
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.env.storage import CLUSTER_ID, member_directory
+from zraft.testing.sim.features import OF_ANY_MACHINE
 from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.runner import Simulation, run_seed
 from zraft.testing.sim.trace import Violation
@@ -67,7 +68,7 @@ class Worlds:
 
     def run(self, seed):
         self._patch.setattr(checkpoints, "KEEP_MS", 30_000 if seed % 3 else 50)  # some expire
-        plan = draw_plan(seed, nodes=3)
+        plan = draw_plan(seed, nodes=3, among=OF_ANY_MACHINE)
         snapshots = plan.limits.snapshots._replace(min_log_bytes=1000 << seed % 4, size_percent=1)
         plan = replace(
             plan,
@@ -76,8 +77,7 @@ class Worlds:
             think_us=80_000,
             down_us=min(plan.down_us, 120_000),
             fault_gap_us=max(plan.fault_gap_us, 500_000),
-            **dict.fromkeys(["clients", "watchers", "lockers", "gateways", "upgrade_us"], 0),
-            **dict.fromkeys(["users", "restores", "progress"], False),  # those skip the last checks
+            clients=0,
         )
         self._draws, self._totals, self._struck = RandomStream(seed, "steps"), [b"0"], Counter()
         self._simulation = Simulation(plan, time_s=TIME_S)
@@ -199,5 +199,5 @@ def test_a_planted_bug_is_caught(monkeypatch, plant, words):
 @pytest.mark.thorough
 @pytest.mark.parametrize("place", ["machine", "objects"])
 def test_a_users_database_is_simulated_on_real_files(place):
-    outcome = run_seed(2, time_s=2, nodes=3, **{place: "examples.orders:Orders"})
+    outcome = run_seed(2, time_s=2, nodes=3, world="snapshots", **{place: "examples.orders:Orders"})
     assert (outcome.violations, outcome.statuses["ok"] > 30) == ([], True)

@@ -1,8 +1,10 @@
 """Simulated gateways read with witnesses, and the checks miss no rule of docs/adr/0031."""
 
+from functools import partial
+
 import pytest
 
-from tests.support.sim_worlds import MS, make_plan, make_world, roles, run
+from tests.support.sim_worlds import MS, make_plan, make_world, reach, roles, run
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.home import HomeCore, _HomeChoice, _HomeTable, _HomeWitnesses
 from zraft.client.engine.nodes import NodeTable
@@ -11,9 +13,7 @@ from zraft.client.engine.witnesses import Witnesses
 from zraft.node.server.ports import Limits
 from zraft.node.server.witnessed import WitnessedReads
 from zraft.protocol.client import Code
-from zraft.testing.sim.marks import REQUIRED, WITH_GATEWAYS, missing
-from zraft.testing.sim.plan import draw_plan
-from zraft.testing.sim.runner import Simulation
+from zraft.testing.sim.marks import WITH_GATEWAYS
 from zraft.testing.sim.trace import Violation
 from zraft.testing.zoo.patches import Patch, patched
 
@@ -21,24 +21,10 @@ _on_replies, _take = HomeCore.on_replies, WitnessedReads.take
 
 
 @pytest.mark.slow
-def test_a_third_of_the_seeds_that_no_test_pins_have_gateways():
-    seeds = [seed for seed in range(200) if draw_plan(seed).gateways]
-    assert seeds == [*range(102, 200, 3)]
-
-
-@pytest.mark.slow
 def test_a_world_with_faults_holds_and_reaches_each_situation():
     faults = tuple((kind, 1.0) for kind in ("kill", "pause", "isolate", "transfer"))
-    plan = make_plan(gateways=True, faults=faults, fault_us=100 * MS)
-    outcome = Simulation(plan, time_s=3.0).run()
-    assert not outcome.violations
-    assert outcome.marks.keys() >= WITH_GATEWAYS.keys()
-
-
-def test_a_campaign_must_reach_those_situations_if_it_has_gateways():
-    reached = dict.fromkeys(REQUIRED, 1)
-    assert not missing(reached)
-    assert "gateway_read_recalled" in missing(reached | {"gateway_started": 1})
+    plan = partial(make_plan, gateways=True, faults=faults, fault_us=100 * MS)
+    reach(WITH_GATEWAYS, lambda seed: plan(seed=seed), time_s=3.0)
 
 
 # Each fault ends before an election would begin.

@@ -4,19 +4,12 @@ import pytest
 
 from tests.support.sim_worlds import make_plan
 from zraft.machine.kv import guarded
-from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.runner import Simulation
 
 
 def violations():
     plan = make_plan(watchers=2, guarded_puts=True, think_us=10_000, faults=(("kill", 1.0),))
     return Simulation(plan, time_s=3.0).run().violations
-
-
-@pytest.mark.slow
-def test_some_worlds_have_guarded_puts():
-    plans = [draw_plan(seed) for seed in range(200)]
-    assert sum(plan.guarded_puts and plan.watchers > 0 for plan in plans) >= 15
 
 
 @pytest.mark.slow

@@ -7,10 +7,12 @@ from dataclasses import replace
 
 import pytest
 
+from tests.support.sim_worlds import three_nodes
 from zraft.core.model import MemberId
 from zraft.testing.sim.checks.reads import ReadChecks
 from zraft.testing.sim.faults.hosts import ACK_TIMEOUT_US, BOOT_US, LAST_US, WINDOW_US
-from zraft.testing.sim.plan import HOST_FAULTS, Plan, draw_plan
+from zraft.testing.sim.features import HOST_FAULTS
+from zraft.testing.sim.plan import Plan, draw_plan
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World
@@ -23,7 +25,7 @@ SECOND_US = 1_000_000
 
 def make_plan(hosts: tuple[int, ...]) -> Plan:
     """Return a plan without any luck: three voters with leases, and spares, on these hosts."""
-    plan = draw_plan(1, nodes=3)
+    plan = three_nodes(seed=1, inbox_frames=512, apply_us=0, reorder=0.0, hint=1.0)
     settings = plan.settings._replace(
         election_min_ms=150,
         election_max_ms=300,
@@ -187,7 +189,9 @@ def test_a_killed_leader_far_away_is_replaced_in_one_term(seed: int) -> None:
     calm = replace(plan, seed=seed, nodes=5, spares=0, settings=settings, limits=limits)
     world = World(replace(calm, lease_reads=0.0, far_us=50_000, down_us=60 * SECOND_US), steps=10)
     world.start()
-    run(world, 2 * SECOND_US)
+    for client in world.clients:
+        client.quiesce()  # with equal logs, the first candidate can win
+    run(world, 3 * SECOND_US)
     leader = world.nodes.leader()
     assert leader is not None
     leader.crash(power=False)

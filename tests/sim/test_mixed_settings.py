@@ -33,7 +33,7 @@ def restart_in_turn():
 
 
 def test_some_worlds_with_leases_mix_settings_and_no_others():
-    kinds = {(plan.settings.lease, plan.mixes_settings) for plan in map(draw_plan, range(40))}
+    kinds = {(plan.settings.lease, plan.mixes_settings) for plan in map(draw_plan, range(100))}
     assert kinds == {(False, False), (True, False), (True, True)}
 
 

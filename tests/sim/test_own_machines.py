@@ -17,6 +17,7 @@ from zraft.protocol.entries import decode_entry
 from zraft.testing.sim.runner import run_seed
 
 SEED, TIME_S = 2, 2.0
+WORLD = "snapshots,sessions"
 
 
 @pytest.mark.slow
@@ -24,7 +25,7 @@ SEED, TIME_S = 2, 2.0
     "machine", ["tests.support.wrong_machines:ManyTypes", "examples.bank:Bank"]
 )
 def test_a_sound_class_passes(machine: str) -> None:
-    outcome = run_seed(SEED, time_s=TIME_S, nodes=3, machine=machine)
+    outcome = run_seed(SEED, time_s=TIME_S, nodes=3, world=WORLD, machine=machine)
     assert outcome.violations == []
     assert outcome.statuses["ok"] > 30
     assert outcome.faults
@@ -44,14 +45,16 @@ def test_a_sound_class_passes(machine: str) -> None:
     ],
 )
 def test_a_mistake_is_found_and_named(kind: str, said: str) -> None:
-    outcome = run_seed(SEED, time_s=TIME_S, nodes=3, machine=f"tests.support.wrong_machines:{kind}")
+    outcome = run_seed(
+        SEED, time_s=TIME_S, nodes=3, world=WORLD, machine=f"tests.support.wrong_machines:{kind}"
+    )
     assert re.search(said, "".join(outcome.violations))
 
 
 @pytest.mark.slow
 def test_classes_beside_the_store_are_simulated_together(capsys):
     sound = "tests.support.shop:Shop tests.support.shop:Jobs"
-    outcome = run_seed(SEED, time_s=TIME_S / 2, nodes=3, objects=sound)
+    outcome = run_seed(SEED, time_s=TIME_S / 2, nodes=3, world=WORLD, objects=sound)
     assert (outcome.violations, outcome.statuses["ok"] > 30) == ([], True)
     wrong = "tests.support.wrong_machines:ReadsTheClock"
     assert main(["sim", "run", "--object", sound, "--object", wrong, "--json"]) == 8

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from tests.support.sim_worlds import make_world, roles, run
+from tests.support.sim_worlds import make_plan, make_world, roles, run
 from zraft.core.messages import TimeoutNow
-from zraft.core.model import Configuration, Entries, HardState, Recovered
+from zraft.core.model import Configuration, Entries, HardState, Recovered, Settings
 from zraft.errors import ConfigError
+from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Request
 from zraft.testing.rng import RandomStream
 from zraft.testing.sim.campaign import parse_seeds, run_campaign
@@ -18,7 +18,7 @@ from zraft.testing.sim.campaign_results import CampaignProgress
 from zraft.testing.sim.env.clock import NodeClock
 from zraft.testing.sim.env.scheduler import Scheduler
 from zraft.testing.sim.env.storage import Shadow
-from zraft.testing.sim.marks import REQUIRED, Marks, missing
+from zraft.testing.sim.marks import Marks, missing, required
 from zraft.testing.sim.plan import FAULTS, draw_plan
 from zraft.testing.sim.runner import Simulation, run_seed
 from zraft.testing.sim.trace import Violation
@@ -26,8 +26,6 @@ from zraft.testing.sim.world import World
 from zraft.testing.zoo.catalog import planted
 
 BASE = Configuration((1, 2, 3))
-WIPED = 33
-"""A seed in which one of three members loses its disk."""
 
 
 @pytest.mark.parametrize("drift_ppm", [-50_000, -7, 0, 13, 50_000])
@@ -96,14 +94,13 @@ def test_members_lose_their_disks_only_where_a_spare_can_take_their_place() -> N
 @pytest.mark.slow
 def test_a_member_that_lost_its_disk_is_refused_and_replaced() -> None:
     """The production code does not start on an empty disk; a spare gets the vote instead."""
-    plan = draw_plan(WIPED)
-    simulation = Simulation(plan, time_s=15.0, steps=1_000_000, trace=True)
+    plan = make_plan(spares=2, change_gap_us=5_000_000, faults=(("wipe", 1.0),))
+    simulation = Simulation(plan, time_s=3.0, steps=1_000_000, trace=True)
     outcome = simulation.run()
     assert outcome.violations == []
     newest = simulation.world.members.newest
     assert simulation.world.wipes.held
     for lost in simulation.world.wipes.held:
-        assert lost in simulation.world.scene.base.voters
         assert simulation.world.nodes[lost].server is None
         wiped = next(n for n, line in enumerate(outcome.trace) if line.startswith(f"wipe {lost} "))
         after = outcome.trace[wiped:]
@@ -140,7 +137,7 @@ def test_a_deposed_leader_is_not_blamed_if_its_successor_has_replaced_the_target
 
 def quiet_world() -> World:
     """Return a world with spares that has worked for a while, and in which nothing broke."""
-    world = World(draw_plan(WIPED), steps=10)
+    world = World(make_plan(spares=2), steps=10)
     world.start()
     world.scheduler.run_until(2_000_000)
     return world
@@ -148,7 +145,7 @@ def quiet_world() -> World:
 
 def test_a_turn_takes_its_time_and_the_next_one_finds_what_came_meanwhile() -> None:
     """What comes while a node works on a turn waits, and is taken in as soon as it is through."""
-    world = World(replace(draw_plan(WIPED), turn_us=1_000), steps=10)
+    world = World(make_plan(turn_us=1_000), steps=10)
     world.start()
     world.scheduler.run_until(500_000)
     node = world.nodes[world.members.newest.voters[0]]
@@ -231,6 +228,31 @@ def test_an_acknowledgement_under_way_commits_though_its_disk_is_lost() -> None:
     assert world.committed_log.index == stored
 
 
+@pytest.mark.slow
+def test_a_snapshot_whose_chunks_overtake_each_other_gets_the_time_for_its_retries() -> None:
+    chunks = SnapshotLimits(min_log_bytes=300, size_percent=1, chunk_bytes=200)
+    plan = make_plan(
+        settings=Settings(trailing_bytes=0, held_bytes=0),
+        limits=Limits(snapshots=chunks),
+        fifo=False,
+        latency_us=50,
+        jitter_us=50,
+        turn_us=100,
+        padding_bytes=3000,
+        keys=12,
+    )
+    simulation = Simulation(plan, time_s=0)
+    world = simulation.world
+    world.start()
+    world.nodes[3].crash(power=False)
+    world.nodes[3].is_kept_down = True
+    run(world, 2000)
+    world.clients[0].quiesce()
+    world.nodes[3].start()
+    simulation._await_equal([*world.nodes.values()])
+    assert world.scene.marks.counts["snapshot_installed"]
+
+
 def shadow() -> Shadow:
     """Return a shadow with two entries and a vote."""
     made = Shadow()
@@ -270,7 +292,7 @@ def test_marks_know_what_was_not_reached() -> None:
     marks = Marks()
     marks.reach("split_vote")
     assert "split_vote" not in missing(marks.counts)
-    assert len(missing(marks.counts)) == len(REQUIRED) - 1
+    assert len(missing(marks.counts)) == len(required()) - 1
     with pytest.raises(AssertionError):
         marks.reach("spilt_vote")
 
@@ -278,10 +300,10 @@ def test_marks_know_what_was_not_reached() -> None:
 def test_a_violation_comes_with_a_line_to_replay_it_and_its_last_steps() -> None:
     """Seed, time, version and Python are in one line; the steps read like an interaction file."""
     with planted("quorum-off-by-one"):
-        outcome = run_seed(3, time_s=2.0)
+        outcome = run_seed(3, time_s=2.0, nodes=3, world="plain")
     assert len(outcome.violations) == 1
     assert outcome.violations[0].startswith("safety: Violation:")
-    assert outcome.replay.startswith("zraft sim replay 3 --time 2s  # zraft ")
+    assert outcome.replay.startswith("zraft sim replay 3 --time 2s --world plain  # zraft ")
     assert any(line.startswith("ready ") for line in outcome.trace)
     assert any(line.startswith("at ") for line in outcome.trace)
 
@@ -289,7 +311,7 @@ def test_a_violation_comes_with_a_line_to_replay_it_and_its_last_steps() -> None
 @pytest.mark.slow
 def test_a_single_member_makes_progress_too() -> None:
     """One node is its own quorum, through every crash."""
-    outcome = run_seed(2, time_s=3.0, nodes=1)
+    outcome = run_seed(2, time_s=3.0, nodes=1, world="snapshots")
     assert outcome.violations == []
     assert outcome.statuses["ok"] > 0
 
@@ -313,6 +335,8 @@ def test_campaign_refuses_the_progress_of_another_one(tmp_path: Path) -> None:
     CampaignProgress(path, 1.0)
     with pytest.raises(ConfigError, match="another campaign"):
         CampaignProgress(path, 2.0)
+    with pytest.raises(ConfigError, match="another campaign"):
+        CampaignProgress(path, 1.0, "users")
 
 
 def test_seeds_are_given_as_a_range() -> None:

@@ -16,17 +16,9 @@ from zraft.node.server.routing import RequestRouter
 from zraft.protocol.client import Code, Consistency
 from zraft.protocol.voters import incarnation_of
 from zraft.testing.sim.listener import Listener
-from zraft.testing.sim.plan import FAULT_GROUPS, draw_plan
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
 from zraft.testing.zoo.catalog import planted
-
-
-@pytest.mark.slow
-def test_each_group_of_faults_is_on_in_some_worlds():
-    kinds = [dict(draw_plan(seed).faults).keys() for seed in range(200)]
-    for group, _, _ in FAULT_GROUPS:
-        assert 15 < sum(chosen >= {*group} for chosen in kinds) < 120, group
 
 
 class Wire(Listener):

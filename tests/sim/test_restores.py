@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from tests.sim.test_rollbacks import Worst, cut, guarded_world, write
-from tests.support.sim_worlds import hand_over, roles, run
+from tests.support.sim_worlds import hand_over, named, reach, roles, run
 from zraft.core.log import NOTHING
 from zraft.core.messages import AppendEntries, RequestVote, Watermark, Watermarks
 from zraft.core.model import Entries, EntryId, Settings
@@ -19,8 +19,6 @@ from zraft.node.server.rollbacks import MAX_UNANSWERED
 from zraft.node.server.watermarks import SYNC_MS
 from zraft.storage.watermarks import WatermarkFile
 from zraft.testing.sim.env.storage import member_directory
-from zraft.testing.sim.marks import WITH_LIMITS, WITH_RESTORES, missing
-from zraft.testing.sim.plan import RESTORING_SEEDS
 from zraft.testing.sim.runner import run_seed
 from zraft.testing.sim.trace import Violation
 from zraft.testing.zoo.catalog import planted
@@ -328,13 +326,11 @@ def test_an_anchor_that_the_log_does_not_have_stops_nothing(change):
 
 @pytest.mark.slow
 def test_some_worlds_with_restored_disks_hold_and_fork():
-    outcomes = [run_seed(seed, time_s=3) for seed in RESTORING_SEEDS[:8]]
-    assert [one.violations for one in outcomes if one.violations] == []
-    assert any(one.marks.get("leader_contradicted") for one in outcomes)
-    assert run_seed(outcomes[0].seed, time_s=3).trace_hash == outcomes[0].trace_hash
+    reach({"history_forked", "leader_contradicted"}, named("restores,snapshots"), time_s=3)
 
 
-def test_a_campaign_requires_the_situations_of_the_worlds_that_it_had():
-    assert missing(dict.fromkeys(WITH_RESTORES, 1)) == []
-    assert missing({"restores_began": 1}) == list(WITH_RESTORES)[1:]
-    assert set(missing({"limits_drawn": 1})) > set(list(WITH_LIMITS)[1:])
+@pytest.mark.slow
+def test_a_world_with_restored_disks_is_repeatable():
+    first, again = (run_seed(0, time_s=3, world="restores,hosts") for _ in range(2))
+    assert first.violations == []
+    assert first.trace_hash == again.trace_hash

@@ -32,7 +32,7 @@ class Told:
     """A history with a session, opened at index 1, and a put of unknown outcome in it, NAME."""
 
     def __init__(self) -> None:
-        self.history = World(draw_plan(1), steps=10).history
+        self.history = World(draw_plan(1, nodes=3, world="sessions"), steps=10).history
         self.index = 0
         self.put = SimOperation("p0", "put", b"k", b"v", None, PUT, 0, 0)
         self.history.invoke(self.put)
@@ -126,7 +126,7 @@ def test_a_session_that_is_over_resolves_nothing_and_executes_nothing(over: str)
 @pytest.mark.slow
 def test_resolves_and_closes_are_drawn_only_where_there_are_sessions() -> None:
     """Some worlds with sessions ask, some close, some do neither; no other world does."""
-    plans = [draw_plan(seed) for seed in range(200)]
+    plans = [plan for plan in map(draw_plan, range(200)) if not plan.progress]
     assert not any(plan.resolves or plan.closes for plan in plans if not plan.sessions)
     with_sessions = [plan for plan in plans if plan.sessions]
     for asks in (False, True):

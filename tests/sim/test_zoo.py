@@ -1,13 +1,11 @@
 """Tests of the tests: planted bugs must be found, and without them nothing must be.
 
-Each bug lives in a process of its own. The control, the same seeds for the same time without a bug,
-is the campaign of `test_campaign`, which covers them all.
+No test relies on one seed. A search names a world in which the bug is likely to show, and tries one
+seed after the other. As a control, it runs the seed that found the bug again without the bug.
 """
 
 from __future__ import annotations
 
-import re
-from functools import cache
 from pathlib import Path
 
 import pytest
@@ -16,7 +14,17 @@ from tests.sim import test_client_progress, test_restores, test_rights
 from tests.support import witness_bench
 from tests.support.frames import lose_the_end_of_a_run
 from tests.support.server_bench import ServerBench
-from tests.support.sim_worlds import MS, hand_over, make_world, roles, run, three_nodes
+from tests.support.sim_worlds import (
+    MS,
+    busy_with,
+    find_bug,
+    hand_over,
+    make_world,
+    named,
+    roles,
+    run,
+    three_nodes,
+)
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import DivergedError
 from zraft.machine.kv.commands import encode_grant, encode_put
@@ -24,17 +32,15 @@ from zraft.machine.kv.history import Bounds
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encode_open
-from zraft.node.server.ports import Limits
+from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Code, Flag, Request
 from zraft.protocol.entries import EntryCodec
 from zraft.testing.bare.interaction import rewritten
-from zraft.testing.sim.campaign import CampaignWorker
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
 from zraft.testing.zoo.catalog import ZOO, planted
 
-MAX_SEEDS = 60  # those of the control
-TIME_S = 15.0
+TIME_S = 4.0
 INTERACTION = Path(__file__).parents[1] / "interaction"
 
 DIRECTED = {
@@ -133,7 +139,7 @@ ANCHORS = {
 }
 """Found by `test_restores.py`, `test_loading.py` and `test_mark.py`."""
 
-RETRIES = {bug for bug, _ in test_client_progress.FOUND_BY}
+RETRIES = {*test_client_progress.BUGS}
 """Found in the worlds that check the progress of clients."""
 
 RECOVERY = {
@@ -151,7 +157,7 @@ RARE = {
     "fetch-outlives-leadership",
     "learners-confirm-reads",
 }
-"""Sixty seeds may not find these; the files lead to them.
+"""Random seeds may not find these; the files lead to them.
 
 For the first, a follower must hold the last entry of a snapshot, and not yet know that it is
 committed, when the snapshot comes. For the second, a firewall must refuse connections to a near
@@ -160,79 +166,92 @@ watchers of a quiet cluster wait. For the fourth, a leader must step down within
 fetch. For the fifth, a deposed leader must still reach two learners.
 """
 
-FOUND_BY = {
-    "vote-before-sync": 2,
-    "overwritten-entries-read-back": 48,
-    "commit-old-term-by-counting": 1,
-    "wiped-node-keeps-its-id": 4,
-    "commit-past-match": 2,
-    "no-up-to-date-check": 2,
-    "lagging-follower-never-fed": 5,
-    "old-snapshot-rolls-back": 13,
-    "acknowledge-own-last-index": 5,
-    "stale-read-without-quorum": 5,
-    "transfer-before-caught-up": 5,
-    "duplicate-reply-counted-twice": 9,
-    "joint-by-one-majority": 54,
-    "read-ids-reused": 2,
-    "read-ids-restart": 1,
-    "old-refusal-confirms-round": 5,
-    "lease-from-answers": 5,
-    "promise-from-before-receive": 50,
-    "nobody-hears-of-moves": 12,
-    "vote-at-first-contact": 35,
-    "lease-survives-transfer": 5,
-    "configuration-counts-when-committed": 15,
-    "session-expires-by-local-clock": 2,
-    "digests-of-different-indices": 5,
-    "repeats-known-at-the-door-only": 1,
-    "only-the-last-result-kept": 1,
-    "transaction-half-applied": 13,  # of the small world
-    "lock-line-sorted-by-name": 1,
+
+CRASHES = busy_with("power", "crash-at-step", "campaign")
+CUTS = busy_with("isolate", "pause", "campaign")
+SMALL_BATCHES = busy_with("isolate", "campaign", max_batch_bytes=1)
+LEASES = busy_with("transfer", "stall-turn", world="leases")
+SHORT_SESSIONS = busy_with(
+    *("kill", "cut-client", "transfer", "isolate"),
+    sessions=1.0,
+    digest_interval=16,
+    session_terms=SessionLimits(ttl_ms=400),
+)
+REPEATS = busy_with(
+    *("step-down", "campaign"),
+    sessions=1.0,
+    resolves=1.0,
+    sync_us=4 * MS,
+    latency_us=5 * MS,
+    timeout_ms=100,
+    think_us=20 * MS,
+)
+CHANGES = busy_with(
+    "stall",
+    world="members",
+    change_gap_us=50 * MS,
+    fault_gap_us=30 * MS,
+    fault_us=50 * MS,
+    aims_at_leader=0.0,
+)
+REORDERING = {"duplicate": 0.3, "reorder": 0.1, "fifo": False}
+
+SEARCHED = {
+    "double-vote-after-restart": CRASHES,
+    "vote-before-sync": CRASHES,
+    "reply-before-sync": CRASHES,
+    "read-ids-restart": CRASHES,
+    "state-from-the-clock": CRASHES,
+    "answered-at-own-sync": CUTS,
+    "quorum-off-by-one": CUTS,
+    "truncate-on-every-append": CUTS,
+    "stale-read-without-quorum": CUTS,
+    "commit-old-term-by-counting": SMALL_BATCHES,
+    "commit-past-match": SMALL_BATCHES,
+    "acknowledge-own-last-index": SMALL_BATCHES,
+    "session-expires-by-local-clock": SHORT_SESSIONS,
+    "digests-of-different-indices": SHORT_SESSIONS,
+    "repeats-known-at-the-door-only": REPEATS,
+    "only-the-last-result-kept": REPEATS,
+    "lease-from-answers": LEASES,
+    "lease-survives-transfer": LEASES,
+    "promise-from-before-receive": LEASES,
+    "joint-by-one-majority": CHANGES,
+    "configuration-counts-when-committed": CHANGES,
+    "no-up-to-date-check": busy_with(
+        "cut-link", "campaign", fault_gap_us=80 * MS, fault_us=100 * MS, aims_at_leader=0.2
+    ),
+    "read-ids-reused": busy_with("bad-links", scatter=0.8, think_us=5 * MS, **REORDERING),
+    "transfer-before-caught-up": busy_with("transfer", "cut-link"),
+    "duplicate-reply-counted-twice": busy_with("campaign", nodes=5, duplicate=0.5, drop=0.1),
+    "old-refusal-confirms-round": busy_with("backlog", "hand-back"),
+    "nobody-hears-of-moves": busy_with("host-power", world="hosts", heals_all=True),
+    "vote-at-first-contact": busy_with("kill", world="wipes,hosts", change_gap_us=100 * MS),
+    "wiped-node-keeps-its-id": busy_with("wipe", world="wipes"),
+    "lagging-follower-never-fed": busy_with("idle", world="thrift", burst_commits=0),
+    "old-snapshot-rolls-back": busy_with(
+        *("isolate", "bad-links"),
+        snapshots=SnapshotLimits(min_log_bytes=300, size_percent=1),
+        trailing_bytes=0,
+        held_bytes=0,
+        fault_us=100 * MS,
+        aims_at_leader=0.2,
+        **REORDERING,
+    ),
+    "overwritten-entries-read-back": busy_with(
+        "isolate", "kill", window_bytes=0, segment_bytes=4096
+    ),
+    "work-stranded-by-a-skipped-pass": named("plain", nodes=3, apply_batch_entries=1),
+    "quick-turn-keeps-old-deadline": busy_with("idle", world="store"),
 }
-"""Where the search begins, 0 where nothing stands: a seed that found the bug once.
-
-When seeds have come to mean other worlds, it may find nothing: then all of them are tried, which
-takes longer, and this list is to be mended.
-"""
-
-
-def seeds_for(bug: str) -> list[int]:
-    """Return the seeds to try, the most promising one first."""
-    return sorted(range(MAX_SEEDS), key=lambda seed: seed != FOUND_BY.get(bug, 0))
-
-
-def first_violation(bug: str) -> str | None:
-    """Return what the first of sixty seeds that finds a bug says; None: none of them does."""
-    worker = CampaignWorker(TIME_S, bug)
-    try:
-        for seed in seeds_for(bug):
-            if found := worker.run(seed)["violations"]:
-                return str(found[0])
-    finally:
-        worker.end()
-    return None
+"""For each bug, a world in which most seeds find it."""
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(20 * MAX_SEEDS)  # the search may take all of them
-@pytest.mark.parametrize(
-    "bug",
-    [
-        bug
-        for bug in ZOO
-        if bug
-        not in {*RARE, *FRAMES, *WITNESSED, *HINTS, *DROPPED, *STORE, *RECOVERY, *ANCHORS}
-        | RESTORED
-        | test_rights.BUGS.keys()
-        | RETRIES
-    ],
-)
+@pytest.mark.parametrize("bug", SEARCHED)
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
-    """Sixty seeds are enough for nearly every bug; a violation names a property, not a crash."""
-    found = first_violation(bug)
-    assert found is not None, f"{bug} was not found"
-    assert any(word in found for word in ("Violation", "Assertion", "Diverged")), found
+    """A violation names a property, not a crash."""
+    find_bug(bug, SEARCHED[bug], "Violation|Assertion|Diverged", time_s=TIME_S)
 
 
 @pytest.mark.parametrize("bug", DIRECTED)
@@ -313,8 +332,8 @@ def compare_sessions() -> None:
     session, late = bench.only_answer(opened).index, bench.follower()
     for sequence in range(1, 40):
         bench.cut = {late} if 5 < sequence < 15 else set()  # for twice the time that it may rest
-        named = session, sequence, sequence
-        write = bench.request(bench.leader(), encode_put(b"k", b"%d" % sequence), named=named)
+        numbers = session, sequence, sequence
+        write = bench.request(bench.leader(), encode_put(b"k", b"%d" % sequence), named=numbers)
         bench.run_for(100)
         assert bench.only_answer(write).code == Code.OK
     assert bench.servers[bench.leader()].digests.compared >= 2
@@ -438,9 +457,9 @@ def test_an_outdated_hint_shows_the_planted_bug(bug):
         hint_at_a_leader_that_is_back()
 
 
-def violations_of_the_store(seed: int) -> str:
-    """Run a world with only the store's clients, a short history, and leaders that fail."""
-    plan = three_nodes(
+def small_store(seed):
+    """Return a world with only the store's clients, a short history, and leaders that fail."""
+    return three_nodes(
         seed=seed,
         limits=Limits(store_bounds=Bounds(revisions=4)),
         faults=(("kill", 1.0), ("isolate", 1.0)),
@@ -455,33 +474,20 @@ def violations_of_the_store(seed: int) -> str:
         timeout_ms=500,
         heals_all=True,
     )
-    return "".join(Simulation(plan, time_s=4.0).run().violations)
-
-
-violations_without_a_bug = cache(violations_of_the_store)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", STORE)
 def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
     """It names the rule that the bug breaks, in a world that is sound without it."""
-    rule = re.compile(f"the store:.* ({STORE[bug]}), revision")
-    with planted(bug):
-        seeds = (seed for seed in seeds_for(bug) if rule.search(violations_of_the_store(seed)))
-        seed = next(seeds, None)
-    assert seed is not None, f"{bug} was not found"
-    assert violations_without_a_bug(seed) == ""
+    find_bug(bug, small_store, f"the store:.* ({STORE[bug]}), revision", time_s=TIME_S)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", RECOVERY)
 def test_the_last_phase_finds_the_planted_bug(bug):
     """It names what does not recover, in a world that is sound without the bug."""
-    with planted(bug):
-        seeds = (seed for seed in seeds_for(bug) if RECOVERY[bug] in violations_of_the_store(seed))
-        seed = next(seeds, None)
-    assert seed is not None, f"{bug} was not found"
-    assert violations_without_a_bug(seed) == ""
+    find_bug(bug, small_store, RECOVERY[bug], time_s=TIME_S)
 
 
 def test_zoo_names_a_real_system_for_each_bug() -> None:
@@ -492,4 +498,4 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     found += [*WITNESSED, *FRAMES, *HINTS, *STALLS, *OVERWRITTEN, *ANCHORS]
     found += RESTORED | RETRIES | test_rights.BUGS.keys()
     assert sorted(found) == sorted(ZOO)
-    assert {*DIRECTED} >= RARE
+    assert {*DIRECTED} - {*SEARCHED} == RARE

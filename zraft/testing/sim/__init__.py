@@ -5,6 +5,7 @@ them, so a failing run can be replayed step by step.
 
     runner     runs the phases of one seed and returns its outcome
     plan       the settings, faults and workload that a seed selects
+    features   the faults and loads that a world has or lacks, and the names of worlds
     world      creates and connects the parts of one run
     scene      the plan, scheduler, trace and marks that all parts share
     env/       simulated time, disks, network and node processes

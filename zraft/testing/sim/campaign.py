@@ -2,8 +2,8 @@
 
 The progress file has a header line, then one line per finished seed. A campaign that is restarted
 with the same file continues where it stopped. The file is refused if the zraft version, Python
-version or simulated time differs, because the same seeds would give different runs. A campaign
-fails if a seed fails, or if no seed reaches one of the required marks.
+version, world or simulated time differs, because the same seeds would give different runs. A
+campaign fails if a seed fails, or if no seed reaches one of the required marks.
 """
 
 from __future__ import annotations
@@ -21,16 +21,17 @@ from typing import Any
 import msgspec.json
 
 from zraft import clock
-from zraft.errors import ConfigError
+from zraft.errors import ConfigError, ControlError
 from zraft.inputs.text import install_hint
 from zraft.testing.sim.campaign_results import SEED_TIMEOUT_MS, CampaignProgress, Totals
+from zraft.testing.sim.features import named_features
 from zraft.testing.sim.marks import missing
 
 
 class CampaignWorker:
     """One process of a campaign, and the seed that it is running."""
 
-    def __init__(self, time_s: float, bug: str | None = None) -> None:
+    def __init__(self, time_s: float, bug: str | None = None, world: str = "") -> None:
         """Start the process; `bug` names a bug from the zoo to plant in it."""
         self.seed: int | None = None
         self.since_ms = 0
@@ -42,6 +43,8 @@ class CampaignWorker:
                 "zraft.testing.sim.worker",
                 "--time-s",
                 f"{time_s:g}",
+                "--world",
+                world,
                 *(() if bug is None else ("--bug", bug)),
             ],
             stdin=subprocess.PIPE,
@@ -101,7 +104,8 @@ def run_campaign(
         ChildProcessError: a process ended, or hangs.
     """
     waiting = deque(seed for seed in seeds if seed not in progress.done)
-    workers = [CampaignWorker(time_s) for _ in range(min(jobs, len(waiting)))]
+    world = progress.totals.world
+    workers = [CampaignWorker(time_s, world=world) for _ in range(min(jobs, len(waiting)))]
     try:
         poll = select.poll()
         for worker in workers:
@@ -150,25 +154,27 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="scripts/campaign", description=__doc__)
     parser.add_argument("--seeds", type=parse_seeds, default=range(200), help="A..B (0..200)")
     parser.add_argument("--time", type=float, default=15.0, help="simulated seconds per seed (15)")
+    parser.add_argument("--world", default="", help="only these features: A,B; at least: +A,B")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     parser.add_argument("--dask", metavar="ADDRESS", help="a Dask scheduler: use its workers")
     parser.add_argument("--progress", type=Path, help="file to resume from, made if missing")
     given = parser.parse_args(arguments)
     try:
-        progress = CampaignProgress(given.progress, given.time)
+        named_features(given.world)
+        progress = CampaignProgress(given.progress, given.time, given.world)
         if given.dask is None:
             totals = run_campaign(
                 given.seeds, time_s=given.time, jobs=given.jobs, progress=progress, tell=True
             )
         else:
             totals = _on_dask(given.dask, given.seeds, given.time, progress)
-    except ConfigError as error:
+    except (ConfigError, ControlError) as error:
         sys.stderr.write(f"error: {error}\n")
         return error.exit_code
     sys.stdout.write("\n".join(totals.lines()) + "\n")
     for document in totals.failed[:3]:
         sys.stdout.write("\n".join(document["trace"][-60:]) + "\n")
-    never = missing(totals.marks)
+    never = missing(totals.marks, given.world)
     if never:
         sys.stdout.write(f"✗ never reached: {', '.join(never)}\n")
     return 1 if totals.failed or never else 0

@@ -6,6 +6,7 @@ import platform
 import sys
 from collections import Counter
 from dataclasses import dataclass, field
+from itertools import combinations
 from pathlib import Path
 from typing import Any
 
@@ -14,11 +15,13 @@ import msgspec.json
 from zraft import clock
 from zraft._version import __version__
 from zraft.errors import ConfigError
+from zraft.testing.sim.features import possible_pairs
 from zraft.testing.sim.marks import required
 
 SEED_TIMEOUT_MS = 600_000
 REPORT_MS = 10_000
-FORMAT = "zraft.sim.campaign/1"
+UNMET_SHOWN = 10
+FORMAT = "zraft.sim.campaign/2"
 
 
 @dataclass(slots=True)
@@ -33,6 +36,8 @@ class Totals:
     undecided_keys: int = 0
     faults: Counter[str] = field(default_factory=Counter)
     marks: Counter[str] = field(default_factory=Counter)
+    world: str = ""  # as it was named
+    met: set[tuple[str, str]] = field(default_factory=set)  # pairs of features
     failed: list[dict[str, Any]] = field(default_factory=list)
 
     def add(self, document: dict[str, Any]) -> None:
@@ -45,6 +50,7 @@ class Totals:
         self.undecided_keys += document["undecided_keys"]
         self.faults.update(document["faults"])
         self.marks.update(document["marks"])
+        self.met.update(combinations(document["features"], 2))
         if document["violations"]:
             self.failed.append(document)
 
@@ -60,25 +66,34 @@ class Totals:
         ]
         if self.undecided_keys:
             lines.append(f"  the checker gave up on {self.undecided_keys} keys")
-        for mark, meaning in required(self.marks).items():
+        if not self.world:
+            lines.append(self._line_of_pairs())
+        for mark, meaning in required(self.world).items():
             lines.append(f"  {self.marks.get(mark, 0):8}  {mark}: {meaning}")
         for document in self.failed:
             lines.append(f"✗ seed {document['seed']}: {'; '.join(document['violations'])[:300]}")
             lines.append(f"  replay: {document['replay']}")
         return lines
 
+    def _line_of_pairs(self) -> str:
+        pairs = possible_pairs()
+        unmet = ["+".join(pair) for pair in pairs if pair not in self.met]
+        line = f"  {len(pairs) - len(unmet)} of {len(pairs)} pairs of features met in a world"
+        return f"{line}; not {', '.join(unmet)}" if 0 < len(unmet) <= UNMET_SHOWN else line
+
 
 class CampaignProgress:
     """The file that makes a campaign resumable."""
 
-    def __init__(self, path: Path | None, time_s: float) -> None:
+    def __init__(self, path: Path | None, time_s: float, world: str = "") -> None:
         """Open or create the file. ConfigError: it belongs to another campaign."""
         self.done: set[int] = set()
-        self.totals = Totals()
+        self.totals = Totals(world=world)
         self._path = path
         self._reported_ms = clock.monotonic_ms()
         python = ".".join(platform.python_version_tuple()[:2])
         head = {"format": FORMAT, "version": __version__, "python": python, "time_s": time_s}
+        head["world"] = world
         if path is None:
             return
         if not path.exists():

@@ -1,13 +1,16 @@
 """Coverage counters for rare situations. A run that reaches none has tested little.
 
 Each mark is a situation for which Raft or this implementation has a rule. A campaign adds up the
-marks of its seeds, and fails if one of `REQUIRED` was never reached.
+marks of its seeds, and fails if one was never reached. A campaign in a named world needs only the
+marks of the features that it names.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+
+from zraft.testing.sim.features import named_features
 
 REQUIRED = {
     "split_vote": "an election ended by its timeout, without a winner",
@@ -128,18 +131,14 @@ WITH_GATEWAYS = {
     "gateway_read_recalled": "a gateway repeated at home a read that it had sent to the leader",
     "gateway_read_held_up": "a gateway began a read while its node was isolated, paused or dead",
 }
-"""Required too, of a campaign in which some world has gateways."""
 
 WITH_LIMITS = {
-    "limits_drawn": "a world had a small backlog limit and failing reads",
     "acks_withheld": "a follower withheld acknowledgements until it had applied its backlog",
     "entry_unreadable": "a leader could not read entries that a follower lacked",
     "crash_in_fetch": "a node died while it read entries that had left its window",
 }
-"""Required too, of a campaign that has such a world."""
 
 WITH_RESTORES = {
-    "restores_began": "a world let members on restored disks go on",
     "rollback_stopped": REQUIRED["rollback_stopped"],
     "rollback_unnoticed": REQUIRED["rollback_unnoticed"],
     "boot_count_refused": "a restored node was stopped because a peer had seen its boot count",
@@ -148,17 +147,13 @@ WITH_RESTORES = {
     "term_led_twice": "two leaders were elected for one term",
     "leader_contradicted": "a member stopped because a leader lacked its committed entries",
 }
-"""Required of a campaign that has such a world. If it has no others, nothing else is."""
 
 WITH_PROGRESS = {
-    "progress_checked": "a world checked the progress of its clients",
     "earlier_attempt_answered": "a renewal was answered after its next attempt had left",
     "short_call_timed_out": "a call timed out beside others with longer timeouts",
 }
-"""The same, for worlds that check progress."""
 
 WITH_USERS = {
-    "users_drawn": "a world had a client that acts for users",
     "rights_changed": "a change of users or roles was committed",
     "users_restored": "a node restored its users from a snapshot",
     "user_served": "a request with a user was served",
@@ -166,19 +161,17 @@ WITH_USERS = {
     "read_denied": "a node refused a read for its user",
     "watch_denied": "a node refused or ended a watch for its user",
 }
-"""Required of a campaign that has such a world. With `USERS_ALONE`, the usual ones are not."""
 
-USERS_ALONE = {"users_alone": "a world had no other load than that of users"}
+OF_FEATURES = {
+    "gateways": WITH_GATEWAYS,
+    "backpressure": WITH_LIMITS,
+    "restores": WITH_RESTORES,
+    "progress": WITH_PROGRESS,
+    "users": WITH_USERS,
+}
+"""The situations that a world can reach only with a feature, by the name of that feature."""
 
-_KNOWN = (
-    WITH_USERS
-    | USERS_ALONE
-    | WITH_PROGRESS
-    | REQUIRED
-    | WITH_GATEWAYS
-    | WITH_LIMITS
-    | WITH_RESTORES
-)
+_KNOWN = REQUIRED | {mark: text for group in OF_FEATURES.values() for mark, text in group.items()}
 
 
 class Marks:
@@ -196,19 +189,14 @@ class Marks:
         self.counts[mark] += 1
 
 
-def required(counts: Mapping[str, int]) -> dict[str, str]:
-    """Return the situations that a campaign with these counts has to reach, and what they mean."""
-    has_special = counts.get("restores_began") or counts.get("progress_checked")
-    has_ordinary = counts.get("snapshot_taken")  # the special worlds count none
-    needed = (
-        {} if (has_special and not has_ordinary) or counts.get("users_alone") else dict(REQUIRED)
-    )
-    for group in (WITH_USERS, WITH_GATEWAYS, WITH_LIMITS, WITH_RESTORES, WITH_PROGRESS):
-        if counts.get(next(iter(group))):  # the first mark of each says that a world had it
-            needed |= group
-    return needed
+def required(world: str = "") -> dict[str, str]:
+    """Return the situations that a campaign in this world has to reach, and what they mean."""
+    if not world:
+        return dict(_KNOWN)
+    groups = [OF_FEATURES.get(feature.name, {}) for feature in named_features(world)]
+    return {mark: meaning for group in groups for mark, meaning in group.items()}
 
 
-def missing(counts: Mapping[str, int]) -> list[str]:
-    """Return the situations that were never reached."""
-    return [mark for mark in required(counts) if not counts.get(mark)]
+def missing(counts: Mapping[str, int], world: str = "") -> list[str]:
+    """Return the situations that a campaign in this world has to reach, but never did."""
+    return [mark for mark in required(world) if not counts.get(mark)]

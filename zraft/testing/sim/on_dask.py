@@ -24,7 +24,7 @@ CONNECT_TIMEOUT_S = 5
 TASK = """(
     __import__("distributed").get_worker().address,
     __import__("subprocess").run(
-        [__import__("sys").executable, "-m", "zraft.testing.sim.worker", "--time-s", time_s],
+        [__import__("sys").executable, "-m", "zraft.testing.sim.worker", *arguments],
         input=seed,
         capture_output=True,
         timeout=timeout_s,
@@ -47,7 +47,8 @@ def run_campaign_on_dask(
         subprocess.TimeoutExpired: a seed hangs.
     """
     waiting = [seed for seed in seeds if seed not in progress.done]
-    limits = {"time_s": f"{time_s:g}", "timeout_s": SEED_TIMEOUT_MS / 1000}
+    arguments = ["--time-s", f"{time_s:g}", "--world", progress.totals.world]
+    limits = {"arguments": arguments, "timeout_s": SEED_TIMEOUT_MS / 1000}
     variables = [{"seed": b"%d\n" % seed, **limits} for seed in waiting]
     own = program()
     try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from zraft.testing.sim.features import PLAIN
 from zraft.testing.sim.runner import Outcome
 
 SCHEMA = "zraft.sim.run/1"
@@ -16,6 +17,7 @@ def to_document(outcome: Outcome) -> dict[str, Any]:
         "ok": not outcome.violations,
         "seed": outcome.seed,
         "time_s": outcome.time_s,
+        "features": list(outcome.features),
         "trace_hash": outcome.trace_hash,
         "events": outcome.events,
         "simulated_ms": outcome.simulated_ms,
@@ -38,12 +40,13 @@ def summary(outcome: Outcome) -> list[str]:
     lines = [
         f"{sign} seed {outcome.seed}: {simulated_ms} simulated ms in {elapsed_ms} ms",
         f"  {outcome.events} events, {outcome.operations} operations, {faults} faults",
+        f"  world: {','.join(outcome.features) or PLAIN}",
         f"  trace hash {outcome.trace_hash}",
     ]
     lines += [f"  {violation}" for violation in outcome.violations]
     if outcome.violations:
         lines.append(f"  replay: {outcome.replay}")
-    if outcome.violations and not outcome.machine:
+    if outcome.violations and not (outcome.machine or outcome.world):
         page = f"{outcome.seed}.html"
         lines.append(f"  see it: zraft dashboard export {page} --from {outcome.arguments}")
     return lines

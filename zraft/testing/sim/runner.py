@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import gc
 import platform
+import shlex
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -36,6 +37,7 @@ from zraft.testing.sim.clients import progress
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.faults.operators import is_settled
 from zraft.testing.sim.faults.restores import Restores
+from zraft.testing.sim.features import OF_ANY_MACHINE
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.plan import Plan, draw_plan
 from zraft.testing.sim.trace import STEPS_KEPT, Violation
@@ -80,6 +82,8 @@ class Outcome:
     trace: list[str] = field(default_factory=list)  # the last steps, as text
     flags: str = ""  # extra flags for `replay`
     machine: str = ""  # a user's state machine, if any
+    world: str = ""  # as it was named; empty: the seed drew it
+    features: tuple[str, ...] = ()
 
     @property
     def replay(self) -> str:
@@ -90,7 +94,8 @@ class Outcome:
     @property
     def arguments(self) -> str:
         """The command-line arguments that identify this run."""
-        return f"{self.seed} --time {self.time_s:g}s{self.flags}"
+        world = f" --world {shlex.quote(self.world)}" if self.world else ""
+        return f"{self.seed} --time {self.time_s:g}s{world}{self.flags}"
 
 
 class Simulation:
@@ -108,7 +113,7 @@ class Simulation:
         """Create the world; nothing happens yet. `trace`: also show the last steps of good runs."""
         self._wants_trace = trace
         self.plan = plan
-        self.outcome = Outcome(plan.seed, time_s, machine=plan.machine)
+        self.outcome = Outcome(plan.seed, time_s, machine=plan.machine, features=plan.features)
         self.world = World(plan, steps=steps, listener=listener)
         self._scene = self.world.scene
         self._scheduler = self.world.scheduler
@@ -160,7 +165,6 @@ class Simulation:
         world, outcome = self.world, self.outcome
         world.start()
         if self.plan.restores:
-            self._scene.reach("restores_began")
             restores = Restores(world)
             restores.run(int(outcome.time_s * 1_000_000))
             outcome.phase = "progress"
@@ -169,13 +173,8 @@ class Simulation:
         if self.plan.progress:
             self._progress_phases()
             return
-        if self.plan.users:
-            self._scene.reach("users_drawn")
         if self.plan.users and not self.plan.clients:
-            self._scene.reach("users_alone")
             self._await_users()
-        if self.plan.read_faults:
-            self._scene.reach("limits_drawn")
         calm_us = CALM_US if self.plan.machine else 0
         if calm_us:
             self._scheduler.run_until(calm_us)
@@ -197,33 +196,42 @@ class Simulation:
         world.history.finish()
         if self.plan.machine:
             return
-        outcome.undecided_keys = len(check_linearizable(world.history.operations))
+        self._check_histories()
+        outcome.phase = "store"
+        self._check_store(healed)
+
+    def _check_histories(self) -> None:
+        world = self.world
+        self.outcome.undecided_keys = len(check_linearizable(world.history.operations))
         if world.store_client is not None and world.history.reference is not None:
             has_jumps = any(kind == "clock-jump" for kind, _ in self.plan.faults)
             lines = world.store_client.lines + world.history.reference.lines()
             if world.lock_client is not None:
                 lines += world.lock_client.holds
             check_store_history(lines, times_leases=not has_jumps)
-        outcome.phase = "store"
-        self._check_store(healed)
 
     def _progress_phases(self) -> None:
         world, outcome = self.world, self.outcome
-        self._scene.reach("progress_checked")
         self._scheduler.run_until(self._timeouts_us(1))  # for a first election
         world.nemesis.start()
+        world.operators.start()
         self._scheduler.run_until(self._scheduler.now_us + int(outcome.time_s * 1_000_000))
         outcome.phase = "progress"
-        client = world.clients[0]  # the one whose history is checked
-        client.quiesce()
-        healed = self._heal()
+        others = [client for client in world.clients if client not in world.progress_clients]
+        for client in others:
+            client.quiesce()
+        healed = self._await_members(self._heal())
         self._wait("a leader", self._timeouts_us(2 * LEADER_TIMEOUTS), self._steadiness(healed))
         for _ in range(2):  # the requests that the faults have hit, and then new ones
             self._await_requests(healed)
         outcome.phase = "history"
-        self._wait("all clients done", self.plan.timeout_ms * 2000, lambda: not client.outstanding)
+        self._wait(
+            "all clients done",
+            self.plan.timeout_ms * 2000,
+            lambda: not any(client.outstanding for client in others),
+        )
         world.history.finish()
-        outcome.undecided_keys = len(check_linearizable(world.history.operations))
+        self._check_histories()
 
     def _steadiness(self, healed: list[SimNode]) -> Callable[[], bool]:
         """Return a test of whether all healed nodes have had one leader for an election timeout.
@@ -246,7 +254,8 @@ class Simulation:
         homes = {None, *(node.member_id for node in healed)}
         clients = [one for one in self.world.progress_clients if one.home in homes]
         before = [(one, *count) for one in clients for count in one.succeeded.items()]
-        limit_us = progress.limit_us(2 * self.plan.latency_us, self.plan.nodes - len(healed))
+        broken = len(self._scene.ids) - len(healed)  # a node that is no member serves no client
+        limit_us = progress.limit_us(2 * self.plan.latency_us, broken)
         end_us = self._scheduler.now_us + limit_us
         for client, kind, count in before:
             while client.succeeded[kind] == count:
@@ -470,6 +479,7 @@ class Simulation:
         A node that needs compacted entries first receives a snapshot, at the rate and with the
         chunk size of the plan, and another one if the log was cut again in the meantime. The
         transfer of an older snapshot ends first. If a response is overtaken, a chunk is sent again.
+        If a chunk is overtaken, which no real connection does, the sender may wait for its timeout.
         """
         plan = self.plan
         lengths = [len(node.shadow.terms) for node in healed]
@@ -485,7 +495,10 @@ class Simulation:
         size_bytes = max((meta.size_bytes for meta in snapshots if meta is not None), default=0)
         behind = sum(length < max(lengths) for length in lengths)
         at_rate_us = size_bytes * 1_000_000 // limits.max_bytes_per_s
-        in_pieces_us = (1 + size_bytes // limits.chunk_bytes) * RESENT * entry_us
+        chunks = 1 + size_bytes // limits.chunk_bytes
+        in_pieces_us = chunks * RESENT * entry_us
+        if not plan.fifo and limits.window_chunks > 1:
+            in_pieces_us += self._timeouts_us(chunks // limits.window_chunks)
         transfers = 2 * behind + _outdated_transfers(healed)
         return missing_us + transfers * (at_rate_us + in_pieces_us)
 
@@ -566,15 +579,18 @@ def run_seed(
     listener: Listener | None = None,
     machine: str = "",
     objects: str = "",
+    world: str = "",
 ) -> Outcome:
     """Run one seed; see `Simulation`.
 
-    `machine` names a class to run instead of the store, `objects` some to run beside it.
+    `machine` names a class to run instead of the store, `objects` some to run beside it. `world`
+    names the features, as in `draw_plan`.
     """
-    plan = draw_plan(seed, nodes=nodes, progress=not (machine or objects))
     if machine or objects:
-        plan = replace(plan, machine=machine or BUILT_IN_MACHINE, objects=objects)
-        plan = replace(plan, clients=0, watchers=0, lockers=0, gateways=False, upgrade_us=0)
-        plan = replace(plan, restores=False, users=False)
+        plan = draw_plan(seed, nodes=nodes, world=world, among=OF_ANY_MACHINE)
+        plan = replace(plan, machine=machine or BUILT_IN_MACHINE, objects=objects, clients=0)
+    else:
+        plan = draw_plan(seed, nodes=nodes, world=world)
     simulation = Simulation(plan, time_s=time_s, steps=steps, trace=trace, listener=listener)
+    simulation.outcome.world = world
     return simulation.run()

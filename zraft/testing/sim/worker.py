@@ -1,8 +1,9 @@
 """A campaign worker: reads one seed per line and writes each outcome as JSON.
 
-Run it as `python -m zraft.testing.sim.worker --time-s 15 [--bug NAME]`. A planted bug exists only
-in its process, so no experiment affects the next. A campaign uses several processes to use several
-cores, because there are no threads here. If a seed crashes its process, only that seed fails.
+Run it as `python -m zraft.testing.sim.worker --time-s 15 [--world NAME] [--bug NAME]`. A planted
+bug exists only in its process, so no experiment affects the next. A campaign uses several processes
+to use several cores, because there are no threads here. If a seed crashes its process, only that
+seed fails.
 """
 
 from __future__ import annotations
@@ -39,17 +40,18 @@ def program() -> str:
 def main(arguments: list[str]) -> int:
     """Run seeds from stdin until it ends."""
     time_s = float(arguments[arguments.index("--time-s") + 1])
+    world = arguments[arguments.index("--world") + 1] if "--world" in arguments else ""
     if "--bug" not in arguments:
-        return _serve(time_s)
+        return _serve(time_s, world)
     with planted(arguments[arguments.index("--bug") + 1]):
-        return _serve(time_s)
+        return _serve(time_s, world)
 
 
-def _serve(time_s: float) -> int:
+def _serve(time_s: float, world: str) -> int:
     this = program()
     gc.freeze()  # what is imported stays, so collections need not visit it again
     for line in sys.stdin:
-        outcome = run_seed(int(line), time_s=time_s)
+        outcome = run_seed(int(line), time_s=time_s, world=world)
         document = to_document(outcome)
         document["program"] = this
         document["trace"] = outcome.trace[-TRACE_LINES:]

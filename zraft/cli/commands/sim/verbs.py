@@ -57,6 +57,14 @@ Break = Annotated[
     str | None,
     typer.Option("--break", metavar="BUG", help="Plant this bug, to see the simulator find it."),
 ]
+World = Annotated[
+    str | None,
+    typer.Option(
+        "--world",
+        metavar="FEATURES",
+        help="Only these features, like users,hosts. With a + in front, the seed adds others.",
+    ),
+]
 Machine = Annotated[
     str | None,
     typer.Option(
@@ -92,6 +100,7 @@ def run_(
     broken: Break = None,
     machine: Machine = None,
     objects: Objects = None,
+    world: World = None,
 ) -> int:
     """Simulate one seed.
 
@@ -104,7 +113,15 @@ def run_(
     restore another state, and nodes that diverge.
     """
     outcome = simulate(
-        run, seed, time, nodes, broken, steps=RUN_STEPS * 10, machine=machine, objects=objects or ()
+        run,
+        seed,
+        time,
+        nodes,
+        broken,
+        steps=RUN_STEPS * 10,
+        machine=machine,
+        objects=objects or (),
+        world=world,
     )
     return _report(
         run, outcome, RUN_STEPS if outcome.violations and not outcome.machine else 0, None
@@ -130,6 +147,7 @@ def replay(
     trace: Annotated[
         Path | None, typer.Option("--trace", metavar="FILE", help="Write all steps to this file.")
     ] = None,
+    world: World = None,
 ) -> int:
     """Simulate one seed again and show its last steps."""
     outcome = simulate(
@@ -142,6 +160,7 @@ def replay(
         trace=True,
         machine=machine,
         objects=objects or (),
+        world=world,
     )
     return _report(run, outcome, steps, trace)
 
@@ -257,6 +276,7 @@ def simulate(
     listener: Listener | None = None,
     machine: str | None = None,
     objects: Sequence[str] = (),
+    world: str | None = None,
 ) -> Outcome:
     """Run a seed; the arguments are those of the command line."""
     from zraft import config
@@ -279,6 +299,7 @@ def simulate(
             listener=listener,
             machine=machine or "",
             objects=beside.objects,
+            world=world or "",
         )
     if nodes is not None:
         outcome.flags += f" --nodes {nodes}"

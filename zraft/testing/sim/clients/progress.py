@@ -58,7 +58,7 @@ class _Renewal:
 
     body: bytes
     ends_ms: int  # the holder's count
-    attempts: set[int] = field(default_factory=set)
+    attempts: dict[int, MemberId] = field(default_factory=dict)  # where each one went
     is_answered: bool = False
 
 
@@ -109,7 +109,13 @@ class ProgressClient(ClientShell):
     def _on_sent(self, key: MemberId, requests: list[Request]) -> None:
         super()._on_sent(key, requests)
         renewal = self._renewal
-        renewal.attempts.update(one.request_id for one in requests if one.body == renewal.body)
+        renewal.attempts |= {sent.request_id: key for sent in requests if sent.body == renewal.body}
+
+    def _disconnect(self, key: MemberId) -> None:
+        # A real reply is lost with its connection, but a simulated one may use the next.
+        renewal = self._renewal
+        renewal.attempts = {sent: node for sent, node in renewal.attempts.items() if node != key}
+        super()._disconnect(key)
 
     def _on_received(self, key: MemberId, replies: list[Reply]) -> None:
         super()._on_received(key, replies)
