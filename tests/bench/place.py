@@ -16,7 +16,7 @@ import signal
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 import psutil
@@ -129,10 +129,12 @@ def open_cluster(
     settings: Settings | None = None,
     http: str | None = None,
     transport: Literal["ipc", "tcp"] | None = None,
+    **more: Any,
 ) -> Iterator[Cluster]:
     """Bring a new cluster up, with a leader; afterwards it is stopped and its data deleted.
 
     Its processes end with this one, even if that is killed. `http`: where its page is served.
+    `more` are further fields of `UpSpec`.
     """
     environ = place.environ()
     supervisor: Foreground | None = None
@@ -144,6 +146,7 @@ def open_cluster(
             foreground=True,
             http=http,
             transport=transport,
+            **more,
         )
         supervisor = _bring_up(spec, environ)
         yield Cluster.open(NAME, environ)

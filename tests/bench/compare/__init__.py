@@ -16,6 +16,7 @@ large        a large store in both: snapshots, scans, backups, restarts
 threads      threads that share a client
 startup      the start of a command, a node and a cluster, against a release
 outages      restarts, failovers, handovers and snapshots
+slowness     the slowest disks and links at which both take writes
 tools        commands on large inputs, and the simulator
 
 What they run:
@@ -23,6 +24,7 @@ contenders   the interface of a system under test; zraft at any commit, and the 
 holder       a process that runs the cluster of a given commit
 syncobj      PySyncObj
 servers      etcd, or zraft with its gateways
+delays       slow syncs by strace, and a relay for long round trips
 pairs        a leader and a learner of either, for a large store
 h2load       puts and gets for servers
 objects      guarded puts, watches and paged lists for those

@@ -80,11 +80,17 @@ def start_zraft(
 
 @contextlib.contextmanager
 def start_etcd(
-    place: Place, *, tls: Path | None = None, is_patient: bool = False
+    place: Place,
+    *,
+    tls: Path | None = None,
+    is_patient: bool = False,
+    advertised: Callable[[str], str] = str,
 ) -> Iterator[Servers]:
+    """`advertised` turns the address on which a member listens into the one that its peers use."""
     addresses = free_addresses(2 * NODES)
     urls = [f"{'https' if tls else 'http'}://{address}" for address in addresses[:NODES]]
-    peers = {f"e{number}": f"http://{address}" for number, address in enumerate(addresses[NODES:])}
+    bound = {f"e{number}": address for number, address in enumerate(addresses[NODES:])}
+    peers = {name: f"http://{advertised(address)}" for name, address in bound.items()}
     flags = [f"--initial-cluster={','.join(map('='.join, peers.items()))}"]
     if tls:
         flags += [f"--cert-file={tls}/server.pem", f"--key-file={tls}/server.key"]
@@ -97,7 +103,8 @@ def start_etcd(
             directory = place.make("etcd")
             command = ["etcd", f"--name={name}", f"--data-dir={directory}/data", *flags]
             command += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
-            command += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
+            command += [f"--listen-peer-urls=http://{bound[name]}"]
+            command += [f"--initial-advertise-peer-urls={peer}"]
             pids.append(stack.enter_context(background(command, directory / "log")).process.pid)
         yield Servers(urls, pids)
 
