@@ -57,6 +57,6 @@ def test_a_witness_that_answers_no_survey_is_connected_again():
     witness = bench.client.nodes[key]
     connected_ms, bench.mute = witness.since_ms, {key}
     for _ in range(2 * RECONNECT_MS // 100):
-        bench.run_for(100)
+        bench.exchange(100)
         bench.read()
     assert witness.since_ms >= connected_ms + RECONNECT_MS
