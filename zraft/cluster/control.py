@@ -22,6 +22,7 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.cluster.access.advising import advising
 from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform, check_restartable
 from zraft.cluster.health.conditions import Leadership, check_conditions, leadership
@@ -81,6 +82,8 @@ from zraft.protocol.supervisor import (
     SupervisorRequest,
 )
 from zraft.storage.private import disk_errors
+from zraft.topology.advice import Advisor
+from zraft.topology.paths import state_root
 from zraft.transport.control import SupervisorGone, error_of, failure_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, with_margin
 
@@ -135,6 +138,7 @@ class DownResult(msgspec.Struct, frozen=True, kw_only=True):
     warnings: list[str] = []  # what a purge left alone
 
 
+@advising
 class Cluster(ClusterView):
     """A handle for controlling one cluster, found by name: what `zraft node` does, from Python.
 
@@ -166,7 +170,12 @@ class Cluster(ClusterView):
             SupervisorError: no supervisor in time, its lock is held (exit 75).
             UpFailed: some node did not start, or no leader appeared in `timeout_ms`.
         """
-        return UpOperation(spec, environ, progress).run()
+        operation = UpOperation(spec, environ, progress)
+        try:
+            return operation.run()
+        except ZraftError as error:
+            Advisor.of(state_root(environ) / spec.name).complete_error(error)
+            raise
 
     @property
     def faults(self) -> Faults:
@@ -227,13 +236,20 @@ class Cluster(ClusterView):
         return [self._with_advice(results[name]) for name in names]
 
     def _with_advice(self, result: ActionResult) -> ActionResult:
-        """Add the advice for unusable data. It depends on the quorum, which no supervisor knows."""
+        """Complete a failure's advice. That for unusable data depends on the quorum."""
         failure = result.failure
-        if failure is None or failure.exit_code != EXIT_DATA:
+        if failure is None:
             return result
-        rest = [line for line in failure.try_ if "node replace" not in line]  # from 0.6.0
-        try_ = [*lost_data_advice(result.name, self.statuses()), *rest]
-        return msgspec.structs.replace(result, failure=msgspec.structs.replace(failure, try_=try_))
+        try_ = failure.try_
+        if failure.exit_code == EXIT_DATA:
+            rest = [line for line in try_ if "node replace" not in line]  # from 0.6.0
+            try_ = [*lost_data_advice(result.name, self.statuses()), *rest]
+        failure = msgspec.structs.replace(
+            failure,
+            why=self.advisor.complete_quoted(failure.why),
+            try_=[*map(self.advisor.complete, try_)],
+        )
+        return msgspec.structs.replace(result, failure=failure)
 
     def power_cut(
         self,

@@ -1,5 +1,6 @@
 """Reaching a cluster and its hosts, and reading its state.
 
+advising       the cluster's name in the advice of a handle's errors
 view           `ClusterView`: read-only queries and waits
 contexts       local entries for clusters that run elsewhere
 outdated       why no other host answers: this machine's list of members may be outdated

@@ -68,6 +68,7 @@ from zraft.protocol.supervisor import (
     SupervisorReply,
     TableReply,
 )
+from zraft.topology.advice import Advisor
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 from zraft.transport.control import ControlSockets, PendingRequests, SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
@@ -125,6 +126,11 @@ class ClusterView:
         view = cls(link, read_cluster(link, look_up=True), environ)
         view.refresh()
         return view
+
+    @property
+    def advisor(self) -> Advisor:
+        """What makes the commands in advice reach this cluster from this program's environment."""
+        return Advisor.of(self.link)
 
     def close(self) -> None:
         """Close all connections. The next query opens new ones."""

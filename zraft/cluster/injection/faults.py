@@ -31,6 +31,7 @@ import msgspec
 from zraft import clock
 from zraft.calls.armed import calls_dir
 from zraft.calls.kinds import check_call_fault
+from zraft.cluster.access.advising import advising
 from zraft.cluster.health.conditions import may_hold_data
 from zraft.cluster.health.targets import needs_roles, resolve, views
 from zraft.cluster.injection.call_faults import CallFaults
@@ -108,6 +109,7 @@ class NodeOptions(TypedDict, total=False):
     owner: str
 
 
+@advising
 class Faults(CallFaults):
     """The faults of one cluster. Changes start a local supervisor if none is running."""
 
@@ -115,6 +117,7 @@ class Faults(CallFaults):
         """Use `Cluster.faults`."""
         self._environ = environ
         self._cluster = cluster
+        self.advisor = cluster.advisor
         self._ask_owners = ask_owners
         self._names = cluster.file.names
 
