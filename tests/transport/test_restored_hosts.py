@@ -182,3 +182,14 @@ def test_only_a_stranger_that_insists_is_reported_and_only_for_a_while(net, monk
     net.dealer(1, stranger)
     net.run(lambda: first.gate.strangers(clock.now_ms()) == ["127.0.0.1"])
     assert first.gate.strangers(clock.now_ms() + gate.GONE_MS) == []
+
+
+def test_the_key_of_a_removed_host_is_refused_but_is_no_stranger(net, monkeypatch):
+    monkeypatch.setattr(gate, "INSISTS_MS", 0)
+    net.use_tcp()
+    first, removed = start(net, 1), new_key_pair()
+    first.gate._former_member = lambda key: "n3" if key == removed.public else ""
+    net.dealer(1, removed)
+    net.run(lambda: first.gate.returned(clock.now_ms()) == ["n3"])
+    assert first.refused
+    assert first.gate.strangers(clock.now_ms()) == []

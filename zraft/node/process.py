@@ -621,7 +621,13 @@ class NodeProcess:
         if self._trust is None or self._tokens is None:
             return None
         refused = partial(garbage.count, "gate")
-        gate = ZapHandler(context, self._trust.access, refused, self._tokens.is_token)
+        gate = ZapHandler(
+            context,
+            self._trust.access,
+            refused,
+            self._tokens.is_token,
+            self._book.where.former_member,
+        )
         self._sockets.callback(gate.close)
         poller.register(gate.socket, zmq.POLLIN)
         return gate

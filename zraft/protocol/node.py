@@ -540,6 +540,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     settled_index: int | None = None  # what it answers from; None before 0.8.0
     hold: HoldStatus | None = None  # None unless the commands of the user's code are held
     grown_timeouts: GrownTimeouts | None = None
+    returned: list[str] = []  # removed members whose hosts keep trying to connect
 
     @property
     def all_faults(self) -> list[FaultStatus]:

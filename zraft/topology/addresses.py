@@ -152,12 +152,16 @@ class KnownKey(msgspec.Struct, frozen=True):
 
 
 class Known(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of `known.json`. `index`: the last log entry that changed it."""
+    """The content of `known.json`. `index`: the last log entry that changed it.
+
+    `removed` has the names of the last removed members, by the keys of their hosts in hex digits.
+    """
 
     cluster_id: str
     index: int
     members: list[KnownMember]
     keys: list[KnownKey] = []
+    removed: dict[str, str] = {}
 
 
 def read_known(directory: Path) -> Known | None:

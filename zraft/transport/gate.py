@@ -76,8 +76,13 @@ class ZapHandler:
         access: Access,
         refused: Callable[[str], None],
         is_token: Callable[[bytes], bool] = lambda _key: False,
+        former_member: Callable[[bytes], str] = lambda _key: "",
     ) -> None:
-        """Bind the ZAP socket. `refused` is called with the reason for each rejection."""
+        """Bind the ZAP socket. `refused` is called with the reason for each rejection.
+
+        `former_member` returns the name of a removed member whose host had a key, or "".
+        """
+        self._former_member = former_member
         self._access = access
         self._refused = refused
         self._is_token = is_token
@@ -122,8 +127,20 @@ class ZapHandler:
 
     def strangers(self, now_ms: int) -> list[str]:
         """Return the IP addresses from which an unknown key keeps trying to connect."""
-        recent = [one for one in self._strangers.values() if now_ms - one.last_ms < GONE_MS]
-        return sorted({one.address for one in recent if one.last_ms - one.first_ms >= INSISTS_MS})
+        unknown = (key for key in self._insisting(now_ms) if not self._former_member(key))
+        return sorted({self._strangers[key].address for key in unknown})
+
+    def returned(self, now_ms: int) -> list[str]:
+        """Return the names of the removed members whose hosts keep trying to connect."""
+        return sorted({*map(self._former_member, self._insisting(now_ms))} - {""})
+
+    def _insisting(self, now_ms: int) -> list[bytes]:
+        return [
+            key
+            for key, stranger in self._strangers.items()
+            if now_ms - stranger.last_ms < GONE_MS
+            and stranger.last_ms - stranger.first_ms >= INSISTS_MS
+        ]
 
     def close(self) -> None:
         """Close the ZAP socket; no new connection is accepted afterwards."""

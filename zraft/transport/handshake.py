@@ -61,12 +61,12 @@ def try_handshakes(
                 outcomes[monitors.pop(monitor)] = _OUTCOMES[event]
                 poller.unregister(monitor)
     for endpoint, outcome in outcomes.items():
-        if outcome is Handshake.OTHER_KEY and not _greets(endpoint, timeout_ms):
+        if outcome is Handshake.OTHER_KEY and not greets(endpoint, timeout_ms):
             outcomes[endpoint] = Handshake.NONE
     return outcomes
 
 
-def _greets(endpoint: str, timeout_ms: int) -> bool:
+def greets(endpoint: str, timeout_ms: int) -> bool:
     """Return whether a live process is there. A dying one, or a proxy without one, hangs up too."""
     deadline = Deadline(timeout_ms)
     with closing(Probe(endpoint, clock.now_ms() + timeout_ms)) as probe:

@@ -7,6 +7,7 @@ that a node did not report is null, never a guess.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any
@@ -24,7 +25,12 @@ from zraft.cluster.access.contexts import NOT_ASKED
 from zraft.cluster.checks.gateways import INSECURE, PLAIN_PASSWORDS
 from zraft.cluster.health.addresses import duplicate_warnings
 from zraft.cluster.health.conditions import backlog
-from zraft.cluster.health.failures import COMPARE_LOGS, lost_file_text, strangers_text
+from zraft.cluster.health.failures import (
+    COMPARE_LOGS,
+    lost_file_text,
+    returned_warnings,
+    strangers_text,
+)
 from zraft.cluster.health.memory import memory_warnings, more_memory_advice
 from zraft.cluster.health.objects import (
     ObjectState,
@@ -43,6 +49,8 @@ from zraft.cluster.supervisors.remote import UNRESOLVED
 from zraft.inputs.units import format_size
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
+from zraft.topology.advice import Advisor
+from zraft.topology.paths import state_root
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster
@@ -192,6 +200,7 @@ def status_document(
         document["weak_spot"] = ALONE
     document["unchecked"] = _unchecked(nodes, rows)
     document["key_warnings"] = [strangers_text(one) for one in answers if one.strangers]
+    document["key_warnings"] += returned_warnings(answers)
     document["memory_warnings"] = memory_warnings(statuses, rows)
     document["timeout_warnings"] = timeout_warnings(answers)
     document["cut_off"] = cut_off(list(statuses), document["faults"])
@@ -323,7 +332,7 @@ def _node(
 def _progress_note(status: NodeStatus, leader: NodeStatus | None) -> str:
     named = {p.member_id for p in leader.peers if p.name == status.name} if leader else set()
     if any(named) and status.member_id not in named and status.name in status.voters:
-        return f"an earlier {status.name}, since replaced; see zraft node replace there"
+        return f"an earlier {status.name}, since replaced; its host has an outdated copy"
     if status.lost_file:
         return f"{lost_file_text(status)}; see zraft doctor"
     if elapsed_ms := stuck_ms(status, leader):
@@ -588,7 +597,9 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(out.paint(f"memory  {join_and(names)} ran out of it; {advice}", "bold red"))
     if (text := clients_text(document["nodes"])) is not None:
         out.line(out.paint(text, "yellow"))
+    advisor = Advisor.of(state_root(os.environ) / document["cluster"])
     if (text := store_text(document["store"], document["level"]["in_force"])) is not None:
+        text = advisor.complete(text)
         out.line(out.paint(text, "yellow"))
     for text in [*settings_lines(document), *map(printable, document.get("database_warnings", ()))]:
         out.line(out.paint(text, "yellow"))
@@ -603,7 +614,7 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
     if (text := level_text(document["level"])) is not None:
         out.line(text)
     for node in document["nodes"]:
-        _print_stderr(node, out)
+        _print_stderr(node, out, advisor)
 
 
 def gateway_text(name: str, gateway: Mapping[str, Any]) -> str:
@@ -776,12 +787,13 @@ def level_text(level: Mapping[str, Any]) -> str | None:
     return f"level   {level['in_force']}; upgrade {older} to reach level {level['newest']}"
 
 
-def _print_stderr(node: Mapping[str, Any], out: Output) -> None:
+def _print_stderr(node: Mapping[str, Any], out: Output, advisor: Advisor) -> None:
     """Print what a crashed node's stderr ends with: an exception, or an error and its advice."""
     last = node["last_exit"]
     if last is None or last["expected"]:
         return
-    words = [line for line in last["stderr_tail"].splitlines() if line.strip()]
+    tail = advisor.complete_quoted(last["stderr_tail"])
+    words = [line for line in tail.splitlines() if line.strip()]
     advice = len([*takewhile(lambda line: line.startswith(("why: ", "try: ")), reversed(words))])
     for line in words[-advice - 1 :]:
         out.line(f"{node['name']:<7} {out.paint(printable(line), 'dim')}")

@@ -14,9 +14,11 @@ from zraft.errors import ZraftError
 from zraft.protocol.node import GetKnown, KnownReply
 from zraft.topology.paths import ClusterFile, read_cluster, read_keys
 from zraft.transport.control import ControlSockets
-from zraft.transport.handshake import Handshake, try_handshakes
+from zraft.transport.handshake import Handshake, greets, try_handshakes
+from zraft.transport.tcp import is_unresolved
 
 ASK_MS = 1_000
+GREET_MS = 200  # a node that needs longer may just be too distant for a handshake in `ASK_MS`
 GET_CODE = "on a host that is in the cluster: zraft host code"
 RENEW = "then zraft cluster renew CODE"
 IF_MOVED = "zraft host find ADDRESS...    # if the hosts have new addresses"
@@ -66,12 +68,26 @@ def diagnose(directory: Path) -> Advice | None:
         return _revoked(", ".join(refusing)) if is_context(file) else None
     if changed := those(Handshake.OTHER_KEY):
         return _outdated(file, f"another key than it lists answers for {', '.join(changed)}")
+    if not is_context(file):
+        resolved = (endpoint for endpoint in names if not is_unresolved(endpoint))
+        if running := [names[endpoint] for endpoint in resolved if greets(endpoint, GREET_MS)]:
+            return _unknown(", ".join(running))
     return Advice("", (IF_MOVED, IF_REPLACED))
 
 
 def _outdated(file: ClusterFile, sign: str) -> Advice:
     what = f'the access file of "{file.name}"' if is_context(file) else "this host's member list"
     return Advice(f"{what} is outdated: {sign}", (GET_CODE, RENEW))
+
+
+def _unknown(names: str) -> Advice:
+    return Advice(
+        f"this host's key is not accepted by running nodes ({names}); it may have been removed",
+        try_=(
+            "on another host: zraft cluster status    names a removed node that has returned",
+            "if it names this host's node: zraft cluster down --here",
+        ),
+    )
 
 
 def _revoked(names: str) -> Advice:

@@ -18,6 +18,7 @@ from zraft.cluster.health.failures import (
     can_replace,
     cannot_replay,
     lost_file_text,
+    returned_warnings,
     strangers_text,
 )
 from zraft.cluster.health.memory import memory_warnings
@@ -51,6 +52,7 @@ def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
     except ZraftError as error:
         return [_check(link.name, "warn", f"progress not checked: {error.what}")]
     warnings = [*memory_warnings(statuses, rows), *duplicate_warnings(file)]
+    warnings += returned_warnings(filter(None, statuses.values()))
     warnings += timeout_warnings(filter(None, statuses.values()))
     return [
         *judge_progress(link.name, statuses),

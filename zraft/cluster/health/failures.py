@@ -99,6 +99,14 @@ def strangers_text(status: NodeStatus) -> str:
     )
 
 
+def returned_warnings(statuses: Iterable[NodeStatus]) -> list[str]:
+    """Return a warning for each removed node whose host keeps trying to connect."""
+    return [
+        f"{name} was removed, but its host keeps trying to connect; it is refused, and does no harm"
+        for name in sorted({name for status in statuses for name in status.returned})
+    ]
+
+
 def with_reason(why: str, rows: Iterable[NodeRow]) -> str:
     """Return `why`, followed by the state of the first node that failed or is still loading."""
     first = next((row for row in rows if row.progress or has_failed(row)), None)

@@ -71,7 +71,7 @@ def shortage(memory: NodeMemory, quota_bytes: int, store_bytes: int = 0) -> str:
     if quota_bytes > fitting and store_bytes > NEARLY * fitting:
         return (
             f"the store holds {_mib(store_bytes)}, and {room};"
-            f" add memory, or delete keys now, run zraft kv compact, and {lower}"
+            f" add memory, or delete keys now, compact the history, and {lower}"
         )
     if memory.used_bytes > NEARLY * memory.room_bytes:  # the quota does not count classes
         return (

@@ -155,6 +155,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         lost_file=str(damaged or sources.deleted_file() or ""),
         lost_file_is_damaged=damaged is not None,
         strangers=[] if sources.gate is None else sources.gate.strangers(now_ms),
+        returned=[] if sources.gate is None else sources.gate.returned(now_ms),
         has_digest=server.replica.has_digest,
         settings=sources.settings,
         build="" if server.settler is None else f"{server.settler.build.fingerprint:014x}",

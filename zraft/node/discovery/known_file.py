@@ -50,6 +50,7 @@ class KnownFile:
             index=max(where.index, self._replica.applied.index),
             members=where.known_members(),
             keys=keys_of(self._replica) if self._access is None else self._access.keys(),
+            removed=where.removed,
         )
 
     def on_turn(self) -> None:

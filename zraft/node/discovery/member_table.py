@@ -18,6 +18,7 @@ from zraft.core.model import Configuration, MemberId, MemberInfo
 from zraft.topology.addresses import Known, KnownMember
 
 NOTHING = Configuration(())
+MAX_REMOVED = 64  # hosts whose keys are remembered
 
 
 def from_known(known: Known | None) -> Configuration:
@@ -64,6 +65,8 @@ class MemberTable:
         """The keys of their hosts."""
         self.former: dict[MemberId, MemberInfo] = {}
         """The members removed since this process started, as last known."""
+        self.removed: dict[str, str] = {} if known is None else dict(known.removed)
+        """The names of removed members by their hosts' keys, in hex digits. It grants nothing."""
         self._local = {member.member_id: member for member in local}
         self._learnt = from_known(known)
         self._newest = self._committed = NOTHING
@@ -92,6 +95,10 @@ class MemberTable:
     def host_of(self, key: bytes) -> str:
         """Return the name of a member whose host has this key; "" if there is none."""
         return next((info.name for info in self.members.values() if info.key == key), "")
+
+    def former_member(self, key: bytes) -> str:
+        """Return the name of a removed member whose host had this key; "" if there is none."""
+        return self.removed.get(key.hex(), "")
 
     # Updates
 
@@ -171,7 +178,18 @@ class MemberTable:
         local = self._local.copy()
         for member in member_ids & local.keys():  # a node's requested name may have been taken
             local[member] = local[member]._replace(name=stated[member].name or local[member].name)
-        former = self.former | self.members
+        earlier = self.members
+        former = self.former | earlier
         self.members = stated | moved | local
         self.former = {m: info for m, info in former.items() if m not in self.members}
         self.host_keys = frozenset(info.key for info in self.members.values() if info.key)
+        self._note_removed(earlier)
+
+    def _note_removed(self, earlier: Mapping[MemberId, MemberInfo]) -> None:
+        """Remember the hosts that have lost their last member, to name one that returns."""
+        for member, info in earlier.items():
+            if info.key and member not in self.members:
+                self.removed[info.key.hex()] = info.name
+        in_use = {key.hex() for key in self.host_keys}
+        unused = [(key, name) for key, name in self.removed.items() if key not in in_use]
+        self.removed = dict(unused[-MAX_REMOVED:])

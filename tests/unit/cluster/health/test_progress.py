@@ -240,3 +240,10 @@ def test_a_node_that_is_not_the_member_of_its_name_is_pointed_out(member_id, is_
     peers = [replace(peer, member_id=member_id) for peer in statuses["n5"].peers]
     statuses["n5"] = replace(statuses["n5"], peers=peers)
     assert ("since replaced" in document(statuses)["nodes"][0]["note"]) == is_earlier
+
+
+def test_a_removed_host_that_returns_is_named_once_and_blames_no_image():
+    statuses = {name: replace(status, returned=["n9"]) for name, status in cluster().items()}
+    text = shown(document(statuses))
+    assert text.count("n9 was removed") == 1
+    assert "image" not in text

@@ -94,3 +94,14 @@ def test_a_damaged_file_is_rewritten(damage: bytes, tmp_path: Path) -> None:
     (tmp_path / "known.json").write_bytes(damage)
     Node(tmp_path, "n1").follow(9, N1)
     assert names(read_known(tmp_path)) == ["n1"]
+
+
+def test_a_removed_host_is_remembered_across_a_restart_until_it_joins_again(tmp_path: Path) -> None:
+    node = Node(tmp_path, "n1")
+    node.follow(5, N1, N2)
+    node.follow(9, N1)
+    restarted = MemberTable([N1], read_known(tmp_path))
+    assert restarted.former_member(N2.key) == "n2"
+    assert N2.key not in restarted.host_keys
+    node.follow(12, N1, N2._replace(member_id=7))
+    assert node.where.former_member(N2.key) == ""
