@@ -88,6 +88,11 @@ class Counters:
         except OSError:
             return b""
 
+    def remove_note(self, name: str) -> None:
+        """Delete a note."""
+        with suppress(OSError):
+            self._path(name).unlink()
+
     def read_notes(self, pattern: str) -> list[bytes]:
         """Return the notes whose names match a pattern, in the order of their names."""
         paths = sorted(self._directory.glob(self._prefix + pattern))

@@ -28,7 +28,7 @@ from zraft.calls.strikes import Strike, subject_of
 from zraft.errors import ZraftError
 
 RIVAL_MS = 1_000  # how long a call waits for the next holder
-SHORT_RIVAL_MS = 500  # the same, in a search: after a second, zraft's client would ask again
+SHORT_RIVAL_MS = 500  # in a search, for zraft's client: it asks again after 1 s, and would escape
 POLL_MS = 2  # a block may last only a few milliseconds
 IN_THE_BLOCK_MS = 5, 300
 AT_THE_GRANT = "had its reply delayed"
@@ -106,7 +106,8 @@ class EarlyExpiry:
             return None
         if queue_prefix(holder) is None:
             return holder if call.is_write else None
-        if not (_learns_of_its_turn if fault.is_of_search else _is_news)(fault, call, holder):
+        may_be_new = _learns_of_its_turn if fault.is_of_search else _is_news
+        if not may_be_new(fault, call, holder):
             return None
         return holder if await self._store.current_holder(holder) == holder else None
 
@@ -185,14 +186,17 @@ def _learns_of_its_turn(fault: CallFault, call: ProgramCall, head: Holder) -> bo
     zraft's client reads the queue after its put. If its lease has ended before that, it just lines
     up again. So only its own read counts.
     """
-    if call.api == "etcd" or not head.key.startswith(RECIPES) or call.name == "txn":
+    is_job = call.name == "txn"  # a transaction claims it, and no read follows
+    if call.api == "etcd" or not head.key.startswith(RECIPES) or is_job:
         return call.is_write or head not in _last_holders(fault)
     waiter = f"waiter.{head.lease}"
     if call.is_write:
         fault.counters.write_note(waiter, call.client.encode())
         return False
-    is_own = fault.counters.read_note(waiter) == call.client.encode()
-    return is_own and head not in _last_holders(fault)
+    if fault.counters.read_note(waiter) != call.client.encode():
+        return False
+    fault.counters.remove_note(waiter)
+    return True
 
 
 def _note_holder(fault: CallFault, holder: Holder) -> None:
