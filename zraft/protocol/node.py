@@ -300,6 +300,10 @@ class TakeSnapshot(msgspec.Struct, tag="take-snapshot", frozen=True):
     """Snapshot all that is applied. `Accepted` has the index that the file will cover at least."""
 
 
+class GetClasses(msgspec.Struct, tag="classes", frozen=True):
+    """Ask what the log has recorded about each class in force, to check new code against it."""
+
+
 class HoldClasses(msgspec.Struct, tag="hold-classes", frozen=True):
     """Hold the commands of the user's code for a deploy. Leader only, from level 8 on.
 
@@ -346,6 +350,7 @@ NodeRequest = (
     | Introduce
     | TransferLeadership
     | TakeSnapshot
+    | GetClasses
     | HoldClasses
     | ReleaseClasses
     | Trace
@@ -390,6 +395,21 @@ class KnownReply(msgspec.Struct, tag="known-reply", frozen=True):
 
     known: Known
     has_had_keys: bool = False  # also if all were revoked; always False before 0.6.0
+
+
+class LoggedClass(msgspec.Struct, frozen=True):
+    """The fields of `zraft.machine.levels.ClassVersion`."""
+
+    version: int
+    commands: dict[str, int]
+    schema: bytes
+    name: str
+
+
+class LoggedClasses(msgspec.Struct, tag="classes-reply", frozen=True):
+    """The answer to `GetClasses`."""
+
+    classes: list[LoggedClass]
 
 
 class WhoamiReply(msgspec.Struct, tag="whoami-reply", frozen=True):
@@ -557,4 +577,5 @@ NodeReply = (
     | FaultsSet
     | JoinReply
     | KnownReply
+    | LoggedClasses
 )

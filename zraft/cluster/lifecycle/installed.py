@@ -5,11 +5,14 @@ This imports the user's code, so it runs only in the child process of `class_che
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Mapping
+from contextlib import closing
 from pathlib import Path
 from typing import cast
 
+from zraft.cluster.access.view import ClusterView
 from zraft.cluster.lifecycle.kept_lines import lines_to_keep
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.errors import LevelError
@@ -19,6 +22,7 @@ from zraft.machine.load import load_machine, make_machine
 from zraft.machine.object_settings import load_objects, split_names
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.objects.table import fingerprint_of
+from zraft.protocol.node import GetClasses, LoggedClasses
 from zraft.protocol.supervisor import CheckClasses, ClassesReply
 from zraft.topology.paths import read_cluster
 
@@ -42,6 +46,13 @@ def check_installed(directory: Path, request: CheckClasses) -> ClassesReply:
     }
     if isinstance(machine, ObjectMachine):
         classes[""] = machine
+    if request.against and classes:
+        with closing(ClusterView(directory, cluster, os.environ)) as view:
+            reply = view.ask(request.against, GetClasses())
+        assert isinstance(reply, LoggedClasses), f"not an answer about classes: {reply}"
+        for logged in reply.classes:
+            version = ClassVersion(logged.version, logged.commands, logged.schema, logged.name)
+            check_fit(classes, version, held=request.held)
     return ClassesReply(build={**build.parts}, shape=fingerprint_of(classes))
 
 

@@ -39,6 +39,7 @@ from zraft.protocol.node import (
     ControlFailure,
     CrashAt,
     FaultsSet,
+    GetClasses,
     GetKnown,
     GetStatus,
     Heal,
@@ -48,6 +49,8 @@ from zraft.protocol.node import (
     Join,
     KnownReply,
     Locate,
+    LoggedClass,
+    LoggedClasses,
     NodeReply,
     NodeRequest,
     NodeStatus,
@@ -284,6 +287,8 @@ class Control:
                 return self._introduce(known, caller)
             case TakeSnapshot():
                 return self._take_snapshot()
+            case GetClasses():
+                return self._logged_classes()
             case HoldClasses():
                 index = self._server.holds.hold(now_ms=now_ms)
                 return Accepted(index=index, term=self._server.raft.term, message="holds")
@@ -295,6 +300,16 @@ class Control:
                 return ControlDone(f"traces for {for_ms} ms")
             case _:
                 assert_never(request)
+
+    def _logged_classes(self) -> LoggedClasses:
+        versions = {name: machine.logged for name, machine in self._server.replica.classes.items()}
+        return LoggedClasses(
+            [
+                LoggedClass(version.number, version.commands, version.schema, name)
+                for name, version in versions.items()
+                if version.number
+            ]
+        )
 
     def _set_faults(self, request: SetFaults, now_ms: int) -> FaultsSet:
         self.on_faults()
