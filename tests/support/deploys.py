@@ -1,16 +1,22 @@
 """Servers whose class can be edited, in each of the places where a class can live."""
 
+from collections import Counter
 from dataclasses import dataclass
+from pathlib import Path
 
 from tests.support.objects import class_from
 from tests.support.server_bench import ServerBench
 from zraft.core.model import Settings
+from zraft.machine.build import Build
 from zraft.machine.levels import NEWEST
 from zraft.machine.load import make_machine
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.classes import newest_methods
+from zraft.node.server.settling.settler import UsersCode
 from zraft.protocol.client import Code, Consistency
+from zraft.storage.base import Identity
+from zraft.storage.settled import RecordFile
 
 IN_MEMORY = """
 class Till(Replicated):
@@ -41,6 +47,7 @@ class Till(zraft.Database):
 
 HIGHER_FEE = "amount + 1", "amount + 5"
 ADDED_COMMAND = "    @query", "    @command\n    def ping(self) -> int: return 7\n    @query"
+COMMENT = "class Till", "# a comment\nclass Till"
 REMOVED_COMMAND = "    @command\n    def idle(self) -> None: ...\n", ""
 OTHER_SIGNATURE = "amount: int)", "amount: int, note: str)"
 
@@ -67,6 +74,7 @@ class Tills(ServerBench):
 
     def __init__(self, form, nodes=3, level=NEWEST.number):
         self.form = form
+        self._starts = Counter()
         super().__init__(nodes, settings=Settings(level=level), keeps_files=True, **self._load())
         self.run_for(1000)
 
@@ -75,10 +83,16 @@ class Tills(ServerBench):
         for old, new in edits:
             assert old in source
             source = source.replace(old, new)
+        self._build = Build({"module till": f"#{source}"})
         kind = self.kind = class_from(source, "Till")
         if self.form.is_beside:
             return {"objects": [kind]}
         return {"machine": lambda: make_machine(kind, "Till")}
+
+    def users_code(self, me):
+        self._starts[me] += 1
+        file = RecordFile(Path(f"/n{me}"), Identity(1, me), files=self.disks[me])
+        return UsersCode(self._build, file, self._starts[me], str)
 
     def install(self, *edits):
         """Give the original class with these edits to the nodes that start from now on."""

@@ -22,6 +22,7 @@ from zraft.machine.durable.directories import TemporaryDirectories
 from zraft.machine.kv.store import KV
 from zraft.node.server.ports import Limits
 from zraft.node.server.server import Server
+from zraft.node.server.settling.settler import UsersCode
 from zraft.protocol.client import Consistency, Flag, Reply, Request
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.wire import decode_header, decode_message, encode_message
@@ -206,7 +207,12 @@ class ServerBench:
             wall_time_ns=clock.wall_time_ns,
             limits=limits,
             directories=self._directories.get(me),
+            users_code=self.users_code(me),
         )
+
+    def users_code(self, me: MemberId) -> UsersCode | None:
+        """Return what a node that starts needs in order to settle. Without it, none does."""
+        return None
 
     def _clock_ns(self) -> int:
         self._work_us += self.slow_us

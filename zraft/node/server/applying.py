@@ -46,6 +46,8 @@ class Applier:
         self._outcomes = outcomes
         self._snapshots = snapshots
         self._clock_ns = clock_ns
+        self.is_stopping = False
+        """Whether no request needs more entries, and the node wants to take its last snapshot."""
         self.batch: ApplyBatch | None = None
         """What is left to apply, if anything."""
         self.is_paused = False
@@ -71,7 +73,10 @@ class Applier:
         entries: list[Entry] = []
         is_mid_entry, settler = replica.is_mid_entry, self._settler
         if settler is not None:
-            self.is_paused = False
+            # While digests are checked, each further slice would leave the state unsettled again.
+            self.is_paused = self.is_stopping and settler.is_checking and settler.is_settled()
+            if self.is_paused:
+                return
             settler.begin_slice()
         while True:
             if is_mid_entry:

@@ -118,6 +118,7 @@ class Server:
         self._slice_ns = limits.apply_slice_ms * 1_000_000
         self._steady = SteadyState(raft.state)
         self._campaign_waits = False
+        self._is_stopping = False
         self._commit_notifications: list[Message] = []
         self.settler: Settler | None = None
         if users_code is not None:
@@ -331,6 +332,7 @@ class Server:
 
     def prepare_stop(self) -> None:
         """Refuse new requests; those in the log may still be decided (see `drained`)."""
+        self._is_stopping = True
         self.routing.refuse_new()
 
     def finish_stop(self, *, now_ms: int) -> None:
@@ -362,6 +364,7 @@ class Server:
             self.snapshots.restore_until(slice_ends_ns)
         settler = self.settler
         if settler is not None:
+            self._applier.is_stopping = self._is_stopping and not self.routing.undecided
             was_settled = settler.is_settled()
             settler.begin_turn(now_ms)
             if not was_settled and settler.is_settled():

@@ -372,7 +372,7 @@ class Snapshotter:
         Raises:
             StorageError: compacting the log failed (exit 74).
         """
-        if not self.lacks_calls or self._restoring is not None:
+        if not (self.lacks_calls and self.is_settled()) or self._restoring is not None:
             return
         if self._taking is not None and not self._taking.sealed:
             self._abandon(self._taking)

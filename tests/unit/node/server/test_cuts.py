@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.deploys import FORMS, HIGHER_FEE, REMOVED_COMMAND, Tills
+from tests.support.deploys import COMMENT, FORMS, HIGHER_FEE, REMOVED_COMMAND, Tills
 from tests.support.server_bench import ServerBench
 from zraft.core.messages import AppendEntries
 from zraft.machine.kv.commands import encode_put
@@ -74,6 +74,58 @@ def test_a_node_that_stops_right_after_the_hold_still_starts_held(tills):
     tills.install(REMOVED_COMMAND)
     tills.kill_and_start(node)
     assert tills.servers[node].holds.is_ready
+
+
+@every_form
+def test_a_node_that_stops_under_writes_and_mixed_builds_still_takes_its_snapshot(tills):
+    tills.install(COMMENT)
+    tills.kill_and_start(tills.follower())
+    node = tills.follower()
+    server = tills.servers[node]
+    for turn in range(40):
+        tills.send("idle")
+        tills.step()
+        if turn == 20:
+            server.prepare_stop()
+    assert server.drained
+    server.finish_stop(now_ms=tills.now_ms)
+    tills.stop(node)
+    assert server.raft.snapshot.index == server.applied_index
+
+
+def test_a_stop_stores_nothing_that_is_not_settled(tills):
+    tills.install(COMMENT)
+    tills.kill_and_start(tills.follower())
+    node, server = tills.leader(), tills.first
+    (runner,) = server.replica.durables
+    server.snapshots.begin()
+    while not server.snapshots.taken:  # the notes before it are not forgotten yet
+        tills.now_ms += 10
+        tills.step()
+    stored_index = runner.stored_index
+    tills.send("pay", 10)
+    while not runner.group:
+        tills.step()
+    assert not server.settler.is_settled()
+    tills.stop(node)
+    assert (runner.stored_index, server.snapshots.taken) == (stored_index, 1)
+
+
+@every_form
+@pytest.mark.parametrize("edits", [[], [HIGHER_FEE]], ids=["same", "edited"])
+def test_only_a_start_with_another_build_cuts_the_log(tills, edits):
+    behind = tills.follower()
+    tills.stop(behind)
+    assert tills.call("pay", 10) == 22
+    others = [node for node in tills.ids if node != behind]
+    for node in others:
+        tills.stop(node)
+    tills.install(*edits)
+    tills.kill_and_start(*others)
+    tills.run_for(2000)
+    tills.kill_and_start(behind)
+    assert (tills.servers[behind].snapshots.received_chunks > 0) == bool(edits)
+    assert tills.call("read", node=behind) == 22
 
 
 def starve(tills, node):

@@ -6,6 +6,7 @@ import zraft
 from tests.support import deploys
 from tests.support.deploys import (
     ADDED_COMMAND,
+    COMMENT,
     FORMS,
     HIGHER_FEE,
     OTHER_SIGNATURE,
@@ -19,6 +20,7 @@ from zraft.errors import ControlError, LevelError, NotLeader
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.levels import NEWEST
 from zraft.machine.session_ops import SessionOp, encode_op
+from zraft.node.server import holds as holder
 from zraft.protocol.client import Code, Flag
 
 pytestmark = pytest.mark.slow
@@ -189,6 +191,46 @@ def test_a_hold_does_not_excuse_a_changed_field(tills):
     tills.install(("total: int", "total: float"))
     with pytest.raises(LevelError, match="field total: it was int"):
         tills.kill_and_start(tills.follower())
+
+
+@every_form
+def test_the_leader_releases_by_itself_once_all_members_have_a_new_build(tills):
+    tills.hold()
+    tills.install(HIGHER_FEE, OTHER_SIGNATURE)
+    tills.kill_and_start(1, 2)
+    assert holds(tills) == [True] * 3
+    tills.kill_and_start(3)
+    assert tills.call("pay", 10, "note") == 26
+
+
+def test_a_leader_that_has_the_new_build_already_does_not_make_the_old_one_look_new(tills):
+    tills.install(COMMENT)
+    tills.kill_and_start(1)
+    tills.first.transfer(1, now_ms=tills.now_ms)
+    tills.run_for(200)
+    tills.hold()
+    tills.stop(1)
+    tills.run_for(2000)
+    assert holds(tills) == [True] * 2
+    tills.kill_and_start(1, 2, 3)
+    assert holds(tills) == [False] * 3
+
+
+def test_a_forgotten_hold_ends_unless_it_is_renewed_or_the_builds_are_mixed(tills, monkeypatch):
+    monkeypatch.setattr(holder, "MAX_HOLD_MS", 2500)
+    tills.hold()
+    tills.hold()
+    tills.run_for(1000)
+    assert holds(tills) == [True] * 3
+    tills.run_for(1000)
+    assert holds(tills) == [False] * 3
+    tills.hold()
+    tills.install(COMMENT)
+    tills.kill_and_start(tills.follower())
+    tills.run_for(2000)
+    assert holds(tills) == [True] * 3
+    tills.release()  # hosts may differ for ever, so an operator's request needs only one shape
+    assert holds(tills) == [False] * 3
 
 
 @every_form
