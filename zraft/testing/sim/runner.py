@@ -330,7 +330,9 @@ class Simulation:
                 link.cuts += 1 << 20
 
     def _timeouts_us(self, count: int) -> int:
-        return int(count * self.plan.settings.election_max_ms * 1000 * SLACK)
+        """Return the length of so many election timeouts. Slow syncs may have let them grow."""
+        in_force = [node.raft.state.election_max_ms for node in self.world.nodes.up()]
+        return int(count * max([self.plan.settings.election_max_ms, *in_force]) * 1000 * SLACK)
 
     def _wait(self, what: str, limit_us: int, done: object) -> None:
         """Run the world until `done()`; Violation if that takes longer than the limit."""
