@@ -57,7 +57,7 @@ def plan(place, text):
 )
 def test_up_outlasts_every_timeout_while_the_node_advances(place, how):
     with filled(place, snapshot=how != "replays slowly") as cluster:
-        cluster.up().act("stop", ["n1"])
+        cluster.kill("n1")  # a clean stop would leave nothing to replay
         plan(place, how)
         events = []
         Cluster.up(UpSpec(name=cluster.name, timeout_ms=SHORT), cluster.environ, events.append)
@@ -128,6 +128,7 @@ def test_a_node_that_is_loading_stops_a_restored_one(place):
 
 def test_start_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
     cluster = filled(place, snapshot=False)
+    cluster.up().down(now=True)  # a clean stop would leave nothing to replay
     cluster.stop()
     plan(place, "cannot replay")
     with pytest.raises(UpFailed, match="the class no longer fits its log") as caught:
@@ -166,6 +167,7 @@ def test_a_node_has_not_caught_up_with_a_leader_that_has_committed_nothing_yet(p
 
 def test_restart_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
     with filled(place, snapshot=False) as cluster:
+        cluster.kill("n1")
         plan(place, "cannot replay")
         with pytest.raises(zraft.ZraftError, match="the class no longer fits its log"):
             cluster.restart("n1")

@@ -15,8 +15,8 @@ or ten minutes have passed. A forgotten hold thus ends, and one with mixed build
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
-from statistics import multimode
 
 from zraft.core.model import Command, EntryId, EntryType, MemberId
 from zraft.core.quorum import holds_quorum
@@ -124,7 +124,8 @@ class Holder:
             raise _passing(what, "not all members have announced their builds yet")
         self._release_term = 0
         # A node that crashed after the edit has the new build already, which must still be new.
-        old_builds = sorted(build for build in multimode(builds.values()) if build is not None)
+        counts = Counter(build for build in builds.values() if build is not None)
+        old_builds = sorted(build for build in counts if counts[build] == max(counts.values()))
         return self._append(HoldChange(True, tuple(old_builds)), now_ms)
 
     def release(self, *, now_ms: int) -> int:
