@@ -48,7 +48,7 @@ def test_an_import_that_hangs_is_ended_and_one_that_leaves_a_thread_is_not_await
     cluster = place.cluster()
     project.write(f"{SOUND}\nimport threading\nthreading.Event().wait()\n")
     with pytest.raises(ConfigError, match="takes more than 300 ms"):
-        check_hosts(cluster, cluster._ask_owners, CheckClasses(timeout_ms=300))
+        check_hosts(cluster, cluster._ask_owners, CheckClasses(timeout_ms=300), ["n1"])
     project.write(f"{SOUND}\nimport threading as t\nt.Thread(target=t.Event().wait).start()\n")
     cluster.check_classes()
 

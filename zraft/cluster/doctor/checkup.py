@@ -16,7 +16,6 @@ from zraft.cluster.health.conditions import leader_status
 from zraft.cluster.health.failures import (
     COMPARE_LOGS,
     can_replace,
-    cannot_replay,
     lost_file_text,
     returned_warnings,
     strangers_text,
@@ -56,16 +55,6 @@ def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
     warnings += timeout_warnings(filter(None, statuses.values()))
     return [
         *judge_progress(link.name, statuses),
-        *(
-            _check(
-                link.name,
-                "warn",
-                f"{row.name} has stopped, because its installed code does not fit its log",
-                f"zraft logs tail {row.name}",
-            )
-            for row in rows.values()
-            if cannot_replay(row)
-        ),
         *(Check(name=f"cluster {link.name}", verdict="warn", says=says) for says in warnings),
     ]
 

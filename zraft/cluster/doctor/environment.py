@@ -23,7 +23,7 @@ from zraft import clock
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.checks.refusals import check_platform
 from zraft.cluster.doctor.checkup import Check, Verdict, check_progress, refusal_advice
-from zraft.cluster.health.failures import last_copy_text
+from zraft.cluster.health.failures import cannot_replay, last_copy_text
 from zraft.cluster.health.memory import (
     OUT_OF_MEMORY,
     configured_quota_bytes,
@@ -365,6 +365,10 @@ def _given_up(directory: Path, cluster: ClusterFile, title: str) -> Iterator[Che
             verdict: Verdict = "error" if fatal.get(node) else "warn"
             try_ = f"zraft doctor {quoted(directory)}, with the directories of any other hosts"
             yield Check(name=title, verdict=verdict, says=last_copy_text(node), try_=try_)
+        elif state is not None and fatal.get(node) and cannot_replay(state.nodes[node].last_exit):
+            says = f"{node} was given up: the installed code does not fit its log"
+            try_ = f"zraft logs tail {node} -C {cluster.name}"
+            yield Check(name=title, verdict="error", says=says, try_=try_)
         elif fatal.get(node):
             says = f"{node} was given up: {fatal[node]}"
             lacks_memory = fatal[node] == OUT_OF_MEMORY

@@ -8,7 +8,7 @@ from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.quorum import Statuses, assess_quorum
 from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, LevelError
 from zraft.protocol.node import NodeStatus
-from zraft.protocol.supervisor import NodeRow
+from zraft.protocol.supervisor import LastExit, NodeRow
 
 _WHAT_IS_LEFT = "zraft doctor DIR...    with the directories of all nodes: what is left"
 COMPARE_LOGS = "if a disk was restored: zraft doctor DIR...; else: zraft logs tail -e 'digest.*'"
@@ -28,10 +28,9 @@ def has_stopped_for_its_code(row: NodeRow) -> bool:
     return row.state == "fatal" and row.last_exit is not None and row.last_exit.code == EXIT_CONFIG
 
 
-def cannot_replay(row: NodeRow) -> bool:
-    """Return whether a node has stopped because its code does not fit the entries of its log."""
-    reason = "" if row.last_exit is None else row.last_exit.reason
-    return has_stopped_for_its_code(row) and reason in {ChangedResultError.code, LevelError.code}
+def cannot_replay(last: LastExit | None) -> bool:
+    """Return whether a node has exited because its code does not fit the entries of its log."""
+    return last is not None and last.reason in {ChangedResultError.code, LevelError.code}
 
 
 def why_not_serving(row: NodeRow) -> str:

@@ -247,7 +247,7 @@ class Deploy:
         (result,) = restart.run().results
         if result.failure is None:
             return True
-        if cannot_replay(self._cluster.table()[name]):
+        if cannot_replay(self._cluster.table()[name].last_exit):
             return False
         raise error_of(result.failure)
 

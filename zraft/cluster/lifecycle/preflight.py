@@ -7,13 +7,13 @@ from collections.abc import Callable, Collection, Mapping
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
 from zraft.cluster.lifecycle.class_check import has_users_code
-from zraft.cluster.supervisors.remote import Host, host_of, other_hosts
+from zraft.cluster.supervisors.remote import Host, host_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.machine.build import Build
 from zraft.machine.levels import WITH_HOLDS
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import CheckClasses, ClassesReply, SupervisorReply, SupervisorRequest
-from zraft.transport.control import error_of
+from zraft.transport.control import error_of, failure_of
 
 MARGIN_MS = 5_000  # for a supervisor to report that its child took too long
 
@@ -24,23 +24,21 @@ AskHosts = Callable[
 
 
 def check_hosts(
-    cluster: ClusterView, ask: AskHosts, request: CheckClasses
+    cluster: ClusterView, ask: AskHosts, request: CheckClasses, nodes: Collection[str]
 ) -> dict[Host | None, SupervisorReply]:
-    """Have each host with nodes load the classes; return the replies.
+    """Have the hosts of these nodes load the classes; return the replies.
 
     Raises:
-        ConfigError: no node could start with what is installed on one of the hosts (exit 78).
+        ConfigError, LevelError: no node could start with what one of the hosts has (exit 78).
     """
-    hosts: list[Host | None] = [None] if cluster.file.members else []
-    hosts += other_hosts(cluster.file)
+    hosts = [host_of(cluster.file, name) for name in nodes]
     try:
         replies = ask(dict.fromkeys(hosts, request), request.timeout_ms + MARGIN_MS)
-    except ZraftError as error:  # of this host, if there is no other
-        error.what += "; nothing was changed"
-        raise
+    except ZraftError as error:  # this host's failure is raised if no other was asked
+        replies = {None: failure_of(error)}
     for host, reply in replies.items():
         if isinstance(reply, ControlFailure) and reply.exit_code == ConfigError.exit_code:
-            raise refusal_of(host, reply)
+            raise _refusal(cluster, host, reply)
     return replies
 
 
@@ -51,11 +49,13 @@ def check_restart(cluster: ClusterView, ask: AskHosts) -> None:
     """
     if cluster.file.members and not has_users_code(cluster.file):  # a client's file does not tell
         return
-    leader = leader_status(cluster.statuses())
-    if leader is None or leader.newest_level < WITH_HOLDS:  # no node can list the recorded classes
-        check_hosts(cluster, ask, CheckClasses())
-    else:
-        check_hosts(cluster, ask, CheckClasses(against=leader.name, held=leader.hold is not None))
+    statuses, rows = cluster.overview()
+    leader = leader_status(statuses)
+    request = CheckClasses()
+    if leader is not None and leader.newest_level >= WITH_HOLDS:  # so it can list its classes
+        request = CheckClasses(against=leader.name, held=leader.hold is not None)
+    nodes = [name for name, row in rows.items() if row.desired != "down"]
+    check_hosts(cluster, ask, request, nodes)
 
 
 def check_deploy(
@@ -69,14 +69,13 @@ def check_deploy(
     Raises:
         ZraftError: as `check_hosts`, or one of these hosts cannot be checked.
     """
-    replies = check_hosts(cluster, ask, CheckClasses(against=leader, held=True))
+    replies = check_hosts(cluster, ask, CheckClasses(against=leader, held=True), nodes)
     installed: dict[str, ClassesReply] = {}
-    for host in dict.fromkeys(host_of(cluster.file, name) for name in nodes):
-        reply = replies[host]
+    for host, reply in replies.items():
         if isinstance(reply, ControlFailure):
-            raise refusal_of(host, reply)
+            raise _refusal(cluster, host, reply)
         assert isinstance(reply, ClassesReply), f"not an answer about classes: {reply}"
-        installed[host_name(host)] = reply
+        installed[_host_name(host)] = reply
     return compare_hosts(installed) if compares else []
 
 
@@ -115,13 +114,14 @@ def _has_other_code(first: Mapping[str, str], second: Mapping[str, str]) -> bool
     return any(identity(first[name]) != identity(second[name]) for name in names)
 
 
-def refusal_of(host: Host | None, failure: ControlFailure) -> ZraftError:
-    """Return a host's failure as an error that names the host."""
+def _refusal(cluster: ClusterView, host: Host | None, failure: ControlFailure) -> ZraftError:
+    """Return a host's failure as an error that names the host, if there are several."""
     error = error_of(failure)
-    error.what = f"on {host_name(host)}, {error.what}; nothing was changed"
+    where = f"on {_host_name(host)}, " if cluster.file.elsewhere else ""
+    what = error.what.removesuffix("; nothing was done there")
+    error.what = f"{where}{what}; nothing was changed"
     return error
 
 
-def host_name(host: Host | None) -> str:
-    """Return a host's name for messages."""
+def _host_name(host: Host | None) -> str:
     return "this host" if host is None else host.name

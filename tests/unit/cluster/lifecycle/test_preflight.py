@@ -3,9 +3,10 @@
 import pytest
 
 import zraft
+from tests.unit.cluster.lifecycle.scripted import Scripted
 from zraft.cluster.lifecycle.installed import check_fit
-from zraft.cluster.lifecycle.preflight import compare_hosts
-from zraft.errors import ConfigError, LevelError
+from zraft.cluster.lifecycle.preflight import check_restart, compare_hosts
+from zraft.errors import ConfigError, ControlError, LevelError
 from zraft.machine.levels import NEWEST
 from zraft.machine.load import make_machine
 from zraft.protocol.supervisor import ClassesReply
@@ -39,6 +40,19 @@ def test_what_follows_from_the_operating_system_is_only_a_warning():
     for difference in ({"SQLite": "3.46#4"}, {"module_yaml": "6.0#9"}, {"module_distro": "1#1"}):
         (warning,) = compare(**difference)
         assert "compare digests before each reply" in warning
+
+
+def test_a_restart_goes_ahead_under_a_supervisor_that_is_too_old_for_the_check():
+    cluster = Scripted(3)
+    cluster.file.settings["machine"] = {"objects": "bank:Account"}
+    asked = []
+
+    def ask(requests, _timeout_ms):
+        asked.extend(requests)
+        raise ControlError("not a request")
+
+    check_restart(cluster, ask)
+    assert asked == [None]
 
 
 def machine_of(body, base="Replicated"):
