@@ -5,9 +5,12 @@ from __future__ import annotations
 import pytest
 
 from tests.conformance.clusters import NODES
-from tests.conformance.patroni import SCOPE, TTL_S, open_members
+from tests.conformance.patroni import FIRST_PASSWORD, SCOPE, TTL_S, USER, open_members
 from tests.conformance.processes import eventually
+from tests.etcd.grpc_client import GrpcClient
+from tests.etcd.users import add_tenant, enable, grant, log_in, prefix_of
 from zraft import clock
+from zraft.etcd.rpc.messages import pb
 
 
 @pytest.fixture(scope="module")
@@ -84,6 +87,24 @@ def test_the_primary_stays_when_its_node_is_isolated(cluster, members):
     )
     with cluster.isolated(used[0]):
         assert_stays_primary(primary, replica)
+
+
+def test_the_primary_stays_when_its_password_changes(cluster, members):
+    """This follows the recipe in docs/guide/users.md."""
+    primary, replica = roles(members)
+    with GrpcClient(cluster.urls["n1"]) as root:
+        add_tenant(root, USER, password=FIRST_PASSWORD)
+        grant(root, USER, "READWRITE", **prefix_of("service"))
+        enable(root)
+        log_in(root, "root")
+        root.call(pb.AuthUserChangePasswordRequest(name=USER, password=FIRST_PASSWORD))
+        assert_stays_primary(primary, replica)
+        for member in members:
+            member.reload_with_password("second")
+        root.call(pb.AuthUserChangePasswordRequest(name=USER, password="second"))
+        assert_stays_primary(primary, replica)
+        log_in(root, "root")
+        root.call(pb.AuthDisableRequest())
 
 
 def test_failover_when_the_key_of_the_primary_expires(members):

@@ -31,6 +31,7 @@ from tests.support.ports import reserved_ports
 
 HOST = "127.0.0.1"
 SCOPE = "test"
+USER, FIRST_PASSWORD = "patroni", "first"  # for etcd's API, once authentication is enabled
 TTL_S = 25  # of the leader key; at least loop_wait + 2 × retry_timeout
 TIMING = {"ttl": TTL_S, "loop_wait": 2, "retry_timeout": 10}
 START_TIMEOUT_S = 300
@@ -55,6 +56,18 @@ class Member:
             background(command, log, env=self._environ, cwd=self._home, **_unprivileged())
         )
         stack.callback(self.kill)
+
+    def reload_with_password(self, password: str) -> None:
+        """Put another password for etcd's API into the file, and wait until Patroni has read it."""
+        settings = json.loads(self._config.read_text())
+        settings["etcd3"]["password"] = password
+        self._config.write_text(json.dumps(settings))
+        loops = self.program.output().count("no action")
+        self.program.process.send_signal(signal.SIGHUP)
+        # Patroni reloads between two runs of its loop, each of which logs a line.
+        self.program.wait_for(
+            "it has reloaded", lambda: self.program.output().count("no action") >= loops + 2
+        )
 
     def kill(self) -> None:
         """End Patroni, which thus cannot release its key, and then PostgreSQL."""
@@ -103,7 +116,11 @@ class Member:
         return {
             "scope": SCOPE,
             "name": self.name,
-            "etcd3": {"hosts": endpoints.replace("http://", "").split(",")},
+            "etcd3": {
+                "hosts": endpoints.replace("http://", "").split(","),
+                "username": USER,
+                "password": FIRST_PASSWORD,
+            },
             "restapi": {
                 "listen": api,
                 "connect_address": api,
