@@ -57,6 +57,7 @@ BANNED_BUT_HERE = {
         "zraft/topology/resolver.py",
         "threading",
     ): "nothing else ends a lookup early; nodes never begin one",
+    ("tests/unit/machine/objects/test_explanations.py", "pickle"): "pools pickle exceptions",
     ("zraft/client/values/pickling.py", "pickle"): "only its exception class, to refuse pickling",
     (
         "tests/unit/client/values/test_pickling.py",
@@ -84,6 +85,7 @@ CATCH_ALL = {
     "zraft/machine/load.py": "a user's module may raise anything; it becomes a ConfigError",
     "zraft/machine/apply.py": "a machine's exception is a replicated result, never a crash",
     "zraft/machine/objects/machine.py": "what a method raises is its result",
+    "zraft/machine/objects/calls.py": "a failure to explain a result must not change the result",
 }
 
 

@@ -11,7 +11,6 @@ import json
 import os
 import re
 import sys
-import tempfile
 import warnings
 from collections.abc import Mapping
 from contextlib import suppress
@@ -29,6 +28,8 @@ class ProgramCoverage:
     """The side of the program, which collects what its nodes have measured."""
 
     def __init__(self, coverage: Any) -> None:
+        import tempfile  # every node imports this module, and has no use for that one
+
         self._coverage = coverage
         self._has_branches = bool(coverage.get_option("run:branch"))
         # The program's data may have relative paths.

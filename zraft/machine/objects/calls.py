@@ -213,9 +213,11 @@ def explain_error(result: bytes, error: Exception, level: int) -> bytes:
     Every release shows that traceback, because it sets the attribute `__notes__` like any other.
     """
     if explanations.is_enabled:
-        # This may run the user's code, and whatever that raises must not change the result.
-        with suppress(BaseException):
-            explanations.add(result, pack((RAISED, _explained(error, level, _MAX_GROUP_DEPTH))))
+        try:
+            explanation = pack((RAISED, _explained(error, level, _MAX_GROUP_DEPTH)))
+        except BaseException:  # noqa: BLE001  # the user's code ran, and must not change the result
+            return result
+        explanations.add(result, explanation)
     return result
 
 

@@ -105,11 +105,9 @@ def reply_to(kept, method, *arguments):
 
 
 def rebuilt(body, method=Shop.fail):
-    try:
+    with pytest.raises(Exception, match=r"raised \w+ in the cluster") as caught:
         decode_result(Shop, method, body)
-    except Exception as error:  # noqa: BLE001
-        return error
-    raise AssertionError("it returned")
+    return caught.value
 
 
 def raised(kept, code):
