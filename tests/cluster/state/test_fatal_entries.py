@@ -85,7 +85,7 @@ def test_each_way_to_stop_is_found_and_nothing_else_is_skipped(jobs, tmp_path):
     command, call, directory = jobs
     command("cluster up -n 1 --state-machine jobs:Jobs")
     call("[p.run(job) for job in ('a', 'exit', 'b', 'memory', 'hang', 'c')]; print(1)")
-    command("cluster down")
+    command("cluster down --now")  # a clean stop would leave nothing to replay
     assert command(f"doctor {directory} --replay")["fatal"] == []
     (tmp_path / "armed").touch()
 

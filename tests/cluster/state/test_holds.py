@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 EDITED = DATABASE.replace(*HIGHER_FEE).replace(*OTHER_SIGNATURE)
 
 
-def test_a_hold_outlasts_a_restart_with_other_code_and_a_restore_needs_none():
+def test_a_hold_lasts_until_the_code_is_new_and_a_restore_takes_the_new_code():
     def run(*words):
         command = [sys.executable, "-B", "-m", "zraft", *words]
         subprocess.run(command, env=place.environ, cwd=place.base, check=True, timeout=120)
@@ -39,15 +39,17 @@ def test_a_hold_outlasts_a_restart_with_other_code_and_a_restore_needs_none():
             run("backup", "save", "-C", "first", "till.zbak")
             index = cluster.ask("n1", HoldClasses()).index
             wait_until("the cut", lambda: (hold() and hold().is_ready) or None, timeout_ms=60_000)
-            new = install(EDITED)
             run("node", "restart", "-C", "first", "n1")
-            assert client.proxy(new).read() == 11
+            assert (client.proxy(old).read(), hold().index) == (11, index)
             client.kv.put("keys", "go on")
-            assert hold().index == index
             with pytest.raises(zraft.Busy, match="held while a class is deployed"):
-                client.proxy(new, timeout=3).pay(10, "note")
-            cluster.ask("n1", ReleaseClasses())
+                client.proxy(old, timeout=3).pay(10)
+            new = install(EDITED)
+            run("node", "restart", "-C", "first", "n1")  # the new build ends the hold
             assert (client.proxy(new).pay(10, "note"), hold()) == (26, None)
+            cluster.ask("n1", HoldClasses())
+            cluster.ask("n1", ReleaseClasses())
+            assert client.proxy(new).pay(10, "note") == 41
         run("cluster", "down", "-C", "first")
         run("backup", "restore", "till.zbak", "-C", "second", "-n", "1", "--yes")
         with zraft.Client("second", environ=place.environ, timeout=60) as client:
