@@ -16,6 +16,9 @@ from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 
 SYNC_EVERY_MS = 5_000
+PAUSE_FACTOR = 10
+"""A sync blocks the node, so after a slow one the next waits this many times as long."""
+MAX_PAUSE_MS = 60_000
 
 
 class Marker:
@@ -59,6 +62,8 @@ class Marker:
             self._mark.write(self._storage.end)
             if is_due:
                 self._mark.sync()
+                pause_ms = min(PAUSE_FACTOR * (self._now_ms() - now_ms), MAX_PAUSE_MS)
+                self._sync_ms = max(self._sync_ms, now_ms + pause_ms)
         except StorageError as error:
             self._fail(error)
 

@@ -212,6 +212,26 @@ def test_writes_cost_one_sync_each_and_the_mark_one_for_each_interval(monkeypatc
     assert read_mark(HOME, files=disk).end == node.wal.end
 
 
+def test_the_mark_takes_no_more_than_a_tenth_of_a_slow_disks_time(monkeypatch):
+    now_ms, synced_ms = 0, []
+
+    def take_two_seconds(step, path):
+        nonlocal now_ms
+        if (step, path.name) == ("sync", "mark"):
+            synced_ms.append(now_ms)
+            now_ms += 2000
+
+    monkeypatch.setattr(marking.clock, "host_now_ms", lambda: now_ms)
+    disk = new_disk()
+    node = Node(disk)
+    disk.on_step = take_two_seconds
+    for term, at_ms in enumerate((5000, 10_000, 24_000, 25_000), 1):
+        start_term(node.wal, term)
+        now_ms = at_ms
+        node.marker.on_turn()
+    assert synced_ms == [5000, 25_000]
+
+
 def test_a_mark_whose_sync_failed_is_reported_and_written_again(monkeypatch):
     monkeypatch.setattr(marking, "SYNC_EVERY_MS", 0)
     disk = new_disk(ForgetfulDisk())

@@ -146,14 +146,15 @@ class Backend:
         """Return how long a write may take.
 
         A large one gets time to cross slow links. One that may delete any number of keys gets more
-        time, the larger the store is.
+        time, the larger the store is. All get more while the election timeouts have grown.
         """
         more_ms = transfer_ms(len(command)) if len(command) >= LARGE_BYTES else 0
         if deletes_many:
             more_ms += self.monitor.store_bytes // DELETED_BYTES_PER_MS
+        usual_ms = REQUEST_TIMEOUT_MS + self.monitor.patience_ms
         if not more_ms or self.monitor.leader_lost.is_set():
-            return REQUEST_TIMEOUT_MS
-        return min(REQUEST_TIMEOUT_MS + more_ms, MAX_WRITE_MS)
+            return usual_ms
+        return min(usual_ms + more_ms, MAX_WRITE_MS)
 
     async def write(
         self,

@@ -110,7 +110,9 @@ class WatermarkTable:
         """
         has_risen = self.version != self._saved_version
         if has_risen:
-            self._sync_ms = min(self._sync_ms, now_ms + SYNC_MS)
+            # Timeouts grow with slow disks, whose time this sync would otherwise take from writes.
+            growth_ms = self._st.election_max_ms - self._st.settings.election_max_ms
+            self._sync_ms = min(self._sync_ms, now_ms + SYNC_MS + growth_ms)
         sync = self._sync_ms < FAR_MS if is_last else self._sync_ms <= now_ms
         if not (has_risen or sync):
             return

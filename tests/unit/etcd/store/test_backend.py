@@ -251,7 +251,9 @@ def timeout_of(service, method, request, *, store_mb=100, has_leader=True, deadl
         raise Unavailable("not now")
 
     node = SimpleNamespace(once=lambda: SimpleNamespace(call=refuse))
-    monitor = SimpleNamespace(leader_lost=asyncio.Event(), store_bytes=store_mb * 10**6)
+    monitor = SimpleNamespace(
+        leader_lost=asyncio.Event(), store_bytes=store_mb * 10**6, patience_ms=0
+    )
     if not has_leader:
         monitor.leader_lost.set()
     backend = Backend(node, monitor, cluster_id=1, member_id=1)
@@ -285,3 +287,8 @@ def test_a_large_write_gets_time_to_cross_slow_links():
 def test_other_writes_get_etcds_seven_seconds():
     assert timeout_of(KvService, "delete_range", ONE_KEY) == 7
     assert timeout_of(KvService, "put", pb.PutRequest(key=b"a")) == 7
+
+
+def test_a_write_gets_more_time_while_the_election_timeouts_have_grown():
+    monitor = SimpleNamespace(leader_lost=asyncio.Event(), store_bytes=0, patience_ms=19_200)
+    assert Backend.write_ms(SimpleNamespace(monitor=monitor), b"put") == 26_200

@@ -25,6 +25,7 @@ class Monitor(module.NodeMonitor):
             term=len(self.requests),
             level=6,
             store_bytes=0,
+            grown_timeouts=None,
             leader="n1",
             staleness_ms=0,
             auth_version=0,
