@@ -10,6 +10,7 @@ replies, and `send_commits` follows it; everything else only records what to do.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from zraft.core.messages import (
@@ -131,17 +132,18 @@ class Server:
         self.levels = LevelUpgrader(raft, self.replica, report)
         self.lessor = Lessor(raft, self.replica, limits.store_bounds, wall_time_ns)
         self._renewals = RenewalBatcher(self.replica)
-        self.snapshots = _snapshotter_for(self.replica)(
-            raft=raft,
-            replica=self.replica,
-            storage=storage,
-            store=store,
-            peers=peers,
-            bulk=bulk,
-            report=report,
-            clock_ns=clock_ns,
-            limits=limits.snapshots,
-        )
+        with nullcontext() if self.settler is None else self.settler.naming_changes():
+            self.snapshots = _snapshotter_for(self.replica)(
+                raft=raft,
+                replica=self.replica,
+                storage=storage,
+                store=store,
+                peers=peers,
+                bulk=bulk,
+                report=report,
+                clock_ns=clock_ns,
+                limits=limits.snapshots,
+            )
         self._cutter = LogCutter(raft, self.replica, self.snapshots)
         self.holds = Holder(raft, self.replica, self.levels, self._cutter, report, self._build_of)
         self.routing = RequestRouter(

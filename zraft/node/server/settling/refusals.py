@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zraft.errors import ChangedResultError
+from zraft.errors import ChangedResultError, ZraftError
 from zraft.machine.build import Build
 
 _UNDO = "to go back, undo the change, then: zraft cluster up"
@@ -51,4 +51,13 @@ def against_peer(
             f"to go back, install what {peer} runs, then: zraft cluster up",
             _DEPLOY,
         ),
+    )
+
+
+def add_changes(error: ZraftError, build: Build, earlier: Build) -> None:
+    """Add to a failed restore that an edit of `restore` or `digest` may be its cause."""
+    error.why += f". Since this node last ran, {build.changes_since(earlier)}"
+    error.try_ = (
+        "if that has changed restore() or digest(), undo it: no data was lost",
+        *error.try_,
     )

@@ -25,7 +25,8 @@ A node whose digest differs stops with exit code 78:
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from itertools import filterfalse
 from typing import NamedTuple, NoReturn
 
@@ -34,7 +35,7 @@ from zraft.core.model import NOBODY, EntryType, MemberId
 from zraft.core.quorum import holds_quorum
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
-from zraft.errors import DivergedError
+from zraft.errors import CorruptLogError, DivergedError, MachineError
 from zraft.events.spec import EventReporter
 from zraft.machine.build import Build
 from zraft.machine.levels import WITH_SETTLING
@@ -121,6 +122,16 @@ class Settler:
         self._silent: set[MemberId] = set()  # not waited for again, until they report
         self._disputed_polls = 0
         self._blocked_polls = 0  # for which a migration has waited
+
+    @contextmanager
+    def naming_changes(self) -> Iterator[None]:
+        """Say what has changed if this block cannot restore the snapshot, which may be whole."""
+        try:
+            yield
+        except (CorruptLogError, MachineError) as error:
+            if self._earlier_build is not None and self.has_new_build:
+                refusals.add_changes(error, self.build, self._earlier_build)
+            raise
 
     def start(self) -> None:
         """Begin at the snapshot, and replay the log as far as the record covers it."""
