@@ -1,0 +1,497 @@
+"""An acknowledged result never changes, and a harmless edit stops no node."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.support import server_bench
+from tests.support.deploys import COMMENT, FORMS, HIGHER_FEE, Tills, migration
+from zraft.core.messages import DigestReport
+from zraft.errors import ChangedResultError, CorruptLogError, DivergedError
+from zraft.machine.kv.commands import encode_put
+from zraft.machine.objects.addressed import encode_addressed
+from zraft.machine.objects.calls import encode_call
+from zraft.machine.objects.classes import newest_methods
+from zraft.machine.objects.machine import ObjectMachine
+from zraft.node.server.ports import Limits, SnapshotLimits
+from zraft.node.server.settling.replies import MAX_HOLD_MS
+from zraft.protocol.client import Code, Consistency
+from zraft.storage.base import Identity
+from zraft.storage.settled import NO_RECORD, RecordFile, erase_record
+
+pytestmark = pytest.mark.slow
+
+every_form = pytest.mark.parametrize("form", FORMS, ids=str)
+in_memory = pytest.mark.parametrize("form", FORMS[:2], ids=str)
+databases = pytest.mark.parametrize("form", FORMS[2:], ids=str)
+
+FAILS_TO_READ = "-> None: ...", "-> None: open('/no/such/file')"
+NEW_TABLE = migration("CREATE TABLE totals AS SELECT sum(amount) AS total FROM paid")
+
+
+class Nodes(Tills):
+    """`exits` has the error of each node that has stopped itself."""
+
+    def __init__(self, form, nodes, level):
+        self.exits = {}
+        self.reports = 0
+        self.loses_reports = False
+        self.hides_edits = False
+        super().__init__(form, nodes, level)
+
+    def users_code(self, me):
+        code = super().users_code(me)
+        self._first_build = getattr(self, "_first_build", code.build)
+        return code._replace(build=self._first_build) if self.hides_edits else code
+
+    def _server(self, me, *arguments):
+        server = super()._server(me, *arguments)
+        flush, on_message = server.flush, server.on_message
+        self.exits.pop(me, None)
+
+        def flush_or_exit(*, now_ms):
+            try:
+                return flush(now_ms=now_ms)
+            except (ChangedResultError, DivergedError) as error:
+                self.exits[me] = error
+                self.down.add(me)
+                return False
+
+        def receive(message, *, now_ms):
+            self.reports += type(message) is DigestReport
+            if not (self.loses_reports and type(message) is DigestReport):
+                on_message(message, now_ms=now_ms)
+
+        server.flush, server.on_message = flush_or_exit, receive
+        return server
+
+    def run_for(self, duration_ms):
+        self.settle()
+        end_ms = self.now_ms + duration_ms
+        while self.now_ms < end_ms and self.live:
+            self.now_ms += 10
+            for server in self.live:
+                server.on_timer(now_ms=self.now_ms, inbox_empty=True)
+            self.settle()
+
+    def start(self, *nodes, limits=None):
+        """Kill nodes if they run, and start them together."""
+        for node in nodes:
+            self.servers[node].replica.close()
+            self.down.discard(node)
+            self.restart(node, limits)
+
+    def lead(self, node):
+        if self.leader() != node:
+            self.first.transfer(node, now_ms=self.now_ms)
+            self.run_for(100)
+        assert self.leader() == node
+
+    def erase(self, *nodes):
+        for node in nodes:
+            erase_record(Path(f"/n{node}"), files=self.disks[node])
+
+    def record(self, node):
+        return RecordFile(Path(f"/n{node}"), Identity(1, node), files=self.disks[node]).record
+
+    def totals(self):
+        return {node: self.call("read", node=node) for node in self.ids if node not in self.down}
+
+    def read_stale(self, node):
+        body = encode_call(self.kind, newest_methods(self.kind)["read"])
+        body = encode_addressed("Till", body) if self.form.is_beside else body
+        return self.request(node, body, consistency=Consistency.STALE)
+
+    def results_of(self, request):
+        return [reply for reply in self.answers[request] if reply.code == Code.OK]
+
+
+@pytest.fixture
+def form():
+    return FORMS[0]
+
+
+@pytest.fixture
+def size():
+    return 3
+
+
+@pytest.fixture
+def level():
+    return 8
+
+
+@pytest.fixture
+def events(monkeypatch):
+    found = []
+    monkeypatch.setattr(server_bench, "ignore", lambda name, /, **fields: found.append(name))
+    return found
+
+
+@pytest.fixture
+def nodes(form, size, level, events):
+    nodes = Nodes(form, size, level)
+    nodes.lead(1)
+    assert nodes.call("pay", 10) == 11
+    yield nodes
+    nodes.close()
+
+
+# A node's own record
+
+
+@in_memory
+@pytest.mark.parametrize("level", [7, 8])
+def test_a_replay_with_an_edit_is_refused_without_a_quorum_and_undoing_it_helps(nodes):
+    nodes.down |= {2, 3}
+    nodes.install(HIGHER_FEE)
+    nodes.start(1)
+    nodes.settle()
+    error = nodes.exits[1]
+    assert (error.exit_code, error.code) == (78, "changed_result")
+    assert f"to {nodes.record(1).index}" in error.what
+    assert "module till has other source code" in error.why
+    nodes.install()
+    nodes.start(1, 2, 3)
+    nodes.run_for(1000)
+    assert nodes.totals() == {1: 11, 2: 11, 3: 11}
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_an_edit_that_the_build_misses_is_refused_at_a_start(nodes):
+    nodes.hides_edits = True
+    nodes.install(HIGHER_FEE)
+    nodes.start(*nodes.ids)
+    nodes.run_for(2000)
+    assert nodes.exits.keys() == set(nodes.ids)
+    assert all("a data file" in str(error) for error in nodes.exits.values())
+
+
+def test_the_record_covers_a_reply_before_it_leaves(nodes):
+    recorded = []
+    nodes.on_reply = lambda node, client, reply: recorded.append(reply.index)
+    nodes.send("pay", 1)
+    while not recorded:
+        nodes.step()
+    assert nodes.record(1).index == recorded[0]
+
+
+def test_the_leaders_record_outranks_a_majority_of_replays(nodes):
+    nodes.erase(2, 3)
+    nodes.install(HIGHER_FEE)
+    nodes.start(2, 3)
+    nodes.install()
+    nodes.start(1)
+    nodes.run_for(3000)
+    assert nodes.exits.keys() == {2, 3}
+    assert "Compared with 1, here module till has other source code" in nodes.exits[2].why
+
+
+def test_a_restart_repairs_a_record_that_a_flipped_bit_has_spoiled(nodes):
+    nodes.servers[3].replica._running ^= 1
+    assert nodes.call("pay", 1) == 13
+    assert nodes.record(3) != nodes.record(2)
+    nodes.kill_and_start(3)
+    assert not nodes.exits
+    assert nodes.record(3).digest == nodes.servers[1].replica.history.at(nodes.record(3).index)
+    assert nodes.totals() == {1: 13, 2: 13, 3: 13}
+
+
+def test_a_node_that_loses_the_periodic_vote_erases_its_record(nodes):
+    nodes.servers[3].replica._running ^= 1
+    for _ in range(1024):
+        nodes.request(1, encode_put(b"key", b"value"))
+    with pytest.raises(DivergedError):
+        nodes.run_for(200)
+    assert nodes.record(3) == NO_RECORD
+
+
+def test_a_replay_that_no_record_covers_is_named(nodes, events):
+    files = [RecordFile(Path(f"/n{n}"), Identity(1, n), files=nodes.disks[n]) for n in nodes.ids]
+    for file in files:  # as after a power cut
+        file.replace(NO_RECORD, file.build)
+    nodes.install(HIGHER_FEE)
+    nodes.start(1, 2, 3)
+    nodes.run_for(1000)
+    assert nodes.totals() == {1: 15, 2: 15, 3: 15}
+    assert "replay.unchecked" in events
+
+
+@databases
+def test_the_notes_of_a_database_vouch_for_their_entries(nodes):
+    nodes.down |= {2, 3}
+    nodes.erase(1)
+    nodes.install(HIGHER_FEE)
+    nodes.start(1)
+    nodes.settle()
+    assert nodes.servers[1].settled_index == nodes.servers[1].applied_index > 0
+
+
+# Old and new code side by side
+
+
+@every_form
+def test_a_leader_with_other_code_stops_before_it_answers(nodes):
+    nodes.stop(3)
+    nodes.install(HIGHER_FEE)
+    nodes.kill_and_start(3)
+    nodes.lead(3)
+    request = nodes.send("pay", 1)
+    nodes.run_for(1000)
+    assert not nodes.results_of(request)
+    assert nodes.exits.keys() == {3}
+    assert f"entry {nodes.record(1).index} " in nodes.exits[3].what
+    assert nodes.totals() == {1: 13, 2: 13}
+
+
+@every_form
+def test_undoing_the_edit_repairs_a_node_that_has_differed(nodes):
+    nodes.stop(3)
+    nodes.install(HIGHER_FEE)
+    nodes.kill_and_start(3)
+    assert nodes.call("pay", 1) == 13
+    assert nodes.exits.keys() == {3}
+    nodes.install()
+    nodes.kill_and_start(3)
+    assert nodes.totals() == {1: 13, 2: 13, 3: 13}
+
+
+@every_form
+def test_a_lagging_member_with_an_edit_answers_no_stale_read_from_it(nodes):
+    nodes.stop(3)
+    assert nodes.call("pay", 1) == 13
+    nodes.install(HIGHER_FEE)
+    nodes.start(3)
+    nodes.loses_reports = True
+    nodes.run_for(300)
+    assert nodes.servers[3].applied_index == nodes.first.applied_index
+    request = nodes.read_stale(3)
+    nodes.run_for(300)
+    nodes.loses_reports = False
+    nodes.run_for(100)
+    assert nodes.exits.keys() == {3}
+    assert not nodes.results_of(request)
+
+
+@pytest.mark.parametrize("leader", [1, 2])
+def test_of_two_nodes_that_differ_the_edited_one_stops(nodes, leader):
+    nodes.stop(2)
+    nodes.install(HIGHER_FEE)
+    nodes.kill_and_start(2)
+    nodes.lead(leader)
+    nodes.down.add(3)
+    request = nodes.send("pay", 1)
+    nodes.run_for(900)
+    assert not nodes.exits
+    nodes.run_for(2000)
+    assert nodes.exits.keys() == {2}
+    assert not nodes.results_of(request)
+
+
+def test_a_majority_with_the_edit_decides_what_no_node_has_answered_yet(nodes):
+    nodes.install(HIGHER_FEE)
+    for node in (2, 3):
+        nodes.stop(node)
+        nodes.kill_and_start(node)
+    nodes.lead(2)
+    assert nodes.call("pay", 1) == 17
+    assert nodes.exits.keys() == {1}
+
+
+@pytest.mark.parametrize("size", [5])
+def test_replays_do_not_outvote_the_last_node_that_ran_the_command(nodes):
+    nodes.down |= {4, 5}
+    assert nodes.call("pay", 1) == 13
+    nodes.erase(2, 3)
+    nodes.install(HIGHER_FEE)
+    nodes.start(2, 3, 4, 5)
+    nodes.run_for(4000)
+    assert 1 not in nodes.exits
+    assert all(server.settled_index <= nodes.record(1).index for server in nodes.live[1:])
+
+
+def test_a_failure_of_one_host_is_not_its_result(nodes):
+    nodes.hides_edits = True
+    nodes.stop(3)
+    nodes.install(FAILS_TO_READ)
+    nodes.kill_and_start(3)
+    nodes.lead(3)
+    request = nodes.send("idle")
+    nodes.run_for(1000)
+    assert nodes.exits.keys() == {3}
+    assert not nodes.results_of(request)
+
+
+def test_an_oserror_on_all_hosts_is_a_result(nodes):
+    nodes.install(FAILS_TO_READ)
+    nodes.kill_and_start(1, 2, 3)
+    with pytest.raises(FileNotFoundError):
+        nodes.call("idle")
+    assert not nodes.exits
+    assert not any(server.settler.is_checking for server in nodes.live)
+
+
+# Harmless changes
+
+
+@every_form
+def test_a_comment_stops_no_node_and_delays_no_call(nodes):
+    nodes.install(COMMENT)
+    total = 11
+    for node in nodes.ids:
+        nodes.kill_and_start(node)
+        request = nodes.send("pay", 1)
+        nodes.settle()  # no time passes
+        total += 2
+        assert nodes.results_of(request)
+    nodes.run_for(100)
+    assert nodes.totals() == dict.fromkeys(nodes.ids, total)
+    assert not any(server.settler.is_checking for server in nodes.live)
+
+
+def test_members_with_one_build_exchange_nothing(nodes):
+    nodes.reports = 0
+    assert nodes.call("pay", 1) == 13
+    nodes.run_for(3000)
+    assert nodes.reports == 0
+    assert all(server.settler.is_idle for server in nodes.live)
+
+
+def test_keys_need_no_digests_while_builds_differ(nodes):
+    nodes.install(COMMENT)
+    nodes.kill_and_start(3)
+    nodes.loses_reports = True
+    request = nodes.request(1, encode_put(b"key", b"value"))
+    nodes.settle()
+    assert nodes.results_of(request)
+
+
+def test_a_reply_waits_for_lost_reports_but_not_without_end(nodes):
+    nodes.install(COMMENT)
+    nodes.kill_and_start(3)
+    nodes.loses_reports = True
+    late = nodes.send("pay", 1)
+    nodes.run_for(2000)
+    assert not nodes.answers[late]
+    nodes.loses_reports = False
+    assert nodes.result("pay", late) == 13
+    nodes.loses_reports = True
+    nodes.send("pay", 1)
+    nodes.run_for(MAX_HOLD_MS + 100)
+    assert len(nodes.first.settler.replies) == 0
+    assert not nodes.exits
+
+
+def test_a_start_with_a_member_down_waits_a_second_at_most(nodes):
+    nodes.down.add(3)
+    nodes.install(COMMENT)
+    nodes.start(1, 2)
+    nodes.run_for(1100)
+    assert nodes.call("pay", 1) == 13
+
+
+@every_form
+def test_snapshots_are_taken_under_load_while_builds_differ(nodes):
+    limits = Limits(snapshots=SnapshotLimits(min_log_bytes=2000))
+    nodes.start(1, 2, limits=limits)
+    nodes.install(COMMENT)
+    nodes.start(3, limits=limits)
+    nodes.run_for(1000)
+    leader = nodes.leader()
+    for _ in range(150):
+        nodes.send("pay", 1, node=leader)
+        nodes.now_ms += 5
+        nodes.step()
+        for server in nodes.live:
+            snapshot = server.raft.snapshot
+            assert snapshot is None or snapshot.index <= server.settled_index
+    assert all(server.snapshots.taken for server in nodes.live)
+    nodes.run_for(200)
+    assert nodes.totals() == dict.fromkeys(nodes.ids, 11 + 150 * 2)
+
+
+def test_no_snapshot_has_unsettled_state(nodes):
+    nodes.install(COMMENT)
+    nodes.kill_and_start(3)
+    nodes.loses_reports = True
+    nodes.send("pay", 1)
+    nodes.run_for(100)
+    index = nodes.first.snapshots.request()
+    nodes.run_for(300)
+    assert nodes.first.raft.snapshot is None
+    nodes.loses_reports = False
+    nodes.run_for(300)
+    assert nodes.first.raft.snapshot.index >= index
+
+
+# Durable machines
+
+
+def stored_index(server):
+    (runner,) = server.replica.durables
+    return runner.stored_index
+
+
+@databases
+def test_a_database_commits_nothing_unsettled(nodes):
+    nodes.install(COMMENT)
+    nodes.kill_and_start(3)
+    nodes.loses_reports = True
+    before = stored_index(nodes.first)
+    for _ in range(100):  # more than a group
+        nodes.send("pay", 1)
+    nodes.run_for(500)
+    assert nodes.first.applied_index > before + 64
+    assert stored_index(nodes.first) == before
+    nodes.loses_reports = False
+    nodes.run_for(100)
+    assert stored_index(nodes.first) == nodes.first.applied_index
+
+
+def lag_behind_a_migration(nodes):
+    """Kill node 3 before it has applied a payment and the migration after it."""
+    nodes.install(NEW_TABLE)
+    nodes.kill_and_start(3, 2)
+    before = stored_index(nodes.servers[3])
+    nodes.slow.add(3)
+    nodes.servers[3]._applier.apply_until = lambda ends_ns: None  # it still appends and answers
+    assert nodes.call("pay", 1) == 13
+    nodes.kill_and_start(1)
+    assert nodes.call("pay", 1) == 15
+    assert stored_index(nodes.servers[3]) == before
+    nodes.slow.clear()
+    return before
+
+
+@databases
+def test_a_migration_waits_until_the_entries_before_it_are_settled(nodes):
+    before = lag_behind_a_migration(nodes)
+    nodes.install(NEW_TABLE, HIGHER_FEE)
+    nodes.kill_and_start(3)
+    assert nodes.exits.keys() == {3}
+    assert stored_index(nodes.servers[3]) == before
+    nodes.install(NEW_TABLE)
+    nodes.kill_and_start(3)
+    assert nodes.totals() == {1: 15, 2: 15, 3: 15}
+
+
+@databases
+def test_a_migration_goes_on_if_no_member_knows_the_digests_around_it(nodes):
+    lag_behind_a_migration(nodes)
+    for node in (1, 2):
+        history = nodes.servers[node].replica.history
+        history.first_index, last = history.last_index, history.values[-1]
+        del history.values[:]
+        history.append(last)
+    nodes.install(NEW_TABLE, COMMENT)
+    nodes.kill_and_start(3)
+    nodes.run_for(2000)
+    assert nodes.totals() == {1: 15, 2: 15, 3: 15}
+
+
+def test_a_snapshot_that_edited_code_cannot_restore_names_the_edit(nodes, monkeypatch):
+    nodes.stop(3)
+    nodes.install(COMMENT)
+    monkeypatch.setattr(ObjectMachine, "digest", lambda self: 7)
+    with pytest.raises(CorruptLogError, match="module till has other source code"):
+        nodes.start(3)
