@@ -69,7 +69,7 @@ EVENTS: dict[str, EventSpec] = {
         "peer reason backoff_ms",
         "replaced the socket to {peer}: {reason}",
         "This node replaced its socket, because nothing arrived at the peer or there was no"
-        " handshake.",
+        " handshake. For a peer that stays down, it is logged once.",
     ),
     "peer.down": _log(
         "warning",
@@ -425,7 +425,7 @@ EVENTS: dict[str, EventSpec] = {
         "debug",
         "elapsed_ms objects",
         "collected garbage in {elapsed_ms} ms",
-        "A full garbage collection ran while the node was idle.",
+        "A full garbage collection of an idle node freed something, or took at least 5 ms.",
     ),
     # ------------------------------------------------------------------------- the supervisor
     "host.waiting": _log(
