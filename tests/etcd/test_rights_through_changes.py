@@ -58,6 +58,7 @@ def test_a_node_that_is_back_alone_serves_only_rights_that_its_log_has_not_repla
         with GrpcClient(url) as anyone:  # users alone do not limit it
             assert anyone.call(GET).kvs
             assert first_response(anyone).events
+            assert status_of(log_in, anyone, "app") == NO_LEADER, "it may have missed the enable"
 
         rejoin()
         with GrpcClient(url) as client:

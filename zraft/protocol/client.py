@@ -155,6 +155,10 @@ class Reply(NamedTuple):
     delay_ms: Natural = 0
     staleness_ms: Natural = 0
 
+    def __repr__(self) -> str:
+        items = zip((*self._fields, "note"), self, strict=False)
+        return f"Reply({', '.join(f'{name}={value!r}' for name, value in items)})"
+
     @property
     def note(self) -> bytes:
         """Details beside a refusal whose text is replicated, as UTF-8; usually empty."""

@@ -316,22 +316,22 @@ class Authenticator:
     async def check_login(self, connection: Connection, call: Call, request: Message) -> None:
         """Raise RpcError unless a login is a row's or a user's. The latter becomes `call.user`."""
         credential = Credential((login_key(login_of(request.name, request.password)),), AUTH_FAILED)
-        if self._logins is not None and credential.keys[0] not in self._access:
+        logins, row = self._logins, credential.keys[0]
+        is_current = True
+        if logins is not None and row not in self._access:
             if connection.failed_logins.count >= self._limits.failed_logins_per_s:
                 raise RpcError(*TOO_MANY_REQUESTS)
-            users = self._logins.users
-            is_current = await users.try_to_catch_up(call)
-            call.user = await self._verify_password(self._logins, call, request)
-            if not (call.user or is_current) and self.is_required:
-                await self._wait_for_table(call)
-                if credential.keys[0] not in self._access:
-                    version = users.state.version
-                    await users.prepare_refusal(call)
-                    if users.state.version > version:
-                        call.user = await self._verify_password(self._logins, call, request)
+            is_current = await logins.users.try_to_catch_up(call)
+            call.user = await self._verify_password(logins, call, request)
+        if not call.user and self.is_required:
+            await self._wait_for_table(call)
+        if logins is not None and not (call.user or is_current or row in self._access):
+            # A client believes a failed login, and also that authentication is not enabled.
+            version = logins.users.state.version
+            await logins.users.prepare_refusal(call)
+            if logins.users.state.version > version:
+                call.user = await self._verify_password(logins, call, request)
         if not call.user:
-            if self.is_required:
-                await self._wait_for_table(call)
             await self._verify(connection, credential)
 
     async def _verify_password(self, logins: Logins, call: Call, request: Message) -> int:

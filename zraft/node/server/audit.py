@@ -7,6 +7,8 @@ reply gets a note beside it that names the missing right, or the limit that was 
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from zraft.core.state import RaftState
 from zraft.errors import DecodeError
 from zraft.events.spec import EventReporter
@@ -91,7 +93,9 @@ class Audit:
         """Report a request that was refused for its caller's sake; return the note, if any."""
         request = ticket.request
         if refusal == _FULL and request.flags & Flag.USERS:
-            return self._replica.users.limit_reached(messages.decode_change(request.body)).encode()
+            with suppress(CommandError):  # a retry gets the first result, whatever its body is
+                change = messages.decode_change(request.body)
+                return self._replica.users.limit_reached(change).encode()
         is_forbidden = request.flags & Flag.FORBIDDEN
         if not is_forbidden and not (request.user and refusal.startswith(_DENIED)):
             return b""
@@ -133,7 +137,7 @@ class Audit:
         keys_of = None if request.flags & Flag.WAIT else guard.keys_of
         missing = "" if rights is None else words.missing_right(rights, needs, keys_of)
         # A retry gets the first refusal, although the user may have the right by now.
-        return missing or "a right that it did not have"
+        return missing or ("a right that it did not have" if request.user else "the role client")
 
 
 def _subject_of(request: messages.Change | messages.Query) -> str:

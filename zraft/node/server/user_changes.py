@@ -9,7 +9,9 @@ The log is searched only when a caller asks, and each entry only once. So writes
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import NamedTuple
 
 from zraft.core.log import RaftLog
@@ -18,6 +20,8 @@ from zraft.machine.base import CommandError
 from zraft.machine.replica import Replica
 from zraft.machine.rights.messages import ROOT, EnableAuth, GrantRole, decode_change
 from zraft.protocol.entries import decode_entry, user_changes
+
+_INDEX = attrgetter("entry.index")
 
 
 class _Change(NamedTuple):
@@ -80,22 +84,20 @@ class UnappliedChanges:
         if self._is_restoring() and replica.guard.restored_index < log.compacted.index:
             return False
         floor = max(replica.applied.index, log.compacted.index)
-        if self._changes:
-            self._changes = [
-                change
-                for change in self._changes
-                if change.entry.index > floor and self._is_in_log(change.entry)
-            ]
+        changes = self._changes
+        del changes[: bisect_right(changes, floor, key=_INDEX)]
+        while changes and not self._is_in_log(changes[-1].entry):
+            changes.pop()
         if self._is_in_log(self._searched):
             floor = max(floor, self._searched.index)
         else:  # a leader has replaced the end of the log, or a snapshot its beginning
             floor = max(floor, min(self._searched.index, log.released_index))
-            self._changes = [change for change in self._changes if change.entry.index <= floor]
+            del changes[bisect_right(changes, floor, key=_INDEX) :]
         if floor < log.released_index:
             return False
         payloads = log.payloads_after(floor)
         for position, payload in user_changes(payloads):
-            self._changes.append(self._describe(floor + 1 + position, payload))
+            changes.append(self._describe(floor + 1 + position, payload))
         self._searched = log.last_id
         return True
 

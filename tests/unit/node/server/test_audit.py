@@ -69,6 +69,7 @@ def test_a_refusal_is_one_event_and_has_a_note(lines, body, consistency, operati
     bench.run_for(60)
     reply = bench.only_answer(request)
     assert (reply.body.decode(), reply.note.decode()) == (NO_RIGHT, f"app needs {missing}")
+    assert "note=b'app needs" in repr(reply)
     assert lines == [f"refused {operation} of app, which needs {missing}"]
 
 

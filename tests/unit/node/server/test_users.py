@@ -3,14 +3,17 @@
 import pytest
 
 from tests.support.server_bench import ServerBench
-from tests.support.users import ENABLE, tenant, under
-from zraft.core.model import Command, EntryType, Settings
+from tests.support.users import ENABLE, UsersLog, tenant, under
+from zraft.core.log import RaftLog
+from zraft.core.model import Command, Entries, EntryId, EntryType, Settings
 from zraft.machine.access import RevokeKey
+from zraft.machine.base import Ctx
 from zraft.machine.kv import commands as kv
 from zraft.machine.rights import messages as m
 from zraft.machine.rights.refusals import NO_RIGHT, NO_USER
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.node.server.ports import KeyedClient, Limits
+from zraft.node.server.user_changes import UnappliedChanges
 from zraft.node.server.users import KEY_REVOKED
 from zraft.protocol.client import ANONYMOUS, Code, Consistency, Flag, Request, as_user
 from zraft.protocol.entries import pack, unpack
@@ -263,6 +266,24 @@ def test_a_change_counts_from_its_append_until_a_leader_replaces_it():
     bench.run_for(200)
     bench.cut = {old}
     assert stale_codes(bench, old, APP) == [Code.OK]
+
+
+def test_a_snapshot_that_is_being_restored_counts_like_the_changes_in_it():
+    source, behind = UsersLog(), UsersLog()
+    log = RaftLog(Entries(101, [], []), EntryId(100, 1))
+    unapplied = UnappliedChanges(log, behind.replica)
+
+    def answers_after(*changes):
+        source.change(*changes)
+        next(behind.replica.restore_in_steps(Ctx(100, 1, 0), source.replica.snapshot()))
+        return unapplied.affect_users(), unapplied.affect_anonymous()
+
+    assert (unapplied.affect_users(), unapplied.affect_anonymous()) == (True, True), "not read yet"
+    for key in b"a", b"b", b"c":  # enough for a restore to take several steps
+        source.apply(kv.encode_put(key, bytes(600_000)))
+    assert answers_after() == (False, False)
+    assert answers_after(*ENABLE[:2]) == (True, False)
+    assert answers_after(*ENABLE[2:]) == (True, True)
 
 
 def test_a_revoked_access_key_ends_its_watch_before_the_next_event():
