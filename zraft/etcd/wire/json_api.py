@@ -74,6 +74,8 @@ def _check(document: object, descriptor: Any, depth: int) -> None:
             for value in values:
                 if value is not None:
                     _check_value(value, field, depth)
+            if field.type == field.TYPE_BYTES:
+                document[name] = _url_safe(document[name])
 
 
 def _check_value(value: object, field: Any, depth: int) -> None:
@@ -84,6 +86,16 @@ def _check_value(value: object, field: Any, depth: int) -> None:
             raise ValueError(f"unknown value {json.dumps(value)} for {field.name}")
     elif field.type == field.TYPE_BYTES and not (isinstance(value, str) and _is_base64(value)):
         raise ValueError(f"illegal base64 data in {field.name}")
+
+
+def _url_safe(value: object) -> object:
+    """Return base64, or a list of it, in the alphabet of `urlsafe_b64decode`, which protobuf uses.
+
+    Python 3.15 warns that later versions of that function will drop `+` and `/`.
+    """
+    if isinstance(value, list):
+        return [_url_safe(item) for item in value]
+    return value.replace("+", "-").replace("/", "_") if isinstance(value, str) else value
 
 
 def _is_base64(text: str) -> bool:
