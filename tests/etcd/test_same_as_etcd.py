@@ -10,7 +10,9 @@ from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.users import PASSWORD, enable, log_in
 from tests.support.etcd_server import etcd
+from zraft.etcd.rpc.errors import LOG_IN_AGAIN
 from zraft.etcd.rpc.messages import CompareTarget, SortOrder, SortTarget, pb
+from zraft.etcd.services.watch import DENIED
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("etcd")]
 
@@ -304,3 +306,113 @@ def test_users_have_the_rights_that_etcd_gives_them(seed):
             elif hasattr(request, "password"):
                 tokens[request.name] = log_in(ours, request.name), log_in(theirs, request.name)
     assert min(seen[0], seen[7]) >= 30, "too few calls were permitted, or denied"
+
+
+class WatchPair:
+    """One user's watch of the same keys, on a gateway and on etcd."""
+
+    def __init__(self, clients, name, tokens, bounds):
+        self.name, self.bounds = name, bounds
+        self.ours, self.theirs = (
+            client.watch(token=token) for client, token in zip(clients, tokens, strict=True)
+        )
+        self.is_created = self.create(self.ours)
+        assert self.is_created == self.may_read(clients[1], tokens[1])
+        # Of a watch without an end, etcd 3.4 checks only the first key.
+        assert self.create(self.theirs) == self.is_created or bounds["range_end"] == b"\0"
+
+    def may_read(self, theirs, token):
+        """Return whether etcd lets the user read the watch's keys now."""
+        return not isinstance(outcome(theirs, pb.RangeRequest(**self.bounds), token=token), tuple)
+
+    def create(self, stream, **fields):
+        stream.send(pb.WatchRequest(create_request={**self.bounds, **fields}))
+        return not stream.receive().canceled
+
+    def events_until(self, stream, revision):
+        """Return a stream's events up to a revision, or else why it has ended."""
+        events = []
+        while not events or events[-1].kv.mod_revision < revision:
+            try:
+                response = stream.receive()
+            except StatusError as error:
+                assert not events
+                return error.args
+            if response.canceled:
+                assert not events
+                return response.cancel_reason
+            events += response.events
+        return events
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_running_watches_differ_from_etcd_only_as_the_guide_says(seed):
+    """On etcd, a running watch outlasts every change. Here it ends with its right or its token."""
+    requests, seen, watches = RequestsWithRights(seed), Counter(), []
+    tokens = {}
+    with (
+        etcd() as real,
+        etcd_cluster() as (_, urls),
+        GrpcClient(real.url) as theirs,
+        GrpcClient(urls["n1"]) as ours,
+        GrpcClient(real.url) as their_user,
+        GrpcClient(urls["n1"]) as our_user,
+    ):
+        users = our_user, their_user
+        for client in ours, theirs:
+            enable(client)
+            log_in(client, "root")
+        for step in range(300):
+            request = requests.management()
+            if requests.chance(0.03):
+                request = pb.AuthUserChangePasswordRequest(
+                    name=requests.random.choice(requests.USERS)
+                )
+            if hasattr(request, "password"):
+                request.password = requests.random.choice([PASSWORD, "another"])
+            found = outcome(ours, request)
+            assert found == outcome(theirs, request)
+            ended = None
+            if not isinstance(found, tuple) and hasattr(request, "password"):
+                ended = request.name
+                tokens[ended] = [log_in(user, ended, request.password) for user in users]
+            elif not isinstance(found, tuple) and isinstance(request, pb.AuthUserDeleteRequest):
+                ended = request.name
+                del tokens[ended]
+
+            # Each watch is owed at least one event, which is written right after the change.
+            puts = [{"request_put": {"key": key, "value": b"%d" % step}} for key in (b"\0", *KEYS)]
+            revision = ours.call(pb.TxnRequest(success=puts)).header.revision
+            assert theirs.call(pb.TxnRequest(success=puts)).header.revision == revision
+            for watch in [*watches]:
+                expected = watch.events_until(watch.theirs, revision)
+                found = watch.events_until(watch.ours, revision)
+                may_read = watch.name in tokens and watch.may_read(theirs, tokens[watch.name][1])
+                if watch.name == ended:
+                    seen["its token has ended"] += 1
+                    assert found == LOG_IN_AGAIN
+                    if may_read:
+                        watch.ours = our_user.watch(token=tokens[watch.name][0])
+                        assert watch.create(watch.ours, start_revision=revision)
+                        found = watch.events_until(watch.ours, revision)
+                elif not may_read:
+                    seen["its right has ended"] += 1
+                    assert found == DENIED
+                if may_read:
+                    seen["the same events"] += 1
+                    assert found == expected
+                else:
+                    watches.remove(watch)
+                    watch.theirs.cancel()
+
+            if tokens and len(watches) < 12:
+                name = requests.random.choice(sorted(tokens))
+                watch = WatchPair(
+                    users, name, tokens[name], requests.random.choice(requests.ranges)
+                )
+                if watch.is_created:
+                    watches.append(watch)
+                else:
+                    watch.ours.cancel()
+                    watch.theirs.cancel()
+    assert len(seen) == 3, seen
