@@ -139,7 +139,7 @@ ANCHORS = {
 }
 """Found by `test_restores.py`, `test_loading.py` and `test_mark.py`."""
 
-RETRIES = {*test_client_progress.BUGS}
+RETRIES = {*test_client_progress.BUGS, *test_client_progress.STOPPERS}
 """Found in the worlds that check the progress of clients."""
 
 RECOVERY = {

@@ -25,6 +25,7 @@ from zraft.core.model import Settings
 from zraft.errors import ControlError
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEYS
 from zraft.node.server.ports import Limits, SnapshotLimits
+from zraft.node.server.turn import INBOX_FRAMES
 from zraft.node.setup import STEADY_MS
 from zraft.testing.rng import RandomStream
 
@@ -307,6 +308,34 @@ def _add_progress(plan: Plan, draws: RandomStream) -> Plan:
     )
 
 
+def _add_dead_connections(plan: Plan, draws: RandomStream) -> Plan:
+    """Let connections of clients, gateways and forwarding followers fall silent permanently."""
+    plan = _add_fault_group(("dead-client", "dead-forward"), 3.0, plan, draws)
+    return replace(plan, dead_connections=True)
+
+
+def _add_slowness(plan: Plan, draws: RandomStream) -> Plan:
+    """Make all syncs take up to 2 s, or round trips up to 400 ms, under the default timeouts."""
+    usual = Settings()
+    settings = plan.settings._replace(
+        election_min_ms=usual.election_min_ms,
+        election_max_ms=usual.election_max_ms,
+        heartbeat_ms=usual.heartbeat_ms,
+    )
+    sync_us, latency_us = plan.sync_us, draws.between(150_000, 200_000)
+    if draws.chance(0.6):
+        sync_us, latency_us = draws.between(200_000, 1_333_000), 500  # a sync varies by half
+    return replace(
+        plan,
+        is_slow=True,
+        settings=settings,
+        limits=plan.limits._replace(park_ms=Limits().park_ms),
+        sync_us=sync_us,
+        latency_us=latency_us,
+        inbox_frames=INBOX_FRAMES,  # heartbeats pile up during a sync
+    )
+
+
 # Worlds of their own
 
 
@@ -375,6 +404,8 @@ FEATURES = {
         Feature("gateways", 0.33, _add_gateways),
         Feature("users", 0.4, _add_users),
         Feature("progress", 0.2, _add_progress, nodes=(3, 5)),
+        Feature("dead-connections", 0.4, _add_dead_connections, needs=("progress",)),
+        Feature("slowness", 0.3, _add_slowness, needs=("progress",)),
         Feature("restores", 0.08, _add_restores, nodes=(3, 5), only_with=(*_OF_NODES, "hosts")),
         Feature(
             "users-alone",

@@ -153,6 +153,13 @@ WITH_PROGRESS = {
     "short_call_timed_out": "a call timed out beside others with longer timeouts",
 }
 
+WITH_DEAD_CONNECTIONS = {
+    "dead_connection_replaced": "a client opened a second connection, because the first was dead",
+    "dead_forwarding_replaced": "a follower replaced a dead connection to its leader",
+}
+
+WITH_SLOWNESS = {"timeouts_grown": "a leader was kept with grown election timeouts"}
+
 WITH_USERS = {
     "rights_changed": "a change of users or roles was committed",
     "users_restored": "a node restored its users from a snapshot",
@@ -167,6 +174,8 @@ OF_FEATURES = {
     "backpressure": WITH_LIMITS,
     "restores": WITH_RESTORES,
     "progress": WITH_PROGRESS,
+    "dead-connections": WITH_DEAD_CONNECTIONS,
+    "slowness": WITH_SLOWNESS,
     "users": WITH_USERS,
 }
 """The situations that a world can reach only with a feature, by the name of that feature."""

@@ -122,6 +122,8 @@ class Plan:
     restores: bool = False  # a member on an outdated disk goes on, unless it is stopped
     users: bool = False  # a client acts for users, whose rights change
     progress: bool = False  # the rules of `zraft.testing.sim.clients.progress` are checked
+    dead_connections: bool = False  # connections stay open and carry nothing, until replaced
+    is_slow: bool = False  # all disks or links are too slow for the settings' election timeouts
 
     features: tuple[str, ...] = ()  # the names of those that made this plan
 

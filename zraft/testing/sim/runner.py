@@ -28,6 +28,7 @@ from zraft.core.model import MemberId, Role
 from zraft.errors import ConfigError, ZraftError
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.levels import WITH_BULK, WITH_HISTORY, WITH_KEY_TTL
+from zraft.node.server.pace import Delay, patience_for
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.rng import RandomStream
 from zraft.testing.sim.checks.linearizability import check_linearizable, check_store_history
@@ -58,6 +59,8 @@ WATCHERS_US = 15_000_000
 """How long a watcher may need to fail over from several unresponsive nodes in turn."""
 CALM_US = 3_000_000
 """How long a user's machine runs before the faults: some worlds commit very little under them."""
+SYNCS_PER_COMMIT = 6
+"""A write may wait for a sync in progress and for other files, at the leader and a follower."""
 RESENT = 6
 """How often a chunk of a snapshot may be sent until it arrives in order."""
 
@@ -212,7 +215,7 @@ class Simulation:
 
     def _progress_phases(self) -> None:
         world, outcome = self.world, self.outcome
-        self._scheduler.run_until(self._timeouts_us(1))  # for a first election
+        self._scheduler.run_until(self._slow_timeouts_us(1))  # for a first election
         world.nemesis.start()
         world.operators.start()
         self._scheduler.run_until(self._scheduler.now_us + int(outcome.time_s * 1_000_000))
@@ -221,9 +224,12 @@ class Simulation:
         for client in others:
             client.quiesce()
         healed = self._await_members(self._heal())
-        self._wait("a leader", self._timeouts_us(2 * LEADER_TIMEOUTS), self._steadiness(healed))
+        limit_us = self._slow_timeouts_us(2 * LEADER_TIMEOUTS)
+        self._wait("a leader", limit_us, self._steadiness(healed))
         for _ in range(2):  # the requests that the faults have hit, and then new ones
             self._await_requests(healed)
+        if self.plan.is_slow and any(node.server and node.server.pace.cause for node in healed):
+            self._scene.reach("timeouts_grown")
         outcome.phase = "history"
         self._wait(
             "all clients done",
@@ -232,6 +238,14 @@ class Simulation:
         )
         world.history.finish()
         self._check_histories()
+
+    def _slow_timeouts_us(self, count: int) -> int:
+        """Return the length of so many election timeouts, once they have adapted to this world."""
+        plan = self.plan
+        if not plan.is_slow:
+            return self._timeouts_us(count)
+        slowest = Delay(3 * plan.sync_us // 2000, 2 * (plan.latency_us + plan.far_us) // 1000)
+        return int(count * 2000 * patience_for(slowest, plan.settings.election_min_ms) * SLACK)
 
     def _steadiness(self, healed: list[SimNode]) -> Callable[[], bool]:
         """Return a test of whether all healed nodes have had one leader for an election timeout.
@@ -245,7 +259,8 @@ class Simulation:
             if leader is None:
                 since_us.clear()
                 return False
-            return now_us >= since_us.setdefault(leader.raft.term, now_us) + self._timeouts_us(1)
+            lasted_us = now_us - since_us.setdefault(leader.raft.term, now_us)
+            return lasted_us >= self._slow_timeouts_us(1)
 
         return is_steady
 
@@ -255,11 +270,14 @@ class Simulation:
         clients = [one for one in self.world.progress_clients if one.home in homes]
         before = [(one, *count) for one in clients for count in one.succeeded.items()]
         broken = len(self._scene.ids) - len(healed)  # a node that is no member serves no client
-        limit_us = progress.limit_us(2 * self.plan.latency_us, broken)
-        end_us = self._scheduler.now_us + limit_us
+        plan, began_us = self.plan, self._scheduler.now_us
+        commit_us = 2 * plan.latency_us + SYNCS_PER_COMMIT * plan.sync_us
         for client, kind, count in before:
+            limit_us = progress.limit_us(
+                kind, commit_us, broken, dead_connections=plan.dead_connections
+            )
             while client.succeeded[kind] == count:
-                if self._scheduler.now_us >= end_us:
+                if self._scheduler.now_us >= began_us + limit_us:
                     whose = "client" if client.home is None else "gateway"
                     raise Violation(f"no progress: a {whose}'s {kind} within {limit_us // 1000} ms")
                 self._scheduler.run_until(self._scheduler.now_us + 50_000)
@@ -353,7 +371,7 @@ class Simulation:
         if self.plan.change_gap_us:
             for client in world.clients:
                 client.quiesce()  # with a window of one entry, a learner never catches up
-            limit_us = 2 * self._timeouts_us(LEADER_TIMEOUTS) + self._busy_us(healed)
+            limit_us = 2 * self._slow_timeouts_us(LEADER_TIMEOUTS) + self._busy_us(healed)
             limit_us += self._missing_us(healed)
             if world.operators.active:  # a replacement may have to wait for a change in progress
                 limit_us += self._timeouts_us(LEADER_TIMEOUTS)

@@ -4,6 +4,7 @@ catalog       the list of bugs, `planted`, and the patches for the Raft core
 patches       replacing functions for a while
 anchor_bugs   patches for what a member remembers of commits
 node_bugs     patches for disks, sessions and state digests
+progress_bugs patches for dead connections and growing timeouts
 restore_bugs  patches for tokens, refused starts, and reports of lost data
 retry_bugs    patches for a client's timers and attempts
 rights_bugs   patches for users and their rights

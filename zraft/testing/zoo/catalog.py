@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from zraft.client.engine import subscriptions, timers
 from zraft.client.engine.core import ClientCore
+from zraft.client.engine.nodes import NodeTable
 from zraft.client.engine.pending import Node
 from zraft.client.engine.witnesses import Witnesses
 from zraft.client.holding import wait_queue
@@ -62,8 +63,10 @@ from zraft.node.loading import EarlyAnswers
 from zraft.node.server import witnessed
 from zraft.node.server.anchor import Anchor
 from zraft.node.server.digests import DigestChecker
+from zraft.node.server.forwards import Forwards
 from zraft.node.server.lessor import Lessor
 from zraft.node.server.outcomes import Outcomes
+from zraft.node.server.pace import PaceMeter
 from zraft.node.server.rollbacks import RollbackGuard
 from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
@@ -78,6 +81,7 @@ from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.env import node as sim_node
 from zraft.testing.zoo import (
     anchor_bugs,
+    progress_bugs,
     restore_bugs,
     retry_bugs,
     rights_bugs,
@@ -808,6 +812,26 @@ ZOO = {
         "after one call has timed out at a node that hangs, the others there never move",
         "zraft 0.6.0",
         (Patch(ClientCore, "_expire", retry_bugs.expire_and_strand),),
+    ),
+    "dead-connection-kept": Bug(
+        "a client keeps a silent connection for as long as it awaits a reply there",
+        "zraft 0.7.0",
+        (Patch(NodeTable, "plan_replacements", progress_bugs.do_nothing),),
+    ),
+    "dead-forwarding-kept": Bug(
+        "a follower keeps forwarding on a connection that carries nothing",
+        "zraft 0.7.0",
+        (Patch(Forwards, "check_silence", progress_bugs.do_nothing),),
+    ),
+    "watch-left-on-dead-connection": Bug(
+        "a client replaces a dead connection, but its watches stay there",
+        "zraft 0.7.0, for a gateway's watches",
+        (Patch(ClientCore, "on_replaced", progress_bugs.leave_subscriptions),),
+    ),
+    "timeouts-never-grow": Bug(
+        "no vote fits into the election timeout if all disks or links are slow",
+        "zraft 0.7.0",
+        (Patch(PaceMeter, "_decide", progress_bugs.do_nothing),),
     ),
     "merged-rights-outlive-a-change": Bug(
         "a node keeps a user's merged ranges when a role changes",

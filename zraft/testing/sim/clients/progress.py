@@ -1,6 +1,8 @@
 """A simulated client that checks progress, since linearizability accepts every unknown outcome.
 
     requests   once the faults have ended, each repeatable request succeeds within `limit_us`
+    watchers   likewise, a subscription delivers the next change
+    lockers    likewise, each of two processes gets its turn at a lock
     leases     a lease is kept if an answer to its renewal arrives before the holder's count ends
 
 Stale reads and calls with short timeouts share its core, and must not hold up the others.
@@ -14,13 +16,18 @@ from typing import TYPE_CHECKING, Any
 
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.home import HomeCore
-from zraft.client.engine.nodes import Member
+from zraft.client.engine.nodes import MAX_REPLACE_MS, WATCH_MS, Member
 from zraft.client.engine.pending import FinishedRequest
 from zraft.client.engine.sessions import ClientSession
+from zraft.client.holding import wait_queue
+from zraft.client.values.watches import WatchPosition
 from zraft.core.model import MemberId
 from zraft.errors import ZraftError
+from zraft.machine.kv import commands, results
 from zraft.machine.kv.commands import encode_get, encode_grant, encode_put, encode_renew
 from zraft.machine.kv.results import decode_lease_result
+from zraft.machine.levels import WITH_HISTORY
+from zraft.node.server.forwards import MAX_SILENCE_MS
 from zraft.protocol.client import Code, Consistency, Reply, Request
 from zraft.testing.sim.checks.responses import is_renewed
 from zraft.testing.sim.clients.shell import ClientShell
@@ -34,6 +41,9 @@ if TYPE_CHECKING:
 
 GET, PUT = encode_get(b"progress"), encode_put(b"progress", b"")
 KINDS = ("read", "idempotent write", "write in a session")
+WATCH, LOCK = "watch", "turn at a lock"
+REQUESTS_OF = {WATCH: 2, LOCK: 12}
+"""How many requests in a row a success may need: a write and its event, or three turns."""
 LONG_MS = 3_600_000  # a timeout that outlasts the run
 SHORT_MS = (100, 900)
 TTL_MS = (3_000, 12_000)
@@ -43,13 +53,17 @@ Process = Generator[int | None, Any, None]
 """Yields the id of its request and gets the outcome, or yields None to pause."""
 
 
-def limit_us(commit_us: int, broken: int) -> int:
-    """Return how long a request may take, while `broken` nodes stay down, paused or cut off.
+def limit_us(kind: str, commit_us: int, broken: int, *, dead_connections: bool = False) -> int:
+    """Return how long a success may take, while `broken` nodes stay down, paused or cut off.
 
     One attempt may be lost already, and one more at each such node. Then a session is opened and a
-    write made, each perhaps through a follower.
+    write made, each perhaps through a follower. A dead connection is replaced first, and then
+    another one behind it, each of which costs an attempt.
     """
-    return (1 + broken) * ATTEMPT_US + 4 * commit_us
+    lost_us = (1 + broken) * ATTEMPT_US
+    if dead_connections:
+        lost_us += 1000 * (MAX_REPLACE_MS + MAX_SILENCE_MS) + 2 * ATTEMPT_US
+    return REQUESTS_OF.get(kind, 1) * 4 * commit_us + (2 if kind in REQUESTS_OF else 1) * lost_us
 
 
 @dataclass(slots=True)
@@ -89,6 +103,9 @@ class ProgressClient(ClientShell):
         """Start all processes."""
         levels = Consistency.STALE, Consistency.LINEARIZABLE
         others = [self._disturb(level) for level in levels if self._draws.chance(0.7)]
+        if not self._plan.upgrade_us or self._plan.old_level >= WITH_HISTORY:
+            self.succeeded |= {WATCH: 0, LOCK: 0}
+            others += self._watch(), self._compete(counts=True), self._compete(counts=False)
         for process in (*map(self._repeat, KINDS), self._hold_leases(), *others):
             self._resume((process, None))
 
@@ -142,6 +159,50 @@ class ProgressClient(ClientShell):
             if not isinstance(outcome, Reply):
                 raise Violation(f"no progress: the {kind} ends before its timeout: {outcome.what}")
             self.succeeded[kind] += 1
+
+    def _watch(self) -> Process:
+        """Follow the key that the other processes write, with long subscriptions."""
+        while True:
+            yield None
+            written = yield self._submit(PUT, idempotent=True)
+            if not isinstance(written, Reply):
+                continue
+            position = WatchPosition(b"progress", results.decode_put_result(written.body).revision)
+            subscription = self._core.subscribe(
+                position.question(), wait_ms=LONG_MS, timeout_ms=LONG_MS, now_ms=self._now_ms()
+            )
+            self._pump()
+            while not subscription.has_ended:
+                yield None
+                while subscription.news:
+                    if isinstance(part := subscription.news.popleft().outcome, Reply):
+                        changes = position.take(results.decode_changes_result(part.body))
+                        self.succeeded[WATCH] += len(changes.events)
+
+    def _compete(self, *, counts: bool) -> Process:
+        """Take turns at this client's lock. Its leases outlast the run, so no expiry helps."""
+        prefix = wait_queue.recipe_prefix("lock", f"progress{self._number}")
+        waiters = commands.encode_range(commands.Range(prefix, commands.prefix_end(prefix)))
+        session = ClientSession()
+        while True:
+            yield None
+            granted = yield self._submit(encode_grant(LONG_MS), session=session)
+            if not isinstance(granted, Reply):
+                continue
+            lease = decode_lease_result(granted.body).lease
+            key = b"%s%016x" % (prefix, lease)
+            yield self._submit(commands.encode_set(commands.Set(key, b"", lease)), session=session)
+            while isinstance(
+                found := (yield self._submit(waiters, Consistency.LINEARIZABLE)), Reply
+            ):
+                listed = results.decode_range_result(found.body)
+                keys = [waiter.key for waiter in wait_queue.in_order(listed.items)]
+                if key not in keys[1:]:
+                    self.succeeded[LOCK] += counts and key in keys
+                    break
+                change = WatchPosition(keys[0], listed.revision + 1).question()
+                yield self._submit(change, Consistency.LINEARIZABLE, wait_ms=WATCH_MS)
+            yield self._submit(commands.encode_revoke(lease), idempotent=True)
 
     def _disturb(self, level: Consistency) -> Process:
         while True:

@@ -61,6 +61,7 @@ class ClientShell(ABC):
         if number % 2:  # runs are short: the others mostly stay with ReadIndex
             self._core.witnesses.choice.survey_rounds = 1
         self._connected: dict[MemberId, int] = {}  # the incarnation of each connected node
+        self._dead: set[MemberId] = set()  # whose connections are open, and carry nothing
         self._wake_us = -1
 
     def _make_core(self, known: list[Member]) -> ClientCore:
@@ -102,12 +103,17 @@ class ClientShell(ABC):
         now_ms = scheduler.now_us // 1000
         for key, requests in core.outgoing(now_ms):
             self._on_sent(key, requests)
+            if key in self._dead:
+                continue
             usual_us = scheduler.now_us + SEND_US + self._draws.below(SEND_US)
             frame = key, self._connected.get(key), requests, scheduler.now_us
             scheduler.at(self.to[key].backlog.arrival_us(usual_us), self._arrive, frame)
         for key in core.take_connects():
             self._connected.pop(key, None)
+            self._dead.discard(key)
             scheduler.after(CONNECT_US + self._draws.below(CONNECT_US), self._connect, key)
+        for key in core.take_replacements():
+            scheduler.after(CONNECT_US, self._connect_again, key)
         for finished in core.results():
             if isinstance(finished.outcome, Reply):
                 self._checks.on_accepted(finished.outcome)
@@ -127,7 +133,7 @@ class ClientShell(ABC):
     def _connect(self, key: MemberId) -> None:
         node = self._nodes[key]
         now_ms = self._scheduler.now_us // 1000
-        if node.paused or not node.has_power or self.to[key].is_cut or self.back[key].is_cut:
+        if not self._reaches(key):
             return  # no handshake: the core opens a new connection after waiting long enough
         if node.server is None:
             self._core.on_disconnected(key, now_ms)
@@ -137,9 +143,34 @@ class ClientShell(ABC):
         self._scheduler.events += 1
         self._pump()
 
+    def _reaches(self, key: MemberId) -> bool:
+        node = self._nodes[key]
+        is_cut = self.to[key].is_cut or self.back[key].is_cut
+        return node.has_power and not (node.paused or is_cut)
+
+    def _connect_again(self, key: MemberId) -> None:
+        """Let a second connection take over. If it fails, the first one stays, as in `Sockets`."""
+        node = self._nodes[key]
+        is_wanted = key in self._connected and self._core.nodes[key].silent
+        if not is_wanted or node.server is None or not self._reaches(key):
+            return
+        if key in self._dead:
+            self._dead.remove(key)
+            self._marks.reach("dead_connection_replaced")
+        self._connected[key] = node.incarnation
+        self._core.on_replaced(key, self._scheduler.now_us // 1000)
+        self._scheduler.events += 1
+        self._pump()
+
+    def silence(self, key: MemberId) -> bool:
+        """Let a connection carry nothing any more, not even its end; False if there is none."""
+        if key in self._connected:
+            self._dead.add(key)
+        return key in self._connected
+
     def on_node_lost(self, key: MemberId) -> None:
         """Handle the end of a node's process; a connection made since then is a different one."""
-        incarnation = self._connected.get(key)
+        incarnation = None if key in self._dead else self._connected.get(key)
         if incarnation is not None and (
             self._nodes[key].server is None or self._nodes[key].incarnation != incarnation
         ):
@@ -153,6 +184,7 @@ class ClientShell(ABC):
 
     def _disconnect(self, key: MemberId) -> None:
         del self._connected[key]
+        self._dead.discard(key)
         self._core.on_disconnected(key, self._scheduler.now_us // 1000)
         self._scheduler.events += 1
         self._pump()
@@ -183,7 +215,9 @@ class ClientShell(ABC):
     def on_replies(self, args: tuple[MemberId, int, list[Reply], int]) -> None:
         """Deliver a frame of replies, unless its connection ended."""
         key, incarnation, replies, sent_us = args
-        if self._connected.get(key) != incarnation or not self._delivers(self.back[key], sent_us):
+        if key in self._dead or self._connected.get(key) != incarnation:
+            return
+        if not self._delivers(self.back[key], sent_us):
             return
         self._scheduler.events += 1
         if self._plan.codec:

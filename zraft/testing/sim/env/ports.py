@@ -118,14 +118,26 @@ class SimClients:
         answer: Callable[[bytes, list[Reply]], None],
     ) -> None:
         """`forward` sends requests to a leader; `answer` sends one frame of replies."""
-        self.forward = forward
+        self._forward = forward
+        self._dead: dict[MemberId, Callable[[], None]] = {}
         self._answer = answer
         self.requests: list[RequestBatch] = []
         self.forwarded: list[ForwardBatch] = []
         self._replies: dict[bytes, list[Reply]] = {}
 
+    def silence(self, leader: MemberId, on_replaced: Callable[[], None]) -> None:
+        """Let the connection to a leader carry nothing any more, not even its end."""
+        self._dead[leader] = on_replaced
+
+    def forward(self, leader: MemberId, requests: list[Request]) -> bool:
+        """Send requests to a leader; a dead connection takes them too."""
+        return leader in self._dead or self._forward(leader, requests)
+
     def reconnect(self, leader: MemberId, keep_until_ms: int) -> None:
-        """Do nothing: forwarded requests share the fate of their link."""
+        """Replace a dead connection. A sound one delivers its replies anyway."""
+        del keep_until_ms
+        if leader in self._dead:
+            self._dead.pop(leader)()
 
     def receive(self) -> list[RequestBatch]:
         """Take out the frames of clients."""
@@ -139,7 +151,7 @@ class SimClients:
         if not self.forwarded:
             return self.forwarded
         taken, self.forwarded = self.forwarded, []
-        return taken
+        return [batch for batch in taken if batch.leader not in self._dead]
 
     def reply(self, client: bytes, reply: Reply) -> None:
         """Add a reply to this turn's frame for a client."""

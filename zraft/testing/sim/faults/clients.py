@@ -3,6 +3,8 @@
     slow   the requests to one node, its replies, or both are late, in order and complete
     cut    they are lost, and no new connection succeeds. The connection is reset when the cut ends,
            because TCP never continues after a gap. Sometimes this hits all nodes
+    dead   connections stay open and carry nothing, as behind a load balancer that has forgotten
+           them. This never ends, but new connections work
     idle   no client begins an operation, so rounds, read ids and indices stand still
     bulk   a delete that takes several turns (`zraft.testing.sim.clients.bulk`)
 
@@ -31,7 +33,7 @@ DIRECTIONS = (("requests",), ("replies",), ("requests", "replies"))
 
 
 class ClientFaults:
-    """Injects the faults of clients. Each ends by itself, or with `end_faults`."""
+    """Injects the faults of clients. All but dead connections end, at last with `end_faults`."""
 
     def __init__(
         self, scene: Scene, clients: Sequence[ClientShell], history: HistoryChecks
@@ -60,6 +62,12 @@ class ClientFaults:
             link.is_cut = True
         self._scheduler.after(length_us, self._end, chosen)
         return bool(chosen)
+
+    def silence(self, node: MemberId) -> bool:
+        """Silence the connections of all clients to a node, or to all nodes."""
+        nodes = self._scene.ids if self._draws.chance(0.5) else [node]
+        self._scene.note(f"dead-client {' '.join(map(str, nodes))}")
+        return sum(client.silence(key) for client in self._clients for key in nodes) > 0
 
     def _choose(self, nodes: Sequence[MemberId], verb: str) -> list[tuple[ClientShell, ClientLink]]:
         """Return links to these nodes that have no fault yet, of one client or of several."""

@@ -99,6 +99,8 @@ class SimNemesis:
             "hand-back": self._hand_back,
             "slow-client": lambda: self._inject_on_node(clients.slow_down),
             "cut-client": lambda: self._inject_on_node(clients.cut),
+            "dead-client": lambda: self._inject_on_node(lambda node, _: clients.silence(node)),
+            "dead-forward": lambda: self._inject_on_node(lambda node, _: self._silence(node)),
             "idle": lambda: clients.idle(self._timeouts_us(IDLE_TIMEOUTS)),
             "bulk-delete": lambda: clients.delete_many(lambda: self._hit_long_entry(POLLS)),
         }
@@ -369,6 +371,13 @@ class SimNemesis:
     def _inject_on_node(self, inject: Callable[[MemberId, int], bool]) -> bool:
         node = self._victim()
         return node is not None and inject(node.member_id, self._length_us())
+
+    def _silence(self, leader: MemberId) -> bool:
+        """Silence the connections on which the other nodes forward to one, permanently."""
+        self._note(f"dead-forward {leader}")
+        for node in self._nodes.up():
+            node.clients.silence(leader, lambda: self._reach("dead_forwarding_replaced"))
+        return True
 
     def _hit_long_entry(self, polls: int) -> None:
         """Wait for a node in the middle of an entry; crash it there, or inject any fault."""
