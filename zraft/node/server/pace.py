@@ -1,4 +1,4 @@
-"""Lets the election timeouts grow while no majority is fast.
+"""Lets the election timeouts grow while no majority is fast (docs/adr/0040).
 
 A vote takes the candidate's sync, the voter's sync and a round trip. So a member's *delay* is twice
 its sync time plus the round trip to it, and the member is fast if that fits into the shortest
