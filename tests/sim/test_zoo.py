@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim import test_client_progress, test_restores, test_rights
+from tests.sim import test_client_progress, test_edits, test_restores, test_rights
 from tests.support import witness_bench
 from tests.support.frames import lose_the_end_of_a_run
 from tests.support.server_bench import ServerBench
@@ -496,6 +496,6 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
     found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *DROPPED, *STORE, *RECOVERY]
     found += [*WITNESSED, *FRAMES, *HINTS, *STALLS, *OVERWRITTEN, *ANCHORS]
-    found += RESTORED | RETRIES | test_rights.BUGS.keys()
+    found += RESTORED | RETRIES | test_rights.BUGS.keys() | test_edits.BUGS.keys()
     assert sorted(found) == sorted(ZOO)
     assert {*DIRECTED} - {*SEARCHED} == RARE

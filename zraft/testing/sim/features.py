@@ -21,6 +21,7 @@ from functools import partial
 from itertools import combinations
 from typing import TYPE_CHECKING
 
+from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Settings
 from zraft.errors import ControlError
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEYS
@@ -34,6 +35,9 @@ if TYPE_CHECKING:
 
 PLAIN = "plain"
 """The name of the world without features."""
+
+TILL = "Till"
+"""The name of the class that is edited: see `zraft.testing.sim.env.code`."""
 
 HOST_FAULTS = ("host-power", "cut-wire", "firewall")
 HOSTS_SHARE = 0.4
@@ -366,6 +370,33 @@ def _add_users_alone(plan: Plan, _draws: RandomStream) -> Plan:
     )
 
 
+def _add_edits(plan: Plan, draws: RandomStream) -> Plan:
+    """Return a world whose only load is a class that gets edited, with spares for repairs.
+
+    The class lives beside the store, or replaces it. A deploy is a long row of restarts, so the
+    other faults are rarer and shorter here.
+    """
+    is_beside_store = draws.chance(0.5)
+    spares = 4
+    return replace(
+        plan,
+        edits=True,
+        machine=BUILT_IN_MACHINE if is_beside_store else TILL,
+        objects=TILL if is_beside_store else "",
+        clients=0,
+        old_level=NEWEST.number,  # also of the spares: a hold needs it
+        spares=spares,
+        drifts_ppm=(*plan.drifts_ppm, *[0] * spares),
+        change_gap_us=plan.change_gap_us or 100_000,
+        fault_gap_us=plan.fault_gap_us * draws.pick((1, 3, 10)),
+        fault_us=min(plan.fault_us, draws.pick((200_000, 2_000_000))),
+    )
+
+
+def _add_database(plan: Plan, _draws: RandomStream) -> Plan:
+    return replace(plan, edits_database=True)
+
+
 _OF_NODES = ("leases", "mixed-timeouts", "turn-stalls", "thrift", "snapshots", "window", "backlogs")
 """The features that need no clients and no operators."""
 
@@ -408,6 +439,14 @@ FEATURES = {
         Feature("slowness", 0.3, _add_slowness, needs=("progress",)),
         Feature("restores", 0.08, _add_restores, nodes=(3, 5), only_with=(*_OF_NODES, "hosts")),
         Feature(
+            "edits",
+            0.1,
+            _add_edits,
+            nodes=(3, 5),
+            only_with=(*_OF_NODES, "sessions", "members", "slow-clients", "idle", "database"),
+        ),
+        Feature("database", 0.25, _add_database, needs=("edits",)),
+        Feature(
             "users-alone",
             0.0,
             _add_users_alone,
@@ -424,7 +463,12 @@ def possible_pairs() -> list[tuple[str, str]]:
     """Return each pair of features that a seed can draw together."""
     drawn = [feature for feature in FEATURES.values() if feature.share]
     pairs = combinations(drawn, 2)
-    return [(first.name, second.name) for first, second in pairs if first.fits(second)]
+    return [(first.name, second.name) for first, second in pairs if _can_meet(first, second)]
+
+
+def _can_meet(*features: Feature) -> bool:
+    needed = [FEATURES[name] for feature in features for name in feature.needs]
+    return all(first.fits(second) for first, second in combinations([*features, *needed], 2))
 
 
 def named_features(world: str) -> list[Feature]:

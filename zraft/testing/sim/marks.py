@@ -169,7 +169,30 @@ WITH_USERS = {
     "watch_denied": "a node refused or ended a watch for its user",
 }
 
+WITH_EDITS = {
+    "harmless_edit": "a class got a comment or a new version",
+    "harmful_edit": "what a command does was edited",
+    "unseen_edit": "what a command does was edited, and the build missed it",
+    "version_switched": "a client got a result of a command's new version",
+    "stopped_by_record": "a node stopped because its replay differed from its own record",
+    "stopped_by_peer": "a node stopped because another had settled other results",
+    "commands_held": "a hold was committed",
+    "commands_released": "a release was committed",
+    "deployed": "a deploy ended with the new code on all members",
+    "replaced_for_its_code": "a member was replaced because only the old code could run its log",
+}
+
+RARE_WITH_EDITS = {
+    "stopped_by_tie": "a node stopped because no result had a majority",
+    "deploy_killed": "a deploy was interrupted, and repeated",
+    "edit_survived_with_a_member_down": "the others recovered from an edit while a member was down",
+    "result_lost_with_its_record": "a run ended because no member in reach knew a result any more",
+    "unseen_edit_diverged": "a run ended because an edit that the build missed had split the nodes",
+}
+"""Too rare for the few such worlds of a default campaign; required if it names `edits`."""
+
 OF_FEATURES = {
+    "edits": WITH_EDITS | RARE_WITH_EDITS,
     "gateways": WITH_GATEWAYS,
     "backpressure": WITH_LIMITS,
     "restores": WITH_RESTORES,
@@ -201,7 +224,7 @@ class Marks:
 def required(world: str = "") -> dict[str, str]:
     """Return the situations that a campaign in this world has to reach, and what they mean."""
     if not world:
-        return dict(_KNOWN)
+        return {mark: text for mark, text in _KNOWN.items() if mark not in RARE_WITH_EDITS}
     groups = [OF_FEATURES.get(feature.name, {}) for feature in named_features(world)]
     return {mark: meaning for group in groups for mark, meaning in group.items()}
 

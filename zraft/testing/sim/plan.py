@@ -125,6 +125,8 @@ class Plan:
     dead_connections: bool = False  # connections stay open and carry nothing, until replaced
     is_slow: bool = False  # all disks or links are too slow for the settings' election timeouts
 
+    edits: bool = False  # the nodes run `zraft.testing.sim.env.code`, which a user edits
+    edits_database: bool = False  # that class is a `Database`
     features: tuple[str, ...] = ()  # the names of those that made this plan
 
 

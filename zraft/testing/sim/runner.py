@@ -31,6 +31,7 @@ from zraft.machine.levels import WITH_BULK, WITH_HISTORY, WITH_KEY_TTL
 from zraft.node.server.pace import Delay, patience_for
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.rng import RandomStream
+from zraft.testing.sim.checks.edits import LimitReached
 from zraft.testing.sim.checks.linearizability import check_linearizable, check_store_history
 from zraft.testing.sim.checks.store import StoreChecks
 from zraft.testing.sim.checks.user_machine import UserMachineChecks
@@ -61,6 +62,8 @@ CALM_US = 3_000_000
 """How long a user's machine runs before the faults: some worlds commit very little under them."""
 SYNCS_PER_COMMIT = 6
 """A write may wait for a sync in progress and for other files, at the leader and a follower."""
+EDIT_US = 5_000_000
+"""How long the last edit may take for each node, which may be restarted thrice, or replaced."""
 RESENT = 6
 """How often a chunk of a snapshot may be sent until it arrives in order."""
 
@@ -116,7 +119,9 @@ class Simulation:
         """Create the world; nothing happens yet. `trace`: also show the last steps of good runs."""
         self._wants_trace = trace
         self.plan = plan
-        self.outcome = Outcome(plan.seed, time_s, machine=plan.machine, features=plan.features)
+        self.outcome = Outcome(
+            plan.seed, time_s, machine="" if plan.edits else plan.machine, features=plan.features
+        )
         self.world = World(plan, steps=steps, listener=listener)
         self._scene = self.world.scene
         self._scheduler = self.world.scheduler
@@ -131,6 +136,8 @@ class Simulation:
         gc.disable()  # nothing of a world becomes garbage before its end
         try:
             self._phases()
+        except LimitReached:
+            pass
         except ConfigError:  # the user's machine cannot be simulated; not a violation
             raise
         except (*BUG_ERRORS, RecursionError, ZraftError) as error:
@@ -153,6 +160,8 @@ class Simulation:
         outcome.faults = dict(self.world.nemesis.hits)
         if world.operators.begun:
             outcome.faults["change"] = world.operators.begun
+        if world.edits is not None:
+            outcome.faults["edit"] = world.edits.count
         outcome.marks = dict(self._scene.marks.counts)
         return outcome
 
@@ -160,6 +169,7 @@ class Simulation:
         """Close the real files of a user's durable machine, without waiting for a collection."""
         if isinstance(self.world.history, UserMachineChecks):
             self.world.history.close()
+        if self.plan.machine:
             for node in self.world.nodes.values():
                 if node.server is not None:
                     node.server.replica.close()
@@ -178,14 +188,18 @@ class Simulation:
             return
         if self.plan.users and not self.plan.clients:
             self._await_users()
-        calm_us = CALM_US if self.plan.machine else 0
+        calm_us = CALM_US if self.plan.machine and not self.plan.edits else 0
         if calm_us:
             self._scheduler.run_until(calm_us)
         self.world.nemesis.start()
         world.operators.start()
+        if world.edits is not None:
+            world.edits.start()
         self._scheduler.run_until(self._scheduler.now_us + int(outcome.time_s * 1_000_000))
         outcome.phase = "progress"
-        healed = self._await_members(self._heal())
+        healed = self._heal()
+        self._await_edits(healed)
+        healed = self._await_members(healed)
         self._await_leader(healed)
         self._await_writes(healed)
         self._await_equal(healed)
@@ -193,8 +207,9 @@ class Simulation:
             return  # the other phases have nothing to do with users
         self._await_watermarks(healed)
         self._await_watchers()
-        outcome.phase = "rest"
-        self._rest(healed)
+        if not self.plan.edits:  # its many spares make that dear, and edits do not bear on it
+            outcome.phase = "rest"
+            self._rest(healed)
         outcome.phase = "history"
         world.history.finish()
         if self.plan.machine:
@@ -321,7 +336,7 @@ class Simulation:
             node.read_faults = 0.0
             if node.is_stopping:
                 node.crash(power=False, how="stopped")  # it was about to end anyway
-            if node.server is None:
+            if node.server is None and not (node.has_failed or node.is_kept_down):
                 node.start()
             node.resume()
         if drains_us > self._scheduler.now_us:  # a backlog is a fault until it has drained
@@ -361,6 +376,13 @@ class Simulation:
             if scheduler.now_us >= end_us:
                 raise Violation(f"no progress: {what} within {limit_us // 1000} ms")
             scheduler.run_until(min(scheduler.now_us + 5_000, end_us))
+
+    def _await_edits(self, healed: list[SimNode]) -> None:
+        """Wait until the user has finished the last edit, and a call has succeeded after it."""
+        edits = self.world.edits
+        if edits is not None:
+            edits.end()
+            self._wait("an end of the last edit", EDIT_US * len(healed), lambda: edits.is_done)
 
     def _await_members(self, healed: list[SimNode]) -> list[SimNode]:
         """Wait until no log has an unfinished change of membership; return the healed members.

@@ -12,6 +12,7 @@ from zraft.core.model import MemberId
 from zraft.node.server.ports import ForwardBatch
 from zraft.protocol.client import EXEMPT, Reply, Request
 from zraft.testing.sim.checks.committed_log import CommittedLog
+from zraft.testing.sim.checks.edits import EditInvariants, TillHistory
 from zraft.testing.sim.checks.histories import Histories
 from zraft.testing.sim.checks.history import HistoryChecks
 from zraft.testing.sim.checks.home import HomeChecks
@@ -26,6 +27,7 @@ from zraft.testing.sim.clients.lock import LockClient
 from zraft.testing.sim.clients.progress import ProgressClient
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.clients.store import StoreClient
+from zraft.testing.sim.clients.till import TillClient
 from zraft.testing.sim.clients.user_machine import UserMachineClient
 from zraft.testing.sim.clients.users import UsersClient
 from zraft.testing.sim.env.discovery import SimDiscovery
@@ -33,6 +35,7 @@ from zraft.testing.sim.env.network import Network
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.env.nodes import Nodes
 from zraft.testing.sim.faults.clients import ClientFaults
+from zraft.testing.sim.faults.edits import Edits
 from zraft.testing.sim.faults.hosts import Hosts
 from zraft.testing.sim.faults.nemesis import SimNemesis
 from zraft.testing.sim.faults.operators import Operators
@@ -44,6 +47,14 @@ from zraft.testing.sim.plan import Plan
 from zraft.testing.sim.scene import Scene
 
 CLIENT_LATENCY_US = 200
+
+
+def _kinds_of_checks(plan: Plan) -> tuple[type[HistoryChecks], type[Invariants]]:
+    """Return what checks the clients' results in such a world, and what checks the nodes."""
+    if plan.edits:
+        return TillHistory, EditInvariants
+    history = UserMachineChecks if plan.machine else HistoryChecks
+    return history, Histories if plan.restores else Invariants
 
 
 class World:
@@ -59,10 +70,9 @@ class World:
         members = self.members = MemberChecks(scene, committed_log, nodes)
         wipes = self.wipes = Wipes(scene, committed_log, nodes, members)
         reads = ReadChecks(scene, committed_log, nodes)
-        history = self.history = (UserMachineChecks if plan.machine else HistoryChecks)(
-            scene, reads
-        )
-        checks = self.checks = (Histories if plan.restores else Invariants)(
+        history_kind, checks_kind = _kinds_of_checks(plan)
+        history = self.history = history_kind(scene, reads)
+        checks = self.checks = checks_kind(
             scene, committed_log, nodes, members=members, wipes=wipes, reads=reads, history=history
         )
         network = self.network = Network(scene, nodes)
@@ -92,6 +102,11 @@ class World:
         ]
         if isinstance(history, UserMachineChecks):
             self.clients = [UserMachineClient(scene, nodes, members, history)]
+        self.edits: Edits | None = None
+        if isinstance(history, TillHistory) and isinstance(checks, EditInvariants):
+            till_client = TillClient(scene, nodes, members, history)
+            self.clients = [till_client]
+            self.edits = Edits(self, checks, till_client)
         self.store_client: StoreClient | None = None
         if plan.watchers:
             self.store_client = StoreClient(scene, nodes, members, plan.clients + 1)

@@ -3,6 +3,7 @@
 catalog       the list of bugs, `planted`, and the patches for the Raft core
 patches       replacing functions for a while
 anchor_bugs   patches for what a member remembers of commits
+edit_bugs     patches for settled state, holds and cuts of the log
 node_bugs     patches for disks, sessions and state digests
 progress_bugs patches for dead connections and growing timeouts
 restore_bugs  patches for tokens, refused starts, and reports of lost data

@@ -62,13 +62,22 @@ from zraft.node.discovery.tokens import TokenExchange, TokenLedger
 from zraft.node.loading import EarlyAnswers
 from zraft.node.server import witnessed
 from zraft.node.server.anchor import Anchor
+from zraft.node.server.checkpoints import Checkpointer
+from zraft.node.server.cuts import LogCutter
 from zraft.node.server.digests import DigestChecker
 from zraft.node.server.forwards import Forwards
+from zraft.node.server.holds import Holder
 from zraft.node.server.lessor import Lessor
 from zraft.node.server.outcomes import Outcomes
 from zraft.node.server.pace import PaceMeter
 from zraft.node.server.rollbacks import RollbackGuard
 from zraft.node.server.server import Server
+from zraft.node.server.settling import settler
+from zraft.node.server.settling.recorder import Recorder
+from zraft.node.server.settling.replies import HeldReplies
+from zraft.node.server.settling.reports import Reports
+from zraft.node.server.settling.settler import Settler
+from zraft.node.server.snapshots import Snapshotter
 from zraft.node.server.turn import Turn
 from zraft.node.server.users import UserChecks
 from zraft.node.server.watermarks import WatermarkTable
@@ -81,6 +90,7 @@ from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.env import node as sim_node
 from zraft.testing.zoo import (
     anchor_bugs,
+    edit_bugs,
     progress_bugs,
     restore_bugs,
     retry_bugs,
@@ -857,6 +867,89 @@ ZOO = {
         "tokens count the waiters, so a later holder can get a smaller one",
         "a counter that ends with the lock's keys",
         (Patch(wait_queue, "in_order", store_bugs.tokens_from_queue_length),),
+    ),
+    "answered-before-settled": Bug(
+        "a node answers from results that no other member has confirmed",
+        "zraft 0.7.0, whose restarted leader acknowledged a new fee beside old followers",
+        (Patch(HeldReplies, "_shows_state", edit_bugs.never),),
+    ),
+    "builds-not-compared": Bug(
+        "a node checks its digests only while it starts",
+        "a design that checks only a node's own replay",
+        (Patch(Reports, "may_differ", edit_bugs.never),),
+    ),
+    "record-kept-in-memory": Bug(
+        "a node that starts does not know what its log computed before",
+        "zraft 0.7.0, where a restart turned a balance of 90 into 50",
+        (Patch(Recorder, "write", edit_bugs.record_in_memory),),
+    ),
+    "replays-outvote-a-live-node": Bug(
+        "nodes that start settle by majority without waiting for the others",
+        "zraft 0.7.0, whose vote stopped the only node with the true state",
+        (Patch(Settler, "_is_waiting", edit_bugs.never),),
+    ),
+    "new-build-stops-a-node": Bug(
+        "a node refuses to start after a comment was edited",
+        "a check of a hash of the source, instead of the results",
+        (Patch(Settler, "_check_record", edit_bugs.refuse_any_new_build),),
+    ),
+    "tie-never-broken": Bug(
+        "two members with different results wait for a third that is down",
+        "a vote that needs a majority",
+        (Patch(Settler, "_break_tie", restore_bugs.do_nothing),),
+    ),
+    "tie-goes-to-the-edit": Bug(
+        "the member with the code that has run so far stops, and the edited one stays",
+        "a tie-break that knows nothing of builds",
+        (Patch(settler, "winners", edit_bugs.prefer_new_builds),),
+    ),
+    "unsettled-state-in-a-snapshot": Bug(
+        "a snapshot keeps a result that turns out to be wrong",
+        "zraft 0.7.0, where undoing an edit did not help after a snapshot",
+        (Patch(Snapshotter, "_puts_off", edit_bugs.never),),
+    ),
+    "unsettled-rows-committed": Bug(
+        "a database stores a result that turns out to be wrong",
+        "a group commit that knows only its size and its age",
+        (Patch(Checkpointer, "on_entries", edit_bugs.commit_at_once),),
+    ),
+    "local-error-answered": Bug(
+        "an error of one host's disk is answered as the command's result",
+        "zraft 0.7.0, for an OSError without an errno",
+        (Patch(Settler, "on_suspect", restore_bugs.do_nothing),),
+    ),
+    "stop-leaves-commands": Bug(
+        "a clean stop takes no snapshot, so new code replays old commands",
+        "zraft 0.7.0",
+        (Patch(Snapshotter, "save_at_stop", edit_bugs.save_nothing),),
+    ),
+    "old-commands-reach-new-code": Bug(
+        "a start with another build keeps old commands for a member that lags",
+        "zraft 0.7.0, which kept 10,000 entries behind a snapshot",
+        (Patch(Server, "_start_settling", edit_bugs.start_without_a_cut),),
+    ),
+    "hold-lets-commands-pass": Bug(
+        "commands of a class enter the log during a deploy",
+        "a rolling restart, which runs old and new code side by side",
+        (Patch(Holder, "concerns", edit_bugs.never),),
+    ),
+    "new-leader-misses-the-hold": Bug(
+        "a new leader takes commands before it has applied the hold in its log",
+        "a leader that acts before it has committed in its term (Raft thesis §6.4)",
+        (Patch(Holder, "may_be_holding", property(edit_bugs.knows_only_applied_holds)),),
+    ),
+    "ready-before-the-cut": Bug(
+        "a node says that its code may change while its log has old commands",
+        "a deploy that relies on clean stops",
+        (
+            Patch(LogCutter, "cut_through", restore_bugs.do_nothing),
+            Patch(LogCutter, "has_cut", restore_bugs.always),
+        ),
+    ),
+    "released-with-mixed-builds": Bug(
+        "the leader ends a hold while some members run the old code",
+        "an upgrade that is finalized by the leader's version alone",
+        (Patch(Holder, "_is_over", edit_bugs.is_over_for_the_leader),),
     ),
 }
 

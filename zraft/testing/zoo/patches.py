@@ -12,7 +12,7 @@ class Patch(NamedTuple):
 
     owner: Any
     name: str
-    function: Callable[..., Any]
+    function: Callable[..., Any] | property
 
 
 @contextmanager

@@ -351,7 +351,9 @@ class Invariants:
         if term < view.term:
             raise Violation(f"{node.member_id}: the term fell from {view.term} to {term}")
         view.term = term
-        if last_index != len(view.terms):
+        # A release is appended at the end of a turn, and is in the first Ready of the next.
+        is_appending = last_index > len(view.terms) and node.raft.has_work
+        if last_index != len(view.terms) and not is_appending:
             raise Violation(f"{node.member_id} lost entries without a Ready")
         if state.role is _LEADER:
             self._check_leader(node, view, state)
@@ -456,6 +458,9 @@ class Invariants:
         ):
             term = self._committed_log.terms[index - 1]
             self._members.check_still_held(index, term, self._holders(index, term))
+
+    def on_exit(self, node: SimNode, *, power: bool) -> None:
+        """Do nothing: the next start shows what a process has left."""
 
     def on_stopped(self, node: SimNode, error: Exception) -> None:
         """Check that a node had a reason to stop for good. On its real disk it has none."""

@@ -11,4 +11,5 @@ bulk          deletes of hundreds of keys, with reads meanwhile
 users         requests of users, while their rights change
 user_machine  the client of a user's state machine
 user_calls    random requests for a user's state machine
+till          the client of the class that is edited
 """

@@ -14,6 +14,7 @@ ports          in-memory queues that replace a node's sockets
 topology       the host and the current address of each node
 discovery      the production peer discovery, for worlds with several hosts
 core           the production core with observer hooks
+code           the user's class, in worlds that edit it
 settings       the settings of each process, where hosts differ
 node_parts     builds the production components of one process
 node           one simulated member and its process

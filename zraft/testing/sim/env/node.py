@@ -19,6 +19,7 @@ stored but not sent.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -30,6 +31,7 @@ from zraft.core.notices import Notice
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
 from zraft.errors import (
+    ChangedResultError,
     ContradictedError,
     CorruptLogError,
     DivergedError,
@@ -49,6 +51,7 @@ from zraft.storage.recovery import recover
 from zraft.testing.sim.checks.turns import check_skipped_passes
 from zraft.testing.sim.env.boots import count_boot, make_marker
 from zraft.testing.sim.env.clock import NodeClock
+from zraft.testing.sim.env.code import Source
 from zraft.testing.sim.env.core import ObservedRaft
 from zraft.testing.sim.env.crash_trigger import CrashTrigger
 from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
@@ -148,6 +151,8 @@ class SimNode:
         self.read_faults = plan.read_faults
         self._read_draws = scene.draws(f"reads of node {member_id}")
         self.level = 0  # the highest feature level that its current or last process supports
+        self.installed = Source()  # what its next process gets, in a world with edits
+        self.code = self.installed  # of its current or last process
         self.server: Server | None = None
         self.raft: ObservedRaft
         self.storage: SimStorage
@@ -210,6 +215,7 @@ class SimNode:
         """Start the process: recover the log, then run as a follower."""
         assert self.server is None
         self.boot = self.incarnation = self.incarnation + 1
+        self.code = self.installed
         self._reset()
         is_spare = self.member_id not in self.base.voters and self.discovery is None
         upgrade_us = self.plan.upgrade_us + (SPARES_LATER_US if is_spare else 0)
@@ -253,6 +259,7 @@ class SimNode:
     def _die(self, *, power: bool, how: str) -> None:
         if self.server is not None and self.server.replica.is_mid_entry:
             self._reach("crash_mid_entry")
+        self.checks.on_exit(self, power=power)
         self.server = None
         self.crash_trigger.steps = 0
         if power:
@@ -304,11 +311,12 @@ class SimNode:
         self._die(power=False, how="disk error")
 
     def fail(self, error: Exception) -> None:
-        """End the process as one that exits with 65, 70 or 75; Violation if it has no reason to."""
+        """End the process as one that exits with 65 to 78; Violation if it has no reason to."""
         self.checks.on_stopped(self, error)
         self._outside.rollbacks.on_stopped(self)
-        self.has_failed = self.plan.restores  # elsewhere it gets its real disk back
-        self._die(power=False, how="outdated")
+        is_changed = isinstance(error, ChangedResultError)
+        self.has_failed = self.plan.restores or is_changed  # elsewhere it gets its real disk back
+        self._die(power=False, how="changed result" if is_changed else "outdated")
 
     def _before_read(self) -> None:
         """Fail some reads of entries that have left the window, and crash in others."""
@@ -481,6 +489,9 @@ class SimNode:
         except StorageError as error:
             self._on_storage_error(error)
             return
+        except ChangedResultError as error:
+            self.fail(error)
+            return
         except (AssertionError, ContradictedError, DivergedError) as error:
             if isinstance(error, Violation) or not self.plan.restores:
                 raise
@@ -544,6 +555,8 @@ class SimNode:
         if self.discovery is not None:
             self.discovery.on_turn(self)
         more = turn.run()
+        if turn.has_stopped and self.server is not None:
+            deque(self.server.snapshots.save_at_stop(self.now_ms()), maxlen=0)
         if self.server is not None and self.server.replica.level.number >= WITH_ESCAPED_BATCHES:
             self.storage.allow_format_2()
         if self._marker is not None:

@@ -7,19 +7,23 @@ from typing import TYPE_CHECKING
 from zraft.config import Machine
 from zraft.core.model import Recovered
 from zraft.events.spec import EventReporter
+from zraft.machine.base import StateMachine
 from zraft.machine.kv.store import KV
-from zraft.machine.load import load_machine
+from zraft.machine.load import load_machine, make_machine
 from zraft.machine.object_settings import load_objects
 from zraft.node.server.rollbacks import RollbackGuard
 from zraft.node.server.server import Server
+from zraft.node.server.settling.settler import UsersCode
 from zraft.node.server.turn import Turn
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.voters import process_id
 from zraft.storage.base import Identity, LoadWindow
 from zraft.storage.mark import MarkFile
+from zraft.storage.settled import RecordFile
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.state_directories import StateDirectories
 from zraft.storage.watermarks import WatermarkFile
+from zraft.testing.sim.env.code import till
 from zraft.testing.sim.env.core import ObservedRaft
 from zraft.testing.sim.env.state_files import RealFiles
 from zraft.testing.sim.env.storage import (
@@ -28,6 +32,7 @@ from zraft.testing.sim.env.storage import (
     member_directory,
     snapshot_directory,
 )
+from zraft.testing.sim.features import TILL
 
 if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
@@ -72,8 +77,7 @@ def make_server(
 ) -> Server:
     """Return the node's `Server`, which reports its events to the simulated node."""
     this_process = process_id(node.boot, node.process_draws.getrandbits(32))
-    machine = load_machine(node.plan.machine) if node.plan.machine else KV()
-    objects = load_objects(Machine(objects=node.plan.objects))
+    machine, objects = _load_classes(node)
     server = Server(
         raft=raft,
         storage=storage,
@@ -92,6 +96,7 @@ def make_server(
         guard=_make_guard(node, raft, this_process),
         reader=storage,
         directories=state_directories(node, [machine, *objects]),
+        users_code=_open_record(node) if node.plan.edits else None,
     )
     if node.disk.real is not None:
         node.disk.real.runners = server.replica.durables
@@ -99,6 +104,22 @@ def make_server(
         server.routing.witnessed.process_id = this_process
         server.routing.witnessed.links = node.link_faults
     return server
+
+
+def _load_classes(node: SimNode) -> tuple[StateMachine, list[type]]:
+    """Return the state machine of a new process, and the classes beside it."""
+    plan, code = node.plan, node.code
+    if not plan.edits:
+        machine = load_machine(plan.machine) if plan.machine else KV()
+        return machine, load_objects(Machine(objects=plan.objects))
+    kind = till(code.fee, is_versioned=code.is_versioned, is_durable=plan.edits_database)
+    return (KV(), [kind]) if plan.objects else (make_machine(kind, TILL), [])
+
+
+def _open_record(node: SimNode) -> UsersCode:
+    identity = Identity(CLUSTER_ID, node.member_id)
+    file = RecordFile(member_directory(node.member_id), identity, files=node.disk)
+    return UsersCode(node.code.build, file, node.boot, str)
 
 
 def state_directories(node: SimNode, machines: list[object]) -> StateDirectories | None:

@@ -8,4 +8,5 @@ wipes          permanent disk loss and the replacement of the member
 rollbacks      disks that are put back to an image, or whose log is shortened
 restores       the course of a world in which members on such disks go on
 stale_members  a member that is down while the membership changes, and must rejoin
+edits          a user who edits the class, and deploys it or does not
 """

@@ -57,6 +57,7 @@ class Operators:
         self._draws = scene.draws("operators")
         self._kinds = dict(scene.plan.faults)
         self.active = False
+        self.only_replaces = False  # while some members may be about to stop
         self.begun = 0
         self._gap_us = scene.plan.change_gap_us
         self._ends = False
@@ -96,7 +97,8 @@ class Operators:
         """
         raft, wipes = leader.raft, self._wipes
         steps = wipes.draw_replacement(self._draws, raft.configuration)
-        if not steps and not self._ends and not wipes.lost_of(self._members.newest):
+        is_free = not (self._ends or self.only_replaces or wipes.lost_of(self._members.newest))
+        if not steps and is_free:
             if "sleep" in self._kinds:
                 steps = self._stale_members.draw_steps(self._draws, raft.configuration)
             else:

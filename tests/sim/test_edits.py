@@ -1,0 +1,261 @@
+"""Worlds in which a user's class is edited: no result changes, and each rule is needed for that."""
+
+from functools import cache
+
+import pytest
+
+from tests.support.sim_worlds import MS, busy_with, hand_over, make_plan, reach, roles, run
+from zraft.node.server.ports import Limits, SnapshotLimits
+from zraft.testing.sim.checks.edits import LimitReached
+from zraft.testing.sim.env.code import BROKEN_DISK
+from zraft.testing.sim.features import TILL
+from zraft.testing.sim.marks import WITH_EDITS
+from zraft.testing.sim.world import World
+from zraft.testing.zoo.catalog import planted
+
+pytestmark = pytest.mark.slow
+
+
+class Shop:
+    """Three calm nodes with a till, which is not charged yet. Scenes direct its user."""
+
+    def __init__(self, **changes):
+        plan = make_plan(edits=True, machine=TILL, clients=0, **changes)
+        self.world = World(plan, steps=10)
+        self.user = self.world.edits
+        (self.client,) = self.world.clients
+        self.client.is_charging = False
+        self.world.start()
+        run(self.world, 500)
+        self.leader, self.follower, self.other = roles(self.world)
+
+    @property
+    def stopped(self):
+        return [node for node in self.world.nodes.values() if node.has_failed]
+
+    def wait(self, what, is_met, step_us=10 * MS):
+        scheduler = self.world.scheduler
+        end_us = scheduler.now_us + 4000 * MS
+        while not is_met():
+            assert scheduler.now_us < end_us, f"no progress: {what}"
+            scheduler.run_until(scheduler.now_us + step_us)
+
+    def do(self, script):
+        self.user.start(script)
+        self.wait("the user's steps", lambda: self.user.is_done)
+
+    def charge(self):
+        """See a few charges succeed, and all nodes apply them; return the last fee."""
+        enough = self.client.charges + 3
+        self.client.is_charging = True
+        self.wait("a charge", lambda: self.client.charges >= enough or self.stopped)
+        self.client.is_charging = False
+        run(self.world, 100)
+        assert not self.stopped, "a node has stopped"
+        return self.world.history.fees[-1]
+
+    def edit(self, fee="b", **options):
+        """Install an edit; return the code from before it."""
+        before = self.user.installed
+        self.user.install(self.user.edited(fee=fee, **options))
+        return before
+
+    def kill(self, *nodes):
+        for node in nodes or self.world.nodes.values():
+            node.crash(power=False)
+
+    def restart(self, node):
+        node.stop()
+        run(self.world, 300)
+
+    def hold(self):
+        self.leader.server.holds.hold(now_ms=self.leader.now_ms())
+        self.leader.maybe_turn()
+
+    def hold_until_ready(self):
+        self.hold()
+        nodes = self.world.nodes.values()
+        self.wait("the snapshots", lambda: all(node.server.holds.is_ready for node in nodes))
+
+    def charge_until_a_node_stops(self):
+        self.client.is_charging = True
+        self.wait("a stop", lambda: self.stopped)
+
+
+def lead_with_another_fee(fee="b", is_seen=True):
+    shop = Shop()
+    shop.edit(fee, is_seen=is_seen)
+    shop.restart(shop.follower)
+    hand_over(shop.world, shop.leader, shop.follower)
+    shop.charge_until_a_node_stops()
+    run(shop.world, 500)
+    assert shop.stopped == [shop.follower]
+
+
+def lead_with_a_broken_disk():
+    lead_with_another_fee(BROKEN_DISK, is_seen=False)
+
+
+def kill_all_after_an_edit():
+    shop = Shop()
+    shop.charge()
+    before = shop.edit()
+    shop.kill()
+    shop.wait("all refuse", lambda: len(shop.stopped) == 3)
+    shop.client.is_charging = True
+    shop.do(shop.user.recover(before))
+
+
+def kill_all_after_a_comment():
+    shop = Shop()
+    shop.charge()
+    shop.edit(fee="a")
+    shop.kill()
+    assert shop.charge() == "a"
+
+
+def replay_beside_a_hung_leader(hangs_ms=700):
+    """Only the leader has applied the first charge, when the others restart with another fee."""
+    shop = Shop()
+    shop.edit()
+    shop.client.is_charging = True
+    shop.wait("a charge", lambda: shop.world.checks.last_index_without("b"), step_us=20)
+    shop.client.is_charging = False
+    shop.leader.pause()
+    shop.kill(shop.follower, shop.other)
+    run(shop.world, hangs_ms)
+    shop.leader.resume()
+    shop.wait("both stop", lambda: shop.stopped == [shop.follower, shop.other])
+
+
+def disagree_while_one_is_down(**changes):
+    shop = Shop(**changes)
+    shop.do(shop.user.keep_down(shop.other))
+    before = shop.edit()
+    shop.restart(shop.follower)
+    shop.charge_until_a_node_stops()
+    assert shop.stopped == [shop.follower], "the wrong node has stopped"
+    shop.do(shop.user.recover(before))
+    assert set(shop.world.history.fees) == {"a"}, "undoing the edit has not helped"
+
+
+def disagree_between_snapshots():
+    disagree_while_one_is_down(limits=Limits(snapshots=SnapshotLimits(1, size_percent=1)))
+
+
+def disagree_in_a_database():
+    disagree_while_one_is_down(edits_database=True)
+
+
+def restart_while_no_client_charges():
+    shop = Shop()
+    shop.charge()
+    shop.edit()
+    shop.do(shop.user.restart())
+    assert shop.charge() == "b"
+
+
+def restart_while_a_member_lags():
+    shop = Shop()
+    shop.do(shop.user.keep_down(shop.other))
+    shop.charge()
+    shop.edit()
+    shop.do(shop.user.restart())
+    run(shop.world, 500)
+    shop.user.bring_back()
+    run(shop.world, 500)
+    assert shop.charge() == "b"
+
+
+def deploy_under_charges():
+    shop = Shop()
+    shop.charge()
+    shop.client.is_charging = True
+    shop.do(shop.user.deploy(shop.edit()))
+    assert shop.charge() == "b"
+
+
+def lose_the_leader_as_it_holds():
+    """Without a hint the election takes a while, so that charges wait for the new leader."""
+    shop = Shop(hint=0.0, sessions=0.0, think_us=5 * MS)
+    shop.hold()
+    index = shop.leader.raft.last_id.index
+    others = shop.follower, shop.other
+    shop.wait("the hold", lambda: all(len(n.shadow.terms) >= index for n in others), step_us=20)
+    shop.leader.is_kept_down = True
+    shop.kill(shop.leader)
+    shop.client.is_charging = True
+    run(shop.world, 1000)
+    assert shop.world.nodes.leader().server.replica.hold
+
+
+def kill_all_during_a_hold():
+    shop = Shop()
+    shop.charge()
+    shop.hold_until_ready()
+    shop.edit()
+    shop.kill()
+    assert shop.charge() == "b"
+
+
+def abandon_a_deploy():
+    shop = Shop()
+    shop.hold_until_ready()
+    shop.edit()
+    shop.restart(shop.follower)
+    hand_over(shop.world, shop.leader, shop.follower)
+    run(shop.world, 300)
+    assert shop.follower.server.replica.hold, "the hold has ended"
+
+
+BUGS = {
+    "answered-before-settled": (lead_with_another_fee, "a result has changed"),
+    "builds-not-compared": (lead_with_another_fee, "a result has changed"),
+    "local-error-answered": (lead_with_a_broken_disk, "its own host|has changed"),
+    "record-kept-in-memory": (kill_all_after_an_edit, "a result has changed"),
+    "new-build-stops-a-node": (kill_all_after_a_comment, "is sound, and was stopped"),
+    "replays-outvote-a-live-node": (replay_beside_a_hung_leader, "a result has changed"),
+    "tie-never-broken": (disagree_while_one_is_down, "no progress: a stop"),
+    "tie-goes-to-the-edit": (disagree_while_one_is_down, "the wrong node"),
+    "unsettled-state-in-a-snapshot": (
+        disagree_between_snapshots,
+        "is sound|not helped|has changed",
+    ),
+    "unsettled-rows-committed": (disagree_in_a_database, "is sound|not helped|has changed"),
+    "stop-leaves-commands": (restart_while_no_client_charges, "a node has stopped"),
+    "old-commands-reach-new-code": (restart_while_a_member_lags, "a node has stopped"),
+    "hold-lets-commands-pass": (deploy_under_charges, "during a hold"),
+    "new-leader-misses-the-hold": (lose_the_leader_as_it_holds, "during a hold"),
+    "ready-before-the-cut": (kill_all_during_a_hold, "a node has stopped"),
+    "released-with-mixed-builds": (abandon_a_deploy, "the hold has ended"),
+}
+"""The scene that finds each bug without any luck, and what it says."""
+
+
+@cache
+def play_without_a_bug(scene):
+    scene()
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_each_rule_is_needed(bug):
+    scene, complaint = BUGS[bug]
+    play_without_a_bug(scene)
+    with planted(bug), pytest.raises(AssertionError, match=complaint):
+        scene()
+
+
+def test_a_leader_that_stays_silent_takes_its_last_results_with_it():
+    with pytest.raises(LimitReached):
+        replay_beside_a_hung_leader(hangs_ms=2000)
+
+
+def test_an_edit_that_the_build_misses_may_split_the_nodes_after_their_start():
+    with pytest.raises(LimitReached):
+        lead_with_another_fee(is_seen=False)
+
+
+@pytest.mark.thorough
+def test_a_few_worlds_reach_every_situation():
+    calm = busy_with("kill", "stop", world="edits,snapshots", clients=0, fault_gap_us=2000 * MS)
+    reach(WITH_EDITS, calm, time_s=10)

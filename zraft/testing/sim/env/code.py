@@ -1,0 +1,80 @@
+"""The user's code in worlds that edit it: a till, whose state is the fee of each charge so far.
+
+Every call returns all those fees, one letter each. So no result has changed as long as each answer
+is a prefix of the longest one, which a check can tell without zraft's digests.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import NamedTuple
+
+from zraft import Database, Replicated, command, query
+from zraft.machine.build import Build
+from zraft.testing.sim.features import TILL
+
+FEES = "abcdefghijklmnopqrstuvwxyz"
+BROKEN_DISK = "!"
+"""In place of a fee: each charge raises an error whose cause is on this host alone."""
+
+
+class Source(NamedTuple):
+    """What is installed on a host, or runs in a process."""
+
+    fee: str = FEES[0]
+    revision: int = 0  # counts the edits that the build notices
+    is_versioned: bool = False  # `charge` has a second version, which writes capitals
+
+    @property
+    def build(self) -> Build:
+        """The build of a process with this code. It misses the fee, as if a data file had it."""
+        return Build({"module till": f"#{self.revision}"})
+
+
+@cache
+def till(fee: str, *, is_versioned: bool, is_durable: bool) -> type[Replicated]:
+    """Return the class that charges this fee."""
+    base = _in_database() if is_durable else _in_memory()
+
+    def charge(self: Replicated) -> str:
+        if fee == BROKEN_DISK:
+            raise OSError("cannot read the fee")
+        return base.add(self, fee)  # type: ignore[attr-defined, no-any-return]
+
+    def charge_in_capitals(self: Replicated) -> str:
+        return base.add(self, fee.upper())  # type: ignore[attr-defined, no-any-return]
+
+    methods = {"charge": command(charge)}
+    if is_versioned:
+        methods["charge_in_capitals"] = command(name="charge", version=2)(charge_in_capitals)
+    return type(TILL, (base,), methods)
+
+
+def _in_memory() -> type[Replicated]:
+    class Till(Replicated):
+        fees: str = ""
+
+        def add(self, fee: str) -> str:
+            self.fees += fee
+            return self.fees
+
+        @query
+        def charged(self) -> str:
+            return self.fees
+
+    return Till
+
+
+def _in_database() -> type[Replicated]:
+    class Till(Database):
+        schema = {1: "CREATE TABLE charges (id INTEGER PRIMARY KEY, fee TEXT NOT NULL)"}  # noqa: RUF012
+
+        def add(self, fee: str) -> str:
+            self.db.execute("INSERT INTO charges (fee) VALUES (?)", (fee,))
+            return self.charged()
+
+        @query
+        def charged(self) -> str:
+            return "".join(fee for (fee,) in self.db.execute("SELECT fee FROM charges ORDER BY id"))
+
+    return Till

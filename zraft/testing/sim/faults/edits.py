@@ -1,0 +1,383 @@
+"""A simulated user who edits the class on all hosts, and then follows the guide, or does not.
+
+An edit changes what is installed. Each process keeps its code until it ends, for whatever reason.
+A *harmless* edit is a comment or a new version. A *harmful* one changes the fee, and the build may
+miss that. After a harmful edit, the user does one of these things:
+
+    deploy     holds the commands, repairs, restarts the members, and releases
+    restart    restarts the members one by one, perhaps while no client charges
+    crash      kills one member, or all
+    nothing    leaves the restarts to the other faults
+
+Meanwhile one member may be down. In the end the user installs the code of the last charge again,
+and replaces each member that cannot run it. The user reacts only to stopped nodes and to answers.
+So nodes that wait for each other for ever fail the run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from zraft.errors import ControlError
+from zraft.testing.sim.env.code import FEES, Source
+from zraft.testing.sim.trace import Violation
+
+if TYPE_CHECKING:
+    from zraft.testing.sim.checks.edits import EditInvariants
+    from zraft.testing.sim.clients.till import TillClient
+    from zraft.testing.sim.env.node import SimNode
+    from zraft.testing.sim.world import World
+
+POLL_US = 20_000
+GAP_US = 400_000  # mean time between two edits
+NEGLECT_US = 600_000  # mean time until the user attends to an edit again
+HARMLESS_SHARE = 0.4
+UNSEEN_SHARE = 0.2  # of the harmful edits
+ABSENCE_SHARE = 0.3
+KILLED_DEPLOY_SHARE = 0.1  # of the restarts of a deploy
+
+Script = Iterator[None]
+"""What the user does. Each step ends with a pause of `POLL_US`."""
+
+
+class Edits:
+    """Edits the class, and brings the cluster back to one code after each harmful edit."""
+
+    def __init__(self, world: World, checks: EditInvariants, client: TillClient) -> None:
+        self.count = 0
+        self.installed = Source()
+        self._world = world
+        self._scene = world.scene
+        self._nodes = world.nodes
+        self._checks = checks
+        self._client = client
+        self._draws = world.scene.draws("edits")
+        self._script: Script | None = None
+        self._is_ending = False
+        self._fees = iter(FEES[1:])
+        self._revisions = 0
+        self._absent: SimNode | None = None
+        self._scene.scheduler.after(POLL_US, self._poll)
+
+    @property
+    def is_done(self) -> bool:
+        """Whether the script has ended."""
+        return self._script is None
+
+    def start(self, script: Script | None = None) -> None:
+        """Begin a script; by default, that of random edits until `end`."""
+        self._script = script or self._edit_at_random()
+
+    def end(self) -> None:
+        """Finish the present edit, and see a charge succeed."""
+        self._is_ending = True
+
+    def _poll(self, _: None) -> None:
+        self._checks.note_reach(self._world.network.all_links())
+        if self._script is not None:
+            for node in self._nodes.values():
+                if not self._world.restarts and node.server is None:
+                    self._start(node)  # the supervisors, which the end of the faults has stopped
+            if next(self._script, StopIteration) is StopIteration:
+                self._script = None
+        self._scene.scheduler.after(POLL_US, self._poll)
+
+    def _edit_at_random(self) -> Script:
+        self._world.operators.only_replaces = "members" not in self._scene.plan.features
+        yield from self._await_charge()
+        while not self._is_ending:
+            fee = next(self._fees, None) if self._may_harm() else None
+            if fee is None or self._draws.chance(HARMLESS_SHARE):
+                yield from self._edit_harmlessly()
+            else:
+                yield from self._edit_harmfully(fee)
+            yield from self._pause(GAP_US)
+        yield from self.recover()
+
+    # Edits
+
+    def install(self, code: Source) -> None:
+        """Put code on all hosts. Spares get it at once, since a new member is a new process."""
+        if code == self.installed:
+            return
+        self.installed = code
+        self._scene.note(f"install {code}")
+        for node in self._nodes.values():
+            node.installed = code
+            if node not in self._members():
+                node.crash(power=False, how="spare")
+
+    def edited(self, *, fee: str = "", is_seen: bool = True) -> Source:
+        """Return the installed code with another fee, or with only a comment."""
+        self.count += 1
+        self._revisions += is_seen
+        revision = self._revisions if is_seen else self.installed.revision
+        return self.installed._replace(fee=fee or self.installed.fee, revision=revision)
+
+    def _edit_harmlessly(self) -> Script:
+        self._scene.reach("harmless_edit")
+        code = self.edited()
+        self.install(code._replace(is_versioned=code.is_versioned or self._draws.chance(0.3)))
+        yield from self._draws.pick((self.restart, self._crash, self._neglect))()
+
+    def _edit_harmfully(self, fee: str) -> Script:
+        draws, before = self._draws, self.installed
+        self._world.operators.only_replaces = True
+        if draws.chance(ABSENCE_SHARE):
+            yield from self.keep_down(draws.pick(self._members()))
+        is_seen = not draws.chance(UNSEEN_SHARE)
+        self._scene.reach("harmful_edit" if is_seen else "unseen_edit")
+        code = self.edited(fee=fee, is_seen=is_seen)
+        self.install(code)
+        for act in self._crash, self._neglect:
+            if draws.chance(0.3):
+                yield from act()
+        if draws.chance(0.5) and self._can_deploy():
+            yield from self.deploy(before)
+        else:
+            self._client.is_charging = draws.chance(0.6)
+            yield from draws.pick((self.restart, self._crash))()
+            self._client.is_charging = True
+            yield from self._await_charge()
+        yield from self.recover(before)
+        if self._absent is not None:
+            self._scene.reach("edit_survived_with_a_member_down")
+            self.bring_back()
+            yield from self.recover(before)
+        self._retire_former_members()
+        self._world.operators.only_replaces = "members" not in self._scene.plan.features
+
+    def _may_harm(self) -> bool:
+        """Return whether the members are steady, and enough spares are left to replace some."""
+        world, newest = self._world, self._world.members.newest
+        if newest.is_joint or newest.joining or world.members.is_changing():
+            return False
+        spares = len(world.wipes.living()) - len(newest.everybody)
+        return spares >= len(newest.voters) // 2 + len(newest.learners) and len(newest.voters) > 2
+
+    # What the user may do after an edit
+
+    def keep_down(self, node: SimNode) -> Script:
+        """Kill a member, and keep it down until `bring_back`."""
+        self._absent = node
+        node.is_kept_down = True
+        yield from self._await(lambda: self._is_idle(node) or node.server is None)
+        node.crash(power=False)
+
+    def bring_back(self) -> None:
+        """Start the member that was kept down."""
+        node, self._absent = self._absent, None
+        assert node is not None
+        node.is_kept_down = False
+        self._start(node)
+
+    def _crash(self) -> Script:
+        running = [node for node in self._members() if node.server is not None]
+        if running and self._draws.chance(0.5):
+            running = [self._draws.pick(running)]
+        for node in running:
+            if self._is_idle(node):
+                node.crash(power=False)
+            else:
+                node.crash_trigger.arm(1, power=False)
+        yield from self._neglect()
+
+    def _neglect(self) -> Script:
+        yield from self._pause(NEGLECT_US)
+
+    def restart(self) -> Script:
+        """Restart the members one by one, and halt at the first that stops."""
+        for node in self._leader_last():
+            if self._stopped():
+                return
+            yield from self._restart(node)
+
+    def deploy(self, before: Source) -> Script:
+        """Deploy the installed code. If stopped members cost the quorum, undo the edit first."""
+        code = self.installed
+        while not (self._all_run(code) and self._is_released()):
+            if self._lacks_quorum():
+                yield from self.recover(before)
+                self.install(code)
+            elif self._stopped() and self._is_held():
+                yield from self._repair(self._stopped()[0])
+            elif self._all_run(code):
+                self._ask_leader(holds=False)
+            elif self._is_held():
+                yield from self._restart_held(code)
+            else:
+                self._ask_leader(holds=True)
+            yield
+        self._scene.reach("deployed")
+        yield from self._await_charge()
+
+    def _restart_held(self, code: Source) -> Script:
+        outdated = [node for node in self._leader_last() if node.code != code]
+        if not outdated:
+            return
+        node, standing_index = outdated[0], self._checks.standing_index
+        yield from self._restart(node)
+        # The leader may have released by itself, while members with the old code were running.
+        if node.has_failed and self._checks.last_index_without(code.fee) <= standing_index:
+            raise Violation(f"{node.member_id} has stopped, although it was ready for the deploy")
+        if self._draws.chance(KILLED_DEPLOY_SHARE):
+            self._scene.reach("deploy_killed")
+            yield from self._neglect()
+
+    def recover(self, before: Source | None = None) -> Script:
+        """Let all members run the code of the last charge: the installed one, or `before`."""
+        codes = {code.fee: code for code in (before, self.installed) if code is not None}
+        while True:
+            code = codes.get(self._checks.fee, self.installed)
+            self.install(code)
+            outdated = [node for node in self._leader_last() if node.code.fee != code.fee]
+            if self._stopped():
+                yield from self._repair(self._draws.pick(self._stopped()))
+            elif running := [node for node in outdated if node.server is not None]:
+                yield from self._stop(running[0])
+            elif not self._is_released():
+                self._ask_leader(holds=False)
+            elif self._have_all_settled(code):
+                yield from self._await_charge()
+                if self._checks.fee == code.fee and not self._stopped():
+                    return
+            yield
+
+    def _repair(self, node: SimNode) -> Script:
+        """Start a member that has stopped; replace it if the others can run what it cannot."""
+        code, wipes = self.installed, self._world.wipes
+        has_tried = node.code == code
+        is_stuck = has_tried and (self._checks.fee == code.fee or self._is_held())
+        if is_stuck and self._checks.last_index_without(code.fee) and not self._lacks_quorum():
+            if not wipes.lost_of(self._world.members.newest):
+                self._scene.reach("replaced_for_its_code")
+                wipes.inject(node)
+                if self._is_ending:
+                    self._world.operators.end()
+            return
+        node.has_failed = False
+        self._start(node)
+        yield
+
+    def _retire_former_members(self) -> None:
+        """Unlike real ones, they could be added again, with the commands of the old code."""
+        for member in self._world.wipes.living():
+            node = self._nodes[member]
+            if node not in self._members() and node.shadow.terms:
+                self._world.wipes.held[member] = node.shadow.terms
+                node.lose_disk()
+
+    # Steps
+
+    def _pause(self, mean_us: int) -> Script:
+        for _ in range(1 + self._draws.exponential(mean_us) // POLL_US):
+            yield
+
+    def _await(self, is_met: Callable[[], bool]) -> Script:
+        while not is_met():
+            yield
+
+    def _await_charge(self) -> Script:
+        """Wait until a charge has succeeded, or a member has stopped."""
+        charges = self._client.charges
+        yield from self._await(lambda: self._client.charges > charges or bool(self._stopped()))
+
+    def _start(self, node: SimNode) -> None:
+        if node.server is None and node.can_start and not node.is_wiped:
+            node.start()
+
+    def _stop(self, node: SimNode) -> Script:
+        """Stop a member cleanly. Its supervisor starts it again."""
+        incarnation = node.incarnation
+
+        def has_ended() -> bool:
+            return node.server is None or node.incarnation != incarnation
+
+        yield from self._await(lambda: has_ended() or self._is_idle(node))
+        if not has_ended() and not node.is_stopping:
+            node.stop()
+        yield from self._await(has_ended)
+
+    def _restart(self, node: SimNode) -> Script:
+        """Stop a member, and wait until it has caught up, or any member has stopped."""
+        yield from self._stop(node)
+        index = self._world.committed_log.index
+        yield from self._await(
+            lambda: (
+                node not in self._members()
+                or bool(self._stopped())
+                or (node.server is not None and node.server.settled_index >= index)
+            )
+        )
+
+    def _ask_leader(self, *, holds: bool) -> None:
+        leader = self._nodes.leader()
+        if leader is None or leader.server is None or not self._is_idle(leader):
+            return
+        if holds and leader.server.holds.may_be_holding:
+            return
+        self._scene.note(f"{'hold' if holds else 'release'} {leader.member_id}")
+        ask = leader.server.holds.hold if holds else leader.server.holds.release
+        with suppress(ControlError):  # the next poll asks again
+            ask(now_ms=leader.clock.local_ms(self._scene.scheduler.now_us))
+        leader.maybe_turn()
+
+    # What the user sees
+
+    def _members(self) -> list[SimNode]:
+        """Return the members that have their disks, and are not kept down."""
+        members = map(self._nodes.__getitem__, self._world.members.newest.everybody)
+        return [node for node in members if not node.is_wiped and node is not self._absent]
+
+    def _leader_last(self) -> list[SimNode]:
+        return sorted(self._members(), key=lambda node: node is self._nodes.leader())
+
+    def _stopped(self) -> list[SimNode]:
+        return [node for node in self._members() if node.has_failed]
+
+    def _is_idle(self, node: SimNode) -> bool:
+        return not node.paused and node.busy_us <= self._scene.scheduler.now_us
+
+    def _spare_voters(self) -> int:
+        """Return how many more voters may stop before the quorum is lost."""
+        voters = self._world.members.newest.voters
+        able = [node for node in self._members() if node.member_id in voters]
+        return sum(not node.has_failed for node in able) - (len(voters) // 2 + 1)
+
+    def _lacks_quorum(self) -> bool:
+        return self._spare_voters() < 0
+
+    def _can_deploy(self) -> bool:
+        return self._absent is None or len(self._world.members.newest.voters) > 3
+
+    def _is_steady(self) -> bool:
+        newest = self._world.members.newest
+        return not (newest.is_joint or newest.joining or self._world.wipes.lost_of(newest))
+
+    def _all_run(self, code: Source) -> bool:
+        running = [node.server is not None and node.code == code for node in self._members()]
+        return self._is_steady() and all(running)
+
+    def _have_all_settled(self, code: Source) -> bool:
+        """Return whether each member runs this fee, and is past the charges with another."""
+        index = self._checks.last_index_without(code.fee)
+        return self._is_steady() and all(
+            node.server is not None
+            and node.code.fee == code.fee
+            and node.server.settled_index >= index
+            for node in self._members()
+        )
+
+    def _is_held(self) -> bool:
+        """Return whether there is a hold, and each member that has not stopped is ready for it."""
+        servers = [node.server for node in self._members() if not node.has_failed]
+        holds = {server and server.holds.is_ready and server.replica.hold for server in servers}
+        leader = self._nodes.leader()
+        is_led = leader is not None and leader.server is not None
+        return is_led and all(holds) and len({hold.index for hold in holds if hold}) == 1
+
+    def _is_released(self) -> bool:
+        leader = self._nodes.leader()
+        return not (leader is None or leader.server is None or leader.server.holds.may_be_holding)

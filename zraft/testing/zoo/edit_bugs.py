@@ -1,0 +1,77 @@
+"""Planted bugs around changes of a user's class. `zraft.testing.zoo.catalog` names them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from zraft.core.messages import DigestReport
+from zraft.core.model import MemberId
+from zraft.core.state import RaftState
+from zraft.machine.holds import Hold
+from zraft.node.server.checkpoints import Checkpointer
+from zraft.node.server.holds import Holder
+from zraft.node.server.server import Server
+from zraft.node.server.settling.evidence import winners
+from zraft.node.server.settling.recorder import Recorder
+from zraft.node.server.settling.settler import Settler
+from zraft.storage.settled import Record
+
+_check_record = Settler._check_record
+_start_settling = Server._start_settling
+_on_entries = Checkpointer.on_entries
+
+
+def never(*_arguments: object) -> bool:
+    """Deny any question."""
+    return False
+
+
+def record_in_memory(self: Recorder, record: Record) -> None:
+    """Keep the record only for as long as the process lives."""
+    self.record = record
+
+
+def refuse_any_new_build(self: Settler) -> None:
+    """Take another build for other results."""
+    if self.has_new_build:
+        self._stop_for_record()
+    _check_record(self)
+
+
+def prefer_new_builds(
+    index: int,
+    own_digest: int,
+    reports: Iterable[DigestReport],
+    new_builds: Mapping[MemberId, bool],
+    st: RaftState,
+) -> list[MemberId]:
+    """Let the edited code win a tie."""
+    swapped = {member: not is_new for member, is_new in new_builds.items()}
+    return winners(index, own_digest, reports, swapped, st)
+
+
+def commit_at_once(self: Checkpointer, size_bytes: int) -> None:
+    """Store the rows of entries without waiting until they are settled."""
+    self._durables.commit()
+    _on_entries(self, size_bytes)
+
+
+def save_nothing(*_arguments: object) -> Iterator[int]:
+    """Leave the commands since the last snapshot to the next start."""
+    return iter(())
+
+
+def start_without_a_cut(self: Server, settler: Settler) -> None:
+    """Keep the old commands in the log, for the members that lack them."""
+    _start_settling(self, settler)
+    self._cutter._index = 0
+
+
+def knows_only_applied_holds(self: Holder) -> bool:
+    """Overlook a hold that a new leader has inherited, and not applied yet."""
+    return self._replica.hold is not None or self._awaits_entry
+
+
+def is_over_for_the_leader(self: Holder, hold: Hold, _now_ms: int) -> bool:
+    """Release as soon as the leader itself has a new build."""
+    return self._build_of(self._raft.state.me) not in hold.old_builds
