@@ -287,7 +287,10 @@ class Simulation:
         broken = len(self._scene.ids) - len(healed)  # a node that is no member serves no client
         plan, began_us = self.plan, self._scheduler.now_us
         commit_us = 2 * plan.latency_us + SYNCS_PER_COMMIT * plan.sync_us
+        can_watch = self.world.history.level >= WITH_HISTORY  # a level needs all members at once
         for client, kind, count in before:
+            if kind in (progress.WATCH, progress.LOCK) and not can_watch:
+                continue
             limit_us = progress.limit_us(
                 kind, commit_us, broken, dead_connections=plan.dead_connections
             )

@@ -26,7 +26,6 @@ from zraft.errors import ZraftError
 from zraft.machine.kv import commands, results
 from zraft.machine.kv.commands import encode_get, encode_grant, encode_put, encode_renew
 from zraft.machine.kv.results import decode_lease_result
-from zraft.machine.levels import WITH_HISTORY
 from zraft.node.server.forwards import MAX_SILENCE_MS
 from zraft.protocol.client import Code, Consistency, Reply, Request
 from zraft.testing.sim.checks.responses import is_renewed
@@ -84,7 +83,7 @@ class ProgressClient(ClientShell):
     ) -> None:
         self.home = home
         super().__init__(scene, nodes, members, number, scene.draws(f"client {number}"))
-        self.succeeded = dict.fromkeys(KINDS, 0)
+        self.succeeded = dict.fromkeys((*KINDS, WATCH, LOCK), 0)
         self._waiting: dict[int, Process] = {}
         self._renewal = _Renewal(b"", 0)
 
@@ -103,9 +102,7 @@ class ProgressClient(ClientShell):
         """Start all processes."""
         levels = Consistency.STALE, Consistency.LINEARIZABLE
         others = [self._disturb(level) for level in levels if self._draws.chance(0.7)]
-        if not self._plan.upgrade_us or self._plan.old_level >= WITH_HISTORY:
-            self.succeeded |= {WATCH: 0, LOCK: 0}
-            others += self._watch(), self._compete(counts=True), self._compete(counts=False)
+        others += self._watch(), self._compete(counts=True), self._compete(counts=False)
         for process in (*map(self._repeat, KINDS), self._hold_leases(), *others):
             self._resume((process, None))
 
