@@ -8,6 +8,7 @@ import pytest
 from tests.releases.programs import RELEASES, python, unpack
 from tests.unit.topology.test_cluster_file_format import KEYS_OF_FORMAT
 from zraft.storage.tokens import HeldToken, TokenRecord, read_tokens
+from zraft.topology.paths import read_cluster_file
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
 
@@ -16,6 +17,11 @@ WRITE_TOKENS = f"""
 import pathlib
 from zraft.storage.tokens import HeldToken, TokenRecord, write_tokens
 write_tokens(pathlib.Path(), {TOKENS!r})
+"""
+RESTORING = {"restored_from": "/saved.zbak", "restored_revision": 7, "restored_secret": "d" * 64}
+PRINT_CLUSTER_FILE = f"""
+from zraft.topology.paths import ClusterFile, render_cluster_file
+print(render_cluster_file(ClusterFile(1, "c", "0" * 16, "ipc", "/run", 0, False, **{RESTORING!r})))
 """
 PRINT_KEYS = """
 import json
@@ -41,6 +47,15 @@ def test_no_key_was_added_to_a_released_format_of_the_cluster_file(last_release)
     newest, keys = json.loads(subprocess.check_output([*last_release, "-c", PRINT_KEYS]))
     listed = [KEYS_OF_FORMAT[number].split() for number in range(1, newest + 1)]
     assert {key for added in listed for key in added} == set(keys)
+
+
+def test_the_cluster_file_of_its_interrupted_restore_is_read(last_release, tmp_path):
+    """Only such a file has format 4."""
+    text = subprocess.check_output([*last_release, "-c", PRINT_CLUSTER_FILE])
+    (tmp_path / "cluster.toml").write_bytes(text)
+    cluster = read_cluster_file(tmp_path)
+    assert cluster.format == 4
+    assert {key: getattr(cluster, key) for key in RESTORING} == RESTORING
 
 
 def test_its_tokens_are_read(last_release, tmp_path):

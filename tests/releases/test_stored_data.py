@@ -199,12 +199,3 @@ def test_what_a_release_stored_opens_whole(release, kind, tmp_path):
         assert new.zraft("backup verify saved.zbak")["digest"] == saved["digest"]
         new.zraft("backup restore saved.zbak -n 1 --yes")
         assert new.read(kind) == data
-
-        if kind == "all":  # a restore gives `cluster.toml` its format 4
-            new.zraft("cluster down --purge --yes")
-            old.zraft("backup restore saved.zbak -n 1 --yes")
-            old.zraft("cluster down")
-            with contextlib.closing(place.cluster()) as cluster:
-                assert cluster.file.format == 4
-            new.zraft("cluster up")
-            assert new.read(kind) == data
