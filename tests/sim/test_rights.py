@@ -5,13 +5,23 @@ import pytest
 from tests.support.sim_worlds import MS, busy_with, find_bug, reach
 from zraft.testing.sim.marks import required
 
-WORLD = busy_with("kill", world="users-alone", clients=0, fault_gap_us=400 * MS, timeout_ms=500)
+WORLD = busy_with(
+    "kill",
+    "back-alone",
+    world="users-alone,window",
+    clients=0,
+    fault_gap_us=400 * MS,
+    timeout_ms=500,
+)
 TIME_S = 4
 BUGS = {
     "merged-rights-outlive-a-change": "against its rights|another state",
     "user-ids-return-after-a-snapshot": "against its rights|another state",
     "watch-outlives-its-right": "serves a watch",
     "anonymous-write-overtakes-enable": "serves a write of user 1",
+    "restarted-node-trusts-old-rights": "by a right that its log ends",
+    "released-change-of-users-is-missed": "by a right that its log ends",
+    "shared-watch-overtakes-a-revocation": "hides from a subscription",
 }
 """What the simulator says of each."""
 

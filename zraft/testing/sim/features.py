@@ -254,7 +254,7 @@ def _add_gateways(plan: Plan, _draws: RandomStream) -> Plan:
 
 
 def _add_users(plan: Plan, _draws: RandomStream) -> Plan:
-    return replace(plan, users=True)
+    return with_faults(replace(plan, users=True), ("back-alone", 1.5))
 
 
 def _add_bulk_deletes(plan: Plan, draws: RandomStream) -> Plan:

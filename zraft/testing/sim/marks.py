@@ -167,6 +167,7 @@ WITH_USERS = {
     "write_denied": "the log refused a write for its user",
     "read_denied": "a node refused a read for its user",
     "watch_denied": "a node refused or ended a watch for its user",
+    "read_of_replaced_rights": "a user read at a leaderless node with an unapplied change of users",
 }
 
 WITH_EDITS = {

@@ -79,7 +79,9 @@ from zraft.node.server.settling.reports import Reports
 from zraft.node.server.settling.settler import Settler
 from zraft.node.server.snapshots import Snapshotter
 from zraft.node.server.turn import Turn
+from zraft.node.server.user_changes import UnappliedChanges
 from zraft.node.server.users import UserChecks
+from zraft.node.server.watches import WatchRegistry
 from zraft.node.server.watermarks import WatermarkTable
 from zraft.protocol.wire import Here
 from zraft.storage import directory
@@ -857,6 +859,21 @@ ZOO = {
         "an open watch goes on after its right was revoked",
         "etcd 3.4, by design",
         (Patch(UserChecks, "revoked", rights_bugs.revoke_nothing),),
+    ),
+    "restarted-node-trusts-old-rights": Bug(
+        "a node without a leader answers from users that its own log has replaced",
+        "zraft 0.7.0",
+        (Patch(UserChecks, "is_outdated", restore_bugs.never),),
+    ),
+    "released-change-of-users-is-missed": Bug(
+        "a start overlooks a change of users among the entries that only the disk has",
+        "a search of the log in memory",
+        (Patch(UnappliedChanges, "add_released", rights_bugs.forget_released),),
+    ),
+    "shared-watch-overtakes-a-revocation": Bug(
+        "a gateway gets a value before it hears of the revocation that precedes it",
+        "zraft 0.7.0, whose gateways polled",
+        (Patch(WatchRegistry, "note_rights", rights_bugs.keep_digest),),
     ),
     "anonymous-write-overtakes-enable": Bug(
         "a leader judges a write by a table that an earlier entry is about to change",

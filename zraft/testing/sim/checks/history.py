@@ -18,7 +18,7 @@ from bisect import bisect_right
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from zraft.core.model import EntryType
+from zraft.core.model import EntryId, EntryType
 from zraft.machine.kv.commands import (
     Cas,
     Compact,
@@ -128,7 +128,7 @@ class HistoryChecks:
             self.level = max(self.level, decode_level(entry.body).number)
         elif entry.type == EntryType.USERS and self._sessions.executes(index, entry):
             self._reach("rights_changed")
-            self.rights.on_change(index, entry.body)
+            self.rights.on_change(EntryId(index, entry.term), entry.body)
         if entry.type != _COMMAND or not self._sessions.executes(index, entry):
             self._results.append(None)
             return

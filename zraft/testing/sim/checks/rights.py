@@ -6,8 +6,11 @@ It learns the user of a write from the client, not from the entry, so it notices
 from __future__ import annotations
 
 from bisect import bisect_right
+from operator import attrgetter
 from typing import NamedTuple
 
+from zraft.core.log import RaftLog
+from zraft.core.model import EntryId
 from zraft.machine.kv.commands import in_range
 from zraft.machine.rights import messages
 from zraft.machine.rights.messages import ROOT
@@ -48,18 +51,30 @@ class RightsModel:
         self.users: dict[str, set[str]] = {}
         self.roles: dict[str, dict[KeyRange, Mode]] = {}
         self._is_enabled = False
-        self._indices, self._allowed = [0], [{ANONYMOUS: _ALL}]
+        self._changes = [EntryId(0, 0)]
+        self._allowed = [{ANONYMOUS: _ALL}]  # after each of those
 
     def permits(self, claim: Claim, index: int) -> bool:
         """Return whether a request may run once everything up to an index is applied."""
-        allowed = self._allowed[bisect_right(self._indices, index) - 1]
-        return claim.needs <= allowed.get(claim.user, frozenset())
+        return claim.needs <= self.allowed_at(index).get(claim.user, frozenset())
 
-    def on_change(self, index: int, body: bytes) -> None:
+    def allowed_at(self, index: int) -> dict[int, Uses]:
+        """Return what each user may do once everything up to an index is applied."""
+        return self._allowed[bisect_right(self._changes, index, key=attrgetter("index")) - 1]
+
+    def last_change_in(self, log: RaftLog) -> int:
+        """Return the index of the last committed change that a node's log or snapshot holds."""
+        return next(
+            index
+            for index, term in reversed(self._changes)
+            if index <= log.compacted.index or log.term(index) == term
+        )
+
+    def on_change(self, entry: EntryId, body: bytes) -> None:
         """Apply a USERS entry."""
         self._change(messages.decode_change(body))
         allowed = {self.ids[name]: self._uses_of(roles) for name, roles in self.users.items()}
-        self._indices.append(index)
+        self._changes.append(entry)
         self._allowed.append(allowed if self._is_enabled else allowed | {ANONYMOUS: _ALL})
 
     def _uses_of(self, roles: set[str]) -> Uses:

@@ -1,17 +1,24 @@
 """A simulated gateway whose users write, read and watch while the owner changes their rights.
 
-Each reply names the index at which it was decided, and must agree with `RightsModel` there.
+Each reply names the index at which it was decided, and is checked by three rules:
+
+1. The reply agrees with `RightsModel` at that index. So no watch or watched query gets a value that
+   was written after the entry that took its right away.
+2. A read or a watch is served only if the last committed change that was in the node's log when the
+   request arrived permits it, too.
+3. Replies to subscriptions have the same `rights_digest` only while the rights are the same. A real
+   gateway relies on that to check the callers that share a subscription.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from itertools import count
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zraft.client.engine.pending import FinishedRequest
 from zraft.client.engine.sessions import ClientSession
-from zraft.core.model import MemberId
+from zraft.core.model import NOBODY, MemberId
 from zraft.machine.kv import commands as kv
 from zraft.machine.kv.results import decode_put_result
 from zraft.machine.levels import WITH_USERS
@@ -20,6 +27,8 @@ from zraft.machine.rights.ranges import Mode, Right
 from zraft.machine.rights.refusals import DENIED
 from zraft.protocol.client import ANONYMOUS, Code, Consistency, Flag, Reply, Request, as_user
 from zraft.protocol.entries import pack
+from zraft.protocol.watched_queries import WatchedQuery, decode_query_news, decode_watched_query
+from zraft.protocol.wire import decode_part
 from zraft.testing.sim.checks.rights import END, KEYS, Claim, Uses, uses
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.trace import Violation
@@ -35,6 +44,17 @@ GAP_US = 40_000  # mean
 MAX_OUTSTANDING = 20
 WAIT_MS = 300
 
+_SUBSCRIBERS = dict(zip(KEYS, (*USERS, "anonymous", "the gateway"), strict=True))
+"""Whose a subscription is, by its first key. A client's core cannot name a user in one."""
+
+
+class _Arrived(NamedTuple):
+    """A request at a node, and the last committed change of users in the node's log then."""
+
+    request: Request
+    needs: Uses
+    last_change: int
+
 
 class UsersClient(ClientShell):
     """Sends a change of rights and the requests that it may affect at the same moment."""
@@ -49,7 +69,9 @@ class UsersClient(ClientShell):
             lambda: ClientSession(is_managed=True)
         )
         self._needs: dict[bytes, Uses] = {}  # by body
-        self._sent: dict[int, Request] = {}
+        self._arrived: dict[tuple[MemberId, int], _Arrived] = {}  # by node and request id
+        self._fingerprints: dict[bytes, bytes] = {}  # of the last result of each watched query
+        self._digests: dict[int, dict[int, Uses]] = {}  # the rights that each has stood for
         self._values = count()
         self._revision = 1
 
@@ -111,45 +133,108 @@ class UsersClient(ClientShell):
     def _read(self, user: int) -> None:
         draws, keys = self._draws, self._draw_range()
         target = f"n{draws.pick(self._ids)}" if draws.chance(0.5) else None
-        body, wait_ms = kv.encode_range(kv.Range(*keys)), 0
-        consistency = draws.pick((Consistency.LINEARIZABLE, Consistency.STALE))
-        if draws.chance(0.4):
-            body, wait_ms = kv.encode_watch(kv.Watch(*keys, self._revision + 3)), WAIT_MS
-            consistency = Consistency.LINEARIZABLE
+        body, watch = kv.encode_range(kv.Range(*keys)), kv.Watch(*keys, self._revision + 3)
+        consistency, flags, wait_ms = Consistency.LINEARIZABLE, as_user(user), WAIT_MS
+        match draws.pick(("read", "stale", "stale", "watch", "watch", "query", "subscription")):
+            case "read":
+                wait_ms = 0
+            case "stale":
+                consistency, wait_ms = Consistency.STALE, 0
+            case "watch":
+                body = kv.encode_watch(watch)
+            case "query":
+                body = pack(WatchedQuery(body, self._fingerprints.get(body, b"")))
+                flags |= Flag.QUERY
+            case _:
+                self._core.subscribe(
+                    kv.encode_watch(watch._replace(after=self._revision)),
+                    wait_ms=WAIT_MS,
+                    timeout_ms=self._plan.timeout_ms,
+                    now_ms=self._scheduler.now_us // 1000,
+                    target=target,
+                )
+                return
         self._needs[body] = uses(Mode.READ, *keys)
-        self._submit(body, consistency, as_user(user), target=target, wait_ms=wait_ms)
+        self._submit(body, consistency, flags, target=target, wait_ms=wait_ms)
 
     def _submit(self, body: bytes, consistency: Consistency, flags: Flag, **options: Any) -> None:
         now_ms, timeout_ms = self._scheduler.now_us // 1000, self._plan.timeout_ms
         self._core.submit(body, consistency, flags, timeout_ms=timeout_ms, now_ms=now_ms, **options)
 
     def _arrive(self, args: tuple[MemberId, int | None, list[Request], int]) -> None:
-        self._sent |= {one.request_id: one for one in args[2] if one.body in self._needs}
-        super()._arrive(args)
+        key, incarnation, requests, sent_us = args
+        requests = [*map(self._with_subscriber, requests)]
+        if (server := self._nodes[key].server) is not None:
+            last_change = self._model.last_change_in(server.raft.state.log)
+            for request in requests:
+                if request.body in self._needs:
+                    arrived = _Arrived(request, self._needs[request.body], last_change)
+                    self._arrived.setdefault((key, request.request_id), arrived)
+                    is_alone = server.raft.leader_id == NOBODY and request.consistency
+                    if is_alone and server.applied_index < last_change:
+                        self._marks.reach("read_of_replaced_rights")
+        super()._arrive((key, incarnation, requests, sent_us))
+
+    def _with_subscriber(self, request: Request) -> Request:
+        """Name the user of a subscription, as a node does for a user's access key."""
+        if not request.flags & Flag.SUBSCRIBE:
+            return request
+        watch, _ = kv.decode_query(request.body)
+        assert isinstance(watch, kv.Watch), "only watches are subscribed"
+        self._needs[request.body] = uses(Mode.READ, watch.start, watch.end)
+        name = _SUBSCRIBERS[watch.start]
+        user = 0 if name == "the gateway" else self._model.ids.get(name, ANONYMOUS)
+        return request._replace(flags=int(request.flags | as_user(user)))
 
     def on_replies(self, args: tuple[MemberId, int, list[Reply], int]) -> None:
         """Check each reply, also a late one, and deliver the frame."""
         for reply in args[2]:
-            if request := self._sent.get(reply.request_id):
-                self._check(request, reply)
+            if arrived := self._arrived.get((args[0], reply.request_id)):
+                self._check(arrived, reply)
         super().on_replies(args)
 
-    def _check(self, request: Request, reply: Reply) -> None:
-        is_served = reply.code in {Code.OK, Code.UNCONFIRMED}
+    def _check(self, arrived: _Arrived, reply: Reply) -> None:
+        request, needs, last_change = arrived
+        is_served = reply.code in {Code.OK, Code.UNCONFIRMED, Code.PART}
         kind = "watch" if request.flags & Flag.WAIT else "read" if request.consistency else "write"
         if is_served:
-            self._revision = max(self._revision, decode_put_result(reply.body).revision)
+            self._take(request, reply)
             self._marks.reach("user_served")
         elif reply.body.startswith(DENIED.encode()):
             self._marks.reach(f"{kind}_denied")
         else:
             return
-        claim = Claim(request.user, self._needs[request.body])
+        if not request.user:
+            return
+        claim = Claim(request.user, needs)
+        what = (
+            f"{reply.member_id} {'serves' if is_served else 'denies'} a {kind} of user {claim.user}"
+        )
         if is_served != self._model.permits(claim, reply.index):
+            raise Violation(f"{what}, against its rights at {reply.index}")
+        is_behind = kind != "write" and reply.index < last_change
+        if is_served and is_behind and not self._model.permits(claim, last_change):
             raise Violation(
-                f"{reply.member_id} {'serves' if is_served else 'denies'} a {kind} of user"
-                f" {request.user}, against its rights at {reply.index}"
+                f"{what} at {reply.index}, by a right that its log ends at {last_change}"
             )
+
+    def _take(self, request: Request, reply: Reply) -> None:
+        """Note what a reply says of the store, and check what it says of the rights."""
+        body = reply.body
+        if request.flags & Flag.QUERY:
+            query = decode_watched_query(request.body).query
+            if fingerprint := decode_query_news(body).fingerprint:
+                self._fingerprints[query] = fingerprint
+            return
+        if reply.code == Code.PART:
+            part, allowed = decode_part(body), self._model.allowed_at(reply.index)
+            if self._digests.setdefault(part.rights_digest, allowed) != allowed:
+                raise Violation(
+                    f"{reply.member_id} hides from a subscription that the rights have changed"
+                    f" by {reply.index}"
+                )
+            body = part.body
+        self._revision = max(self._revision, decode_put_result(body).revision)
 
     def _finish(self, finished: FinishedRequest) -> None:
         """Do nothing: the replies are checked as they arrive."""

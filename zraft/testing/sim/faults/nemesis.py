@@ -72,6 +72,7 @@ class SimNemesis:
             "power": self._power,
             "crash-at-step": self._crash_at_step,
             "outage": self._outage,
+            "back-alone": self._back_alone,
             "pause": self._pause,
             "stall": self._stall,
             "stall-turn": self._stall_turn,
@@ -187,6 +188,14 @@ class SimNemesis:
             else:
                 node.crash(power=True, how="outage")
         return True
+
+    def _back_alone(self) -> bool:
+        """Kill a node, and keep it from the others until well after it has started again."""
+        node = self._victim()
+        if node is None or node.busy_us > self._scheduler.now_us:
+            return False
+        node.crash(power=False)
+        return self.isolate(node, self._plan.down_us + self._length_us())
 
     def _wipe(self) -> bool:
         """Wipe the disk of a voter, often the leader; it may be down already."""
