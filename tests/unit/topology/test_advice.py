@@ -26,6 +26,7 @@ PASSED_ON = {
     "zraft/machine/objects/calls.py:decode_result",
     "zraft/node/admin/members.py:_describe",
     "zraft/node/server/digests.py:_diverged",
+    "zraft/node/server/settling/refusals.py",
 }
 """Where advice is made that its callers complete, or give as the `try_` of an error."""
 

@@ -41,6 +41,7 @@ from zraft.storage.backups import BackupOrigin
 from zraft.storage.directory import open_member
 from zraft.storage.survivors import Survivor
 from zraft.system.signals import end_with_parent
+from zraft.topology.advice import Advisor
 from zraft.transport.control import error_of, failure_of
 
 ENTRY_TIMEOUT_MS = 30_000
@@ -95,7 +96,8 @@ def report_replay(run: Run, best: Survivor, note: BackupOrigin, directories: Seq
         out = run.out
         if changed is not None:
             out.line(f"{out.paint('✗', 'red')} {changed.what}: {changed.why}")
-            out.hint("undo the change, start the cluster, and then: zraft cluster deploy")
+            deploy = Advisor(best.member.cluster).complete("zraft cluster deploy")
+            out.hint(f"undo the change, start the cluster, and then: {deploy}")
             return
         for one in fatal:
             out.line(f"{out.paint('✗', 'red')} {printable(str(one))}")
