@@ -5,13 +5,15 @@ import pytest
 from tests.support.sim_worlds import MS, busy_with, find_bug, reach
 from zraft.testing.sim.marks import required
 
-WORLD = busy_with(
-    "kill",
+CALM = {"clients": 0, "timeout_ms": 500, "aims_at_leader": 0.0}
+KILLS = busy_with("kill", world="users-alone", fault_gap_us=250 * MS, **CALM)
+BACK_ALONE = busy_with(
     "back-alone",
     world="users-alone,window",
-    clients=0,
-    fault_gap_us=400 * MS,
-    timeout_ms=500,
+    fault_gap_us=700 * MS,
+    fault_us=1000 * MS,
+    window_bytes=0,
+    **CALM,
 )
 TIME_S = 4
 BUGS = {
@@ -28,10 +30,11 @@ BUGS = {
 
 @pytest.mark.slow
 def test_a_few_worlds_reach_every_situation():
-    reach(required("users"), WORLD, time_s=TIME_S)
+    reach(required("users"), KILLS, time_s=TIME_S)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_planted_bug_is_found(bug):
-    find_bug(bug, WORLD, BUGS[bug], time_s=TIME_S)
+    world = BACK_ALONE if "its log ends" in BUGS[bug] else KILLS
+    find_bug(bug, world, BUGS[bug], time_s=TIME_S)
