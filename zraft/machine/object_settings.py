@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -15,7 +16,9 @@ from msgspec.structs import replace
 
 from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.errors import ConfigError
-from zraft.machine.load import directory_of, find_class, make_machine
+from zraft.machine.base import StateMachine
+from zraft.machine.build import Build, imported_build
+from zraft.machine.load import directory_of, find_class, load_machine, make_machine
 from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import Replicated
 
@@ -40,6 +43,18 @@ def load_objects(machine: Machine, *others: Path) -> list[type]:
     for name, kind in zip(dict.fromkeys(names), kinds, strict=True):
         make_machine(kind, name)
     return kinds
+
+
+def load_with_build(settings: Machine) -> tuple[StateMachine, list[type], Build]:
+    """Return the state machine, the classes beside the store, and the build of what they import.
+
+    Only the first call in a process sees those imports. Raises ConfigError.
+    """
+    earlier_modules = set(sys.modules)
+    machine = load_machine(settings.name, settings.directory)
+    objects = load_objects(settings)
+    modules = [name.partition(":")[0] for name in (settings.name, *split_names(settings.objects))]
+    return machine, objects, imported_build(modules, earlier_modules)
 
 
 def with_objects(machine: Machine, added: Sequence[type | str], directory: str = "") -> Machine:

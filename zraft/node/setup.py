@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -119,17 +118,10 @@ def load_classes(settings: Machine) -> tuple[StateMachine, list[type], Build | N
     """Return the state machine, the classes beside the store, and the build of the user's code."""
     if settings == Machine():  # the store alone starts faster without the code for users' classes
         return KV(), [], None
-    from zraft.machine.build import imported_build
-    from zraft.machine.load import load_machine
-    from zraft.machine.object_settings import load_objects, split_names
+    from zraft.machine.object_settings import load_with_build
 
-    earlier_modules = set(sys.modules)
-    machine = load_machine(settings.name, settings.directory)
-    objects = load_objects(settings)
-    if type(machine) is KV and not objects:
-        return machine, [], None
-    modules = [name.partition(":")[0] for name in (settings.name, *split_names(settings.objects))]
-    return machine, objects, imported_build(modules, earlier_modules)
+    machine, objects, build = load_with_build(settings)
+    return machine, objects, None if type(machine) is KV and not objects else build
 
 
 def prepare_socket_directory(path: Path) -> None:

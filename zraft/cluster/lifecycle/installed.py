@@ -6,7 +6,6 @@ This imports the user's code, so it runs only in the child process of `class_che
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
@@ -16,10 +15,9 @@ from zraft.cluster.access.view import ClusterView
 from zraft.cluster.lifecycle.kept_lines import lines_to_keep
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.errors import LevelError
-from zraft.machine.build import imported_build
 from zraft.machine.levels import NEWEST, ClassVersion
-from zraft.machine.load import load_machine, make_machine
-from zraft.machine.object_settings import load_objects, split_names
+from zraft.machine.load import make_machine
+from zraft.machine.object_settings import load_with_build
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.objects.table import fingerprint_of
 from zraft.protocol.node import GetClasses, LoggedClasses
@@ -35,12 +33,7 @@ def check_installed(directory: Path, request: CheckClasses) -> ClassesReply:
         ZraftError: the node that the request names does not answer.
     """
     cluster = read_cluster(directory)
-    settings = recorded_config(cluster).machine
-    earlier_modules = set(sys.modules)
-    machine = load_machine(settings.name, settings.directory)
-    kinds = load_objects(settings)
-    modules = [name.partition(":")[0] for name in (settings.name, *split_names(settings.objects))]
-    build = imported_build(modules, earlier_modules)
+    machine, kinds, build = load_with_build(recorded_config(cluster).machine)
     classes = {
         kind.__name__: cast(ObjectMachine, make_machine(kind, kind.__name__)) for kind in kinds
     }

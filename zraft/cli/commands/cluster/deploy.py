@@ -110,5 +110,5 @@ def _print(run: Run, result: DeployResult) -> None:
     names = " ".join(sorted([*result.repaired, *result.restarted]))
     run.out.line(
         f"deployed to {names} in {format_ms(result.elapsed_ms)};"
-        f" commands were held for {format_ms(result.held_ms)}"
+        f" commands were held for at most {format_ms(result.held_ms)}"
     )
