@@ -22,6 +22,7 @@ bounded     log size and memory over a long run
 memory      a node's memory with many keys, also after a catch-up and a restart
 steps       the most expensive requests of the store
 handover    write unavailability during a leadership transfer
+deploy      how long a deploy holds the commands of a class
 snapshots   the effect of a large snapshot on writes
 cpu         processor time, and the speed of the simulator
 compare/    the generated tables of docs/PERFORMANCE.md; comparisons with other commits
