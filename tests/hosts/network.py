@@ -203,9 +203,10 @@ class Host:
         """Return where the host keeps its part of the cluster."""
         return self.directory / "state" / "zraft" / "default"
 
-    def json(self, line: str, *, exits: int = 0) -> dict[str, Any]:
+    def json(self, line: str, *, exits: int = 0, timeout_s: float = 60) -> dict[str, Any]:
         """Run a command of zraft with `--json` and return its document."""
-        document: dict[str, Any] = json.loads(self.zraft(f"{line} --json", exits=exits))
+        printed = self.zraft(f"{line} --json", exits=exits, timeout_s=timeout_s)
+        document: dict[str, Any] = json.loads(printed)
         return document
 
 
