@@ -47,7 +47,7 @@ FROM_NON_MEMBERS = (AppendEntries, InstallSnapshot, RequestVote, TimeoutNow)
 def recovered_configurations(recovered: Recovered, codec: EntryCodec) -> ConfigurationHistory:
     """Return the configurations of a log read from disk: the base, and those in entries."""
     configurations = ConfigurationHistory(recovered.configuration)
-    entries, (sizes, released, _) = recovered.entries, recovered.released
+    entries, (sizes, released) = recovered.entries, recovered.released
     in_memory = [
         configuration._replace(index=entries.first_index + len(sizes) + position)
         for position, configuration in codec.configurations(entries.payloads[len(sizes) :])

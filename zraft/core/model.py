@@ -304,12 +304,27 @@ class Settings(NamedTuple):
     window_bytes: int | None = None  # of applied entries that stay in memory; None: all of them
 
 
-class Released(NamedTuple):
-    """What a start keeps of the first entries of the log, instead of their payloads."""
-
+class _ReleasedFields(NamedTuple):
     sizes: Sequence[int]  # of each payload
     configurations: Sequence[Configuration]  # in those entries, with their indices
-    user_changes: Sequence[tuple[int, bytes]] = ()  # the index and payload of each USERS entry
+
+
+class Released(_ReleasedFields):
+    """What a start keeps of the first entries of the log, instead of their payloads."""
+
+    user_changes: Sequence[tuple[int, bytes]] = ()
+    """The index and payload of each USERS entry. It is no field, because programs unpack those."""
+
+    def __new__(
+        cls,
+        sizes: Sequence[int],
+        configurations: Sequence[Configuration],
+        user_changes: Sequence[tuple[int, bytes]] = (),
+    ) -> "Released":
+        """Take the two fields, and the changes of users."""
+        released = super().__new__(cls, sizes, configurations)
+        released.user_changes = user_changes
+        return released
 
 
 class Recovered(NamedTuple):

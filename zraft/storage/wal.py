@@ -210,7 +210,8 @@ class Wal:
 
     def _with_last_payload(self, recovered: Recovered) -> Recovered:
         """Read the last payload again if a record without entries has cut the log back to it."""
-        entries, (sizes, configurations, user_changes) = recovered.entries, recovered.released
+        entries, (sizes, configurations) = recovered.entries, recovered.released
+        user_changes = recovered.released.user_changes
         if not sizes or len(sizes) < len(entries.terms):
             return recovered
         last_index = entries.last_index

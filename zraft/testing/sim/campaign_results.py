@@ -21,7 +21,7 @@ from zraft.testing.sim.marks import required
 SEED_TIMEOUT_MS = 600_000
 REPORT_MS = 10_000
 UNMET_SHOWN = 10
-FORMAT = "zraft.sim.campaign/2"
+FORMAT = "zraft.sim.campaign/1"
 
 
 @dataclass(slots=True)
