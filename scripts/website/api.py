@@ -30,7 +30,7 @@ TOPICS = {
     "store": Topic(
         "Key-value store",
         "`client.kv`, with transactions, watches and leases ([guide](../guide/store.md)).",
-        r"client\.(sync\.(kv|leases)|values\.transactions)|machine\.kv",
+        r"client\.(sync\.(kv|leases)|values\.(transactions|key_ranges))|machine\.kv",
         "KvClient KeyValue Event Lease Transaction Branch TxnResult PutResult IncrResult",
     ),
     "recipes": Topic(

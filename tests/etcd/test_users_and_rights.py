@@ -17,6 +17,7 @@ from tests.etcd.test_certificates_over_ipc import port  # noqa: F401
 from tests.etcd.users import PASSWORD, add_tenant, enable, grant, log_in, prefix_of, revoke
 from tests.support.etcd_server import etcd
 from zraft.cluster.checks.gateways import gateway_dir
+from zraft.cluster.provision.keyring import revoke_keys
 from zraft.etcd.access.auth import AUTH_FAILED, NOT_ENABLED
 from zraft.etcd.rpc.errors import INVALID_TOKEN, LOG_IN_AGAIN, PERMISSION_DENIED, USER_EMPTY
 from zraft.etcd.rpc.messages import pb
@@ -238,6 +239,20 @@ def test_a_certificate_proves_the_user_with_its_name(port):  # noqa: F811
         assert port.get("/metrics", **root.metadata) == 200
         root.call(pb.AuthDisableRequest())
         assert rights(root) == [INVALID_TOKEN] * 2, "the port stays protected"
+
+
+@pytest.mark.needs("openssl")
+def test_the_watch_of_a_revoked_credential_gets_no_later_value(port):  # noqa: F811
+    passwords = {name: port.add(f"{name} --etcd-password")["password"] for name in ("old", "new")}
+    with port.connect() as old, port.connect() as new:
+        log_in(old, "old", passwords["old"])
+        log_in(new, "new", passwords["new"])
+        create(stream := old.watch(), key=b"k")
+        new.call(pb.PutRequest(key=b"k", value=b"known"))
+        assert stream.receive().events
+        revoke_keys(port.live.cluster, "old", WAIT_MS)
+        new.call(pb.PutRequest(key=b"k", value=b"secret"))
+        assert status_of(stream.receive) == INVALID_TOKEN
 
 
 def test_the_gateway_reports_its_own_refusals_and_names_only_users():
