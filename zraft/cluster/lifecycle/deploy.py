@@ -57,7 +57,7 @@ class DeployEvent(msgspec.Struct, frozen=True, kw_only=True):
     kind: EventKind
     name: str = ""
     message: str = ""
-    elapsed_ms: int = 0  # since the hold began
+    elapsed_ms: int = 0  # of a wait: how long it has lasted
 
 
 class DeployResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -102,14 +102,12 @@ class Deploy:
         self._restarted: list[str] = []
         self._repaired: list[str] = []
         self._warnings: list[str] = []
-        self._held_since_ms = 0
 
     def run(self, *, hold_only: bool) -> DeployResult:
         """See `Cluster.deploy`."""
         leader, absent = self._check(hold_only=hold_only)
         was_held = leader.hold is not None
-        self._held_since_ms = self._deadline.elapsed_ms
-        self._held_since_ms -= 0 if leader.hold is None else leader.hold.elapsed_ms
+        held_since_ms = self._deadline.elapsed_ms - (leader.hold.elapsed_ms if leader.hold else 0)
         try:
             self._hold()
             self._tell("held")
@@ -123,7 +121,7 @@ class Deploy:
             if isinstance(error, ZraftError) and not is_released:
                 error.try_ += (f"commands may still be held; to finish: {self._command}",)
             raise
-        held_ms = self._held_ms
+        held_ms = self._deadline.elapsed_ms - held_since_ms
         if not hold_only and not leader.failed_migrations:
             for state in object_states(self._cluster.statuses()):
                 if state.is_waiting and not absent:
@@ -316,16 +314,16 @@ class Deploy:
     def _watch(
         self, until: Callable[[Statuses], T | NotYet], deadline: Deadline, failure: str
     ) -> T:
-        return self._cluster.watch(
-            until, deadline, failure, waiting=lambda why: self._tell("waiting", message=why)
-        )
+        began_ms = deadline.elapsed_ms
+
+        def report_waiting(why: str) -> None:
+            waited_ms = deadline.elapsed_ms - began_ms
+            self._report(DeployEvent(kind="waiting", message=why, elapsed_ms=waited_ms))
+
+        return self._cluster.watch(until, deadline, failure, waiting=report_waiting)
 
     def _tell(self, kind: EventKind, name: str = "", message: str = "") -> None:
-        self._report(DeployEvent(kind=kind, name=name, message=message, elapsed_ms=self._held_ms))
-
-    @property
-    def _held_ms(self) -> int:
-        return self._deadline.elapsed_ms - self._held_since_ms
+        self._report(DeployEvent(kind=kind, name=name, message=message))
 
     @property
     def _command(self) -> str:
