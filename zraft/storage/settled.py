@@ -5,7 +5,8 @@ acknowledged, and nothing would show it. The record has the running digest after
 command (`zraft.node.server.settling`), and the build that the members last had in common.
 
     slot 0, slot 1   4,096 bytes each: index, term and digest, then their CRC-32
-    the rest         a CRC-32, and JSON with the format, the member's id and the build
+    the rest         a CRC-32, and JSON with the format, the member's id, the build, and the last
+                     entry whose rows a database had to store before it was settled
 
 As with the mark, updates overwrite one slot in place until it is synced, and then the other. So a
 crash leaves a valid slot. A record that is missing, damaged or old is never wrong: it only lets a
@@ -58,6 +59,7 @@ class _Trailer(msgspec.Struct, frozen=True):
     format: int
     member_id: str = ""
     build: dict[str, str] = {}
+    unchecked_index: int = 0
 
 
 def erase_record(directory: Path, *, files: Files = OS_FILES) -> None:
@@ -80,6 +82,8 @@ class RecordFile:
         """What was read, or last given to `write`."""
         self.build: Mapping[str, str] = {}
         """The parts of the build; empty if there was no file."""
+        self.unchecked_index = 0
+        """The last entry that a durable machine has stored unsettled. `replace` writes it."""
         self.is_damaged = False
         """Whether there was a file that could not be used."""
         self.path = directory / RECORD_FILE
@@ -106,13 +110,15 @@ class RecordFile:
         else:
             self.record = max(records)
             self.build = trailer.build
+            self.unchecked_index = trailer.unchecked_index
 
     def replace(self, record: Record, build: Mapping[str, str]) -> None:
         """Durably make the file anew. What an earlier process left may not be on the disk."""
         self.close()
         self.record = record
         self.build = build
-        text = msgspec.json.encode(_Trailer(FORMAT, self._member_id, dict(build)))
+        trailer = _Trailer(FORMAT, self._member_id, dict(build), self.unchecked_index)
+        text = msgspec.json.encode(trailer)
         slots = _encode_slot(record).ljust(_SLOT_BYTES, b"\0") * _SLOTS
         with DiskStep("write", self.path):
             replace_file(self._files, self.path, b"%b%08x %b\n" % (slots, zlib.crc32(text), text))

@@ -170,6 +170,7 @@ class Server:
         self.snapshots.is_settled = settler.is_settled
         self.snapshots.on_restored = settler.on_restored
         self.digests.on_diverged = settler.on_diverged
+        settler.awaiting_snapshot = self.snapshots.waiting_followers
         settler.start()
         if settler.has_new_build and self.replica.last_call_index:
             self._cutter.cut_through(self.replica.last_call_index)

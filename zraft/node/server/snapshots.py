@@ -181,6 +181,10 @@ class Snapshotter:
         """How many chunks of leaders' snapshots this process has stored."""
         return self._receiving.received_chunks
 
+    def waiting_followers(self) -> list[MemberId]:
+        """Return the followers whose transfer cannot begin before a new snapshot is taken."""
+        return self._to_send
+
     def counters(self) -> dict[str, int]:
         """Return the counters for `status`."""
         return {

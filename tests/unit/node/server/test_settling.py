@@ -331,6 +331,72 @@ def test_an_oserror_on_all_hosts_is_a_result(nodes):
     assert not any(server.settler.is_checking for server in nodes.live)
 
 
+def test_the_record_covers_the_replies_before_a_suspect_result(nodes):
+    nodes.hides_edits = True
+    nodes.install(FAILS_TO_READ)
+    nodes.kill_and_start(3, 2, 1)
+    nodes.lead(1)
+    nodes.loses_reports = True
+    request = nodes.send("pay", 1)
+    nodes.send("idle")
+    nodes.settle()
+    (reply,) = nodes.results_of(request)
+    assert nodes.record(1).index >= reply.index
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_replay_does_not_pause_at_suspect_results_that_the_record_covers(nodes):
+    nodes.install(FAILS_TO_READ)
+    nodes.kill_and_start(*nodes.ids)
+    for _ in range(10):
+        nodes.send("idle")
+    nodes.run_for(1000)
+    nodes.cut.add(1)
+    nodes.start(1)
+    while nodes.servers[1].flush(now_ms=nodes.now_ms):
+        pass
+    assert nodes.servers[1].settled_index >= nodes.record(1).index
+
+
+def test_an_edited_node_that_has_heard_no_build_does_not_take_its_own_for_the_common_one(nodes):
+    nodes.stop(2)
+    nodes.install(HIGHER_FEE)
+    nodes.loses_reports = True
+    nodes.kill_and_start(2)
+    nodes.run_for(500)
+    nodes.loses_reports = False
+    nodes.run_for(1100)
+    nodes.lead(2)
+    nodes.down.add(3)
+    nodes.send("pay", 1)
+    nodes.run_for(3000)
+    assert nodes.exits.keys() == {2}
+
+
+@pytest.mark.parametrize("size", [2])
+def test_two_members_that_have_diverged_do_not_wait_for_each_other_without_end(nodes):
+    nodes.install(COMMENT)
+    nodes.kill_and_start(2)
+    nodes.lead(1)
+    nodes.servers[2].replica._running ^= 1
+    nodes.request(1, encode_put(b"key", b"value"))
+    nodes.run_for(100)
+    nodes.send("pay", 1)
+    nodes.run_for(3000)
+    assert nodes.exits.keys() == {2}
+    nodes.kill_and_start(2)
+    nodes.run_for(1000)
+    assert nodes.totals() == {1: 13, 2: 13}
+
+
+def test_a_follower_checks_the_entries_of_a_leader_that_was_added_while_it_lagged(nodes):
+    follower = nodes.servers[3]
+    assert not follower.settler.is_checking
+    follower.raft.state.leader_id = 4
+    follower.settler.begin_slice()
+    assert follower.settler.is_checking
+
+
 # Harmless changes
 
 
@@ -448,6 +514,14 @@ def test_a_database_commits_nothing_unsettled(nodes):
     assert stored_index(nodes.first) == nodes.first.applied_index
 
 
+def forget_digests(server, through=1 << 62):
+    """Drop a node's older digests, as thousands of further entries would."""
+    history = server.replica.history
+    count = max(0, min(through + 1, history.last_index) - history.first_index)
+    del history.values[:count]
+    history.first_index += count
+
+
 def lag_behind_a_migration(nodes):
     """Kill node 3 before it has applied a payment and the migration after it."""
     nodes.install(NEW_TABLE)
@@ -479,10 +553,7 @@ def test_a_migration_waits_until_the_entries_before_it_are_settled(nodes):
 def test_a_migration_goes_on_if_no_member_knows_the_digests_around_it(nodes):
     lag_behind_a_migration(nodes)
     for node in (1, 2):
-        history = nodes.servers[node].replica.history
-        history.first_index, last = history.last_index, history.values[-1]
-        del history.values[:]
-        history.append(last)
+        forget_digests(nodes.servers[node])
     nodes.install(NEW_TABLE, COMMENT)
     nodes.kill_and_start(3)
     nodes.run_for(2000)
@@ -495,3 +566,67 @@ def test_a_snapshot_that_edited_code_cannot_restore_names_the_edit(nodes, monkey
     monkeypatch.setattr(ObjectMachine, "digest", lambda self: 7)
     with pytest.raises(CorruptLogError, match="module till has other source code"):
         nodes.start(3)
+
+
+@databases
+def test_rows_that_were_stored_unchecked_are_not_answered_from_after_a_restart(nodes):
+    lag_behind_a_migration(nodes)
+    for node in (1, 2):
+        forget_digests(nodes.servers[node])
+    nodes.install(NEW_TABLE, HIGHER_FEE)
+    nodes.kill_and_start(3)
+    nodes.run_for(2000)
+    assert nodes.exits.keys() == {3}
+    settled_index = nodes.servers[3].settled_index
+    assert stored_index(nodes.servers[3]) > settled_index
+    nodes.cut.add(3)
+    nodes.kill_and_start(3)
+    assert nodes.servers[3].settled_index <= settled_index
+    assert nodes.record(3).index <= settled_index
+
+
+@databases
+def test_a_leader_settles_without_the_vote_of_a_follower_that_awaits_its_snapshot(nodes):
+    nodes.down.add(2)
+    assert nodes.call("pay", 1) == 13
+    nodes.install(COMMENT)
+    nodes.stop(1)
+    nodes.start(1)
+    nodes.run_for(2000)
+    nodes.lead(1)
+    nodes.run_for(1000)
+    assert nodes.first.raft.first_index > nodes.servers[2].raft.last_id.index + 1
+    nodes.loses_reports = True  # node 3 appends the command, and dies before it votes
+    nodes.send("pay", 1)
+    nodes.settle()
+    nodes.down.add(3)
+    nodes.loses_reports = False
+    nodes.start(2)
+    nodes.run_for(3000)
+    assert not nodes.exits
+    assert nodes.totals() == {1: 15, 2: 15}
+
+
+@databases
+def test_a_member_that_stays_far_behind_still_settles_and_commits(nodes):
+    nodes.install(COMMENT)
+    nodes.kill_and_start(3)
+    follower = nodes.servers[3]
+    before = stored_index(follower)
+    start = follower.replica.start
+    follower.replica.start = lambda index, entries, *rest: start(index, entries[:1], *rest)
+    nodes.slow.add(3)
+    nodes.slow_us = 1_000_000  # one entry in each slice
+    apply_until = follower._applier.apply_until
+    follower._applier.apply_until = lambda ends_ns: None
+    for _ in range(20):
+        nodes.send("pay", 1)
+    nodes.settle()
+    follower._applier.apply_until = apply_until
+    for _ in range(60):
+        nodes.send("pay", 1)
+        for node in (1, 2):
+            forget_digests(nodes.servers[node], through=follower.applied_index + 5)
+        nodes.step()
+    assert follower.applied_index < nodes.first.applied_index
+    assert stored_index(follower) > before + 20

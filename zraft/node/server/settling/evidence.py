@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from zraft.core.messages import DigestReport
 from zraft.core.model import MemberId
@@ -19,14 +20,21 @@ from zraft.core.state import RaftState
 from zraft.machine.digests import DigestHistory
 
 
+class Claim(NamedTuple):
+    """The digest that a member has settled after an entry."""
+
+    index: int  # type: ignore[assignment]  # a field, not tuple.index
+    digest: int
+
+
 @dataclass(slots=True)
 class Evidence:
     """How the members' claims and votes compare with this node's digests."""
 
     confirmed_index: int = 0
     """The last entry after which a claim equals this node's digest."""
-    claims_ahead: dict[MemberId, int] = field(default_factory=dict)
-    """The index of each claim that this node has yet to reach."""
+    claims_ahead: dict[MemberId, Claim] = field(default_factory=dict)
+    """The claims that this node has yet to reach."""
     contradictions: dict[MemberId, range] = field(default_factory=dict)
     """For each claim that differs: the entries of which one is the first to differ."""
     equal_votes: dict[MemberId, int] = field(default_factory=dict)
@@ -40,7 +48,7 @@ class Evidence:
         """Compare a claim that comes without the digests before it."""
         own = history.at(index)
         if index > history.last_index:
-            self.claims_ahead[member] = index
+            self.claims_ahead[member] = Claim(index, digest)
         elif own == digest:
             self.confirmed_index = max(self.confirmed_index, index)
         elif own is not None:

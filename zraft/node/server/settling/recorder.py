@@ -45,6 +45,16 @@ class Recorder:
             self.record = NO_RECORD  # a rescue has cut or replaced the log
         self._replace()
 
+    @property
+    def unchecked_index(self) -> int:
+        """The last entry that a durable machine has stored before it was settled, or 0."""
+        return self._file.unchecked_index
+
+    def note_unchecked(self, index: int) -> None:
+        """Call this before such a commit, so that no later process takes its notes for settled."""
+        self._file.unchecked_index = index
+        self._replace()
+
     def write(self, record: Record) -> None:
         """Record a later entry."""
         self.record = record

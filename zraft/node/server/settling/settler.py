@@ -12,6 +12,9 @@ So a replay never outvotes a live node. A node that starts first waits a second 
 their answers show how far they have settled, and that they know its build, and so check too. Below
 level 8 a peer may be unable to answer, so the third rule then needs no majority.
 
+A follower that needs a snapshot cannot vote before it has one, and none is taken of unsettled
+state. So after a second without another vote, it counts as agreeing: it will get these results.
+
 While it checks, a node applies a slice of entries and waits until they are settled, unless a member
 has settled further. That costs a round trip, and gives snapshots and commits a moment at which all
 of the state is settled.
@@ -25,7 +28,7 @@ A node whose digest differs stops with exit code 78:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import filterfalse
 from typing import NamedTuple, NoReturn
@@ -42,7 +45,7 @@ from zraft.machine.levels import WITH_SETTLING
 from zraft.machine.replica import Replica
 from zraft.node.server.ports import ReplyPort
 from zraft.node.server.settling import refusals
-from zraft.node.server.settling.evidence import Evidence, winners
+from zraft.node.server.settling.evidence import Claim, Evidence, winners
 from zraft.node.server.settling.recorder import Recorder
 from zraft.node.server.settling.replies import HeldReplies
 from zraft.node.server.settling.reports import WINDOW, Position, Reports, answer_while_loading
@@ -94,6 +97,8 @@ class Settler:
         """The port through which the node must send all replies."""
         self.settled_index = 0
         self.is_checking = False
+        self.awaiting_snapshot: Callable[[], Iterable[MemberId]] = tuple
+        """Returns the followers for which this node has yet to take a snapshot."""
         self._raft = raft
         self._replica = replica
         self._peers = peers
@@ -104,6 +109,7 @@ class Settler:
         self._earlier_build = self._recorder.common_build
         self._settled_digest = 0
         self._limit_index = 0  # the last entry that may be applied while it checks
+        self._goal: Claim | None = None  # the claim that this node applies entries up to
         self._votes = False
         self._is_starting = True
         self._start_index = 0  # the start lasts until this entry is settled
@@ -111,8 +117,9 @@ class Settler:
         self._is_record_wrong = False
         self._suspect_index = 0
         self._replaced_index: int | None = None  # during a restore: what was unsettled before it
-        self._notes_vouch = _has_only_durable_code(replica)
+        self._has_only_durable_code = _has_only_durable_code(replica)
         self._configuration = st.configuration
+        self._leader_id = st.leader_id
         self._members = st.peers
         self._incarnations: list[int] = []
         self._builds_may_differ = False
@@ -122,6 +129,7 @@ class Settler:
         self._silent: set[MemberId] = set()  # not waited for again, until they report
         self._disputed_polls = 0
         self._blocked_polls = 0  # for which a migration has waited
+        self._stalled_polls = 0  # for which nothing was settled, with no claim left to reach
 
     @contextmanager
     def naming_changes(self) -> Iterator[None]:
@@ -166,7 +174,8 @@ class Settler:
         index, durables = self._replica.last_call_index, self._replica.durables
         if index <= self.settled_index:
             return 0
-        if self._notes_vouch and durables is not None and not durables.has_open_groups:
+        notes_vouch = self._has_only_durable_code and not (durables and durables.has_open_groups)
+        if notes_vouch and self.settled_index >= self._recorder.unchecked_index:
             return 0  # a replay has taken the results from notes, and only settled ones are noted
         return index
 
@@ -192,7 +201,10 @@ class Settler:
     def on_suspect(self, index: int) -> None:
         """Check the result of the running entry, which may have failed on this host alone."""
         if self._replica.level.number >= WITH_SETTLING and index > self._replica.applied.index:
-            self._suspect_index = self._limit_index = index
+            if not self.is_checking:
+                self._settle_applied()  # the replies to this slice's earlier entries are not held
+                self._limit_index = index
+            self._suspect_index = index
             self._waiting_polls = PATIENCE_POLLS  # the peers may not be checking
             self._set_checking(is_checking=True)
 
@@ -221,8 +233,9 @@ class Settler:
 
     def begin_slice(self) -> None:
         """Call this before applying entries: they may have come from a peer that has restarted."""
-        members, incarnations = self._members, self._incarnations
-        has_same_members = self._configuration is self._st.configuration
+        st, members, incarnations = self._st, self._members, self._incarnations
+        has_same_members = self._configuration is st.configuration
+        has_same_members &= self._leader_id == st.leader_id
         if not has_same_members or incarnations != [*map(self._peers.incarnation, members)]:
             self._review_builds()
 
@@ -231,7 +244,7 @@ class Settler:
         applied_index, durables = self._replica.applied.index, self._replica.durables
         if self.is_settled():
             self._limit_index = max(self._limit_index, applied_index + WINDOW)
-        elif durables is not None and applied_index < self._limit_index:
+        elif durables and durables.has_open_groups and applied_index < self._limit_index:
             needs_commit = entries[0].type == EntryType.LEVEL or durables.has_open_migration
             if needs_commit and not self._commit_unsettled():
                 self._limit_index = applied_index
@@ -251,7 +264,7 @@ class Settler:
             self._blocked_polls = self._blocked_polls or 1
             return False
         assert self._replica.durables is not None
-        self._notes_vouch = False
+        self._recorder.note_unchecked(self._replica.applied.index)
         self._blocked_polls = 0
         self._replica.durables.commit()
         return True
@@ -260,7 +273,10 @@ class Settler:
         """Settle and record what can be, before the replies leave; ChangedResultError."""
         if self.is_checking:
             self._check(now_ms)
-            return
+        else:
+            self._settle_applied()
+
+    def _settle_applied(self) -> None:
         replica = self._replica
         self.settled_index, self._settled_digest = replica.applied.index, replica.running_digest
         if replica.last_call_index > self._recorder.record.index:
@@ -312,6 +328,7 @@ class Settler:
                 self._silent = set(filterfalse(self._has_joined_check, self._members))
         self._disputed_polls += self._disputed_polls > 0
         self._blocked_polls += self._blocked_polls > 0
+        self._stalled_polls = 0 if self.is_settled() else self._stalled_polls + 1
 
     def _position(self) -> Position:
         record = self._recorder.record
@@ -335,7 +352,12 @@ class Settler:
         return self._recorder.common_build != self.build
 
     def _review_builds(self) -> None:
-        self._configuration, self._members = self._st.configuration, self._st.peers
+        st = self._st
+        self._configuration = st.configuration
+        self._leader_id = st.leader_id
+        self._members = st.peers
+        if st.leader_id not in (NOBODY, st.me, *st.peers):
+            self._members = (*st.peers, st.leader_id)  # it was added while this node lagged
         self._incarnations = [*map(self._peers.incarnation, self._members)]
         self._builds_may_differ = self._reports.may_differ(self._members)
         self._is_idle = False
@@ -357,9 +379,10 @@ class Settler:
                 return
             self._is_starting = False
         self._waiting_polls = 0
-        if not self._reports.sees_other_build(self._members):
-            self._recorder.adopt_build()
-        if not self._builds_may_differ and applied.index >= self._suspect_index:
+        if self._builds_may_differ:
+            return
+        self._recorder.adopt_build()
+        if applied.index >= self._suspect_index:
             self._set_checking(is_checking=False)
 
     def _is_waiting(self) -> bool:
@@ -384,23 +407,39 @@ class Settler:
             return
         applied_index = self._replica.applied.index
         self._check_record()
+        if self._goal and self._replica.history.at(self._goal.index) == self._goal.digest:
+            self._settle(self._goal.index)
         if self.is_settled():
             self._settle(applied_index)
         evidence = self._gather()
+        if evidence.claims_ahead:
+            self._stalled_polls = 0
         self._settle(evidence.confirmed_index)
         objections = self._objections(evidence)
         self._votes = not (objections or evidence.claims_ahead or self._is_waiting())
         if self._votes and not self.is_settled():
-            self._settle_by_majority(evidence)
+            self._settle_by_majority(evidence, now_ms)
         if self.is_settled():
             self._settle(applied_index)
             self._disputed_polls = self._blocked_polls = 0
             if self._replica.durables is not None:
                 self._replica.durables.commit()  # the next entry would put it off again
             self._maybe_end_check()
-        self._limit_index = min(evidence.claims_ahead.values(), default=applied_index)
+        self._choose_goal(evidence)
         if self.is_checking and not self.is_settled():
             self._end_dispute(evidence, objections, now_ms)
+
+    def _choose_goal(self, evidence: Evidence) -> None:
+        """Let this node apply entries up to the nearest claim.
+
+        It keeps that goal while the claims move on. Otherwise a node that stays far behind under
+        load would never reach one, and would neither commit nor take a snapshot.
+        """
+        applied_index, goal = self._replica.applied.index, self._goal
+        nearest = min(evidence.claims_ahead.values(), default=None)
+        if goal is None or nearest is None or not applied_index < goal.index <= nearest.index:
+            goal = self._goal = nearest
+        self._limit_index = applied_index if goal is None else goal.index
 
     def _check_record(self) -> None:
         index, _, digest = self._recorder.record
@@ -420,18 +459,21 @@ class Settler:
             if self._reports.current(member) is None:  # its claims stand, but it has lost its vote
                 evidence.equal_votes.pop(member, None)
                 evidence.other_votes.pop(member, None)
-        if self._recorder.record.index > history.last_index:
-            evidence.claims_ahead[self._st.me] = self._recorder.record.index
+        index, _, digest = self._recorder.record
+        if index > history.last_index:
+            evidence.claims_ahead[self._st.me] = Claim(index, digest)
         return evidence
 
     def _objections(self, evidence: Evidence) -> dict[MemberId, range]:
         """Return the claims that differ from entries that are not settled here.
 
         A claim that differs from a settled entry means that one of the two nodes has diverged.
+        If that leaves no majority to settle anything, the leader is right, as in the periodic vote.
         """
         contradictions = evidence.contradictions
         diverged = {m: at for m, at in contradictions.items() if at[-1] <= self.settled_index}
-        if diverged and holds_quorum(diverged, self._st.configuration):
+        loses_tie = self._stalled_polls > PATIENCE_POLLS and self._st.leader_id in diverged
+        if loses_tie or (diverged and holds_quorum(diverged, self._st.configuration)):
             peer, entries = min(diverged.items(), key=lambda item: item[1][-1])
             index = entries[-1]
             self._report("digest.diverged", peer=peer, index=index, exact=False, compared=index)
@@ -442,13 +484,21 @@ class Settler:
             objections[self._st.me] = range(self.settled_index + 1, self._recorder.record.index + 1)
         return objections
 
-    def _settle_by_majority(self, evidence: Evidence) -> None:
+    def _settle_by_majority(self, evidence: Evidence, now_ms: int) -> None:
         first, index = self.settled_index + 1, self._replica.applied.index
+        if self._stalled_polls > PATIENCE_POLLS and not self._disputed_polls:
+            for member in self.awaiting_snapshot():
+                if self._is_recent(member, now_ms):
+                    evidence.equal_votes[member] = index
         if self._replica.level.number >= WITH_SETTLING:
             index = evidence.majority_index(self._st, index)
         if self.has_new_build and first <= min(index, self._logged_index):
             self._report("replay.unchecked", first=first, last=min(index, self._logged_index))
         self._settle(index)
+
+    def _is_recent(self, member: MemberId, now_ms: int) -> bool:
+        peer = self._reports.by_member.get(member)
+        return peer is not None and now_ms - peer.received_ms < VOTE_MS
 
     def _settle(self, index: int) -> None:
         """Record that the entries up to an index are settled, and release their replies."""
@@ -458,7 +508,7 @@ class Settler:
             return
         term = self._st.log.term(index)
         self.settled_index, self._settled_digest = index, digest
-        self._disputed_polls = 0
+        self._disputed_polls = self._stalled_polls = 0
         if term is not None and index >= recorder.record.index:
             if self._is_record_wrong:  # a peer has outweighed it: the last process had diverged
                 self._is_record_wrong = False
@@ -477,7 +527,7 @@ class Settler:
         other_votes = {
             member: index
             for member, index in evidence.other_votes.items()
-            if now_ms - self._reports.by_member[member].received_ms < VOTE_MS
+            if self._is_recent(member, now_ms)
         }
         peers = objections.keys() - {self._st.me}
         is_outvoted = bool(peers) and holds_quorum(peers, self._st.configuration)
