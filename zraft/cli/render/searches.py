@@ -167,17 +167,21 @@ class _Report:
             yield f"{plural(len(unreached), 'place')} could not be reached again:"
             yield from (f"  {self._name(trial)}" for trial in unreached)
             yield "Keys with random letters, or calls that depend on timing, cause that."
+        has_advised = False
         for (trial, failure), *others in self._groups():
             is_confirmed = trial.verdict == "failed"
             claim = "One fault is enough:" if is_confirmed else "That is not confirmed; it met:"
             yield f"{self._exited(failure)}. {claim}"
             finding = printable(failure.finding) or self._name(trial)
             yield f"  {finding} (and {len(others)} like it)" if others else f"  {finding}"
+            if trial.place.holder and failure.finding:  # which names the lock, but not the call
+                yield f"  the place: {self._name(trial)}"
             yield from self._details(failure)
             for other, its in others:
                 yield f"  also {self._name(other)}: --replay {quoted(shortened(its.directory))}"
-        if any(trial.place.holder for trial, _ in search.failed()):
-            yield FENCING
+            if trial.place.holder and not has_advised:
+                has_advised = True
+                yield FENCING
         if alone := search.without_faults:
             yield f"{self._exited(alone)} without any fault, so the search has stopped."
             if search.runs > 1:
@@ -206,15 +210,29 @@ class _Report:
             counts = (f"{self._counts[name]} {WORDS[name]}" for name in WORDS if self._counts[name])
             yield f"zraft run: {faults}, in {runs}: {', '.join(counts)}"
         elif search.ended == "done":
-            made = plural(search.first.calls.total, "call")
-            yield f"zraft run: no chosen fault has a place to strike; the command made {made}"
+            yield from self._why_no_places()
         if search.ended == "budget":
-            yield "zraft run: --exhaustive-runs was reached; raise it, or narrow with --prefix"
+            needed = search.runs + max(1, self._counts["untried"])
+            yield f"zraft run: --exhaustive-runs was reached; this needs at least {needed} runs"
+            yield "Raise it, or narrow the search with --prefix or --nemesis."
         elif search.ended == "interrupted":
             yield "zraft run: the search was interrupted"
         failures = [failure for _, failure in search.failed()]
         shown = next(iter(failures), search.without_faults) or search.first
         yield f"recording: zraft dashboard export run.html --from {quoted(shown.directory)}"
+
+    def _why_no_places(self) -> Iterator[str]:
+        first = self._search.first
+        nothing = "zraft run: no fault was tried"
+        if first.places:
+            yield f"{nothing}: --prefix matches none of the {plural(len(first.places), 'place')}"
+            yield f"The first is {printable(describe(first.places[0], values=self._values))}."
+        elif first.calls.total:
+            yield f"{nothing}: no chosen fault has a place to strike"
+            yield f"The command made {plural(first.calls.total, 'call')}; reads are not struck."
+        else:
+            yield f"{nothing}: the command made no call to this cluster"
+            yield "zraft's clients use $ZRAFT_CLUSTER; etcd's need --etcd and $ETCDCTL_ENDPOINTS."
 
     def _have_all_survived(self) -> bool:
         return self._counts.keys() == {"survived"}

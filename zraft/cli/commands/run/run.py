@@ -90,12 +90,17 @@ Exhaustive = Annotated[
 ExhaustiveRuns = Annotated[
     int | None,
     typer.Option(
-        "--exhaustive-runs", metavar="N", min=1, help="Search in up to N runs (default: 500)."
+        "--exhaustive-runs",
+        metavar="N",
+        min=1,
+        help="Like --exhaustive, but stop after N runs (default: 500).",
     ),
 ]
 Prefix = Annotated[
     str | None,
-    typer.Option("--prefix", metavar="PREFIX", help="With --exhaustive: strike only these keys."),
+    typer.Option(
+        "--prefix", metavar="PREFIX", help="With --exhaustive: strike only keys with this prefix."
+    ),
 ]
 
 EXHAUSTIVE_RUNS = 500
@@ -163,7 +168,15 @@ def run(
     shrink = shrink or shrink_runs is not None
     exhaustive = exhaustive or exhaustive_runs is not None
     if exhaustive:
-        _refuse_beside_search({"--replay": replay, "--repeat": repeat > 1, "--shrink": shrink})
+        _refuse_beside_search(
+            {
+                "--replay": replay,
+                "--seed": seed is not None,
+                "--repeat": repeat > 1,
+                "--shrink-runs": shrink_runs,
+                "--shrink": shrink,
+            }
+        )
     elif prefix is not None:
         raise ControlError(
             "--prefix needs --exhaustive",
@@ -230,6 +243,9 @@ def run(
             tell("the command passed, so there is nothing to shrink; --repeat N tries more often")
     with suppress(OSError):  # the exit code has to arrive, even if the text cannot
         write_summary(run.out, result, program, again, runs=number, shrunk=shrunk)
+        has_missed = plan.is_of_search and plan.only and not result.struck
+        if has_missed and not (shrunk or result.is_interrupted):
+            tell("the recorded place was not reached; if the calls have changed, search again")
     return result.ended.repeat()
 
 
@@ -386,10 +402,11 @@ def _parse_search_kinds(nemesis: str) -> list[str]:
     words = [word.strip().lower() for word in nemesis.split(",")]
     named = parse_nemeses(",".join(word for word in words if word != "client"), has_program=True)
     if others := [kind for kind in named if kind not in KINDS]:
+        refused = "all" if "all" in words else others[0]
         raise ControlError(
-            f'--exhaustive cannot try "{others[0]}"',
+            f'--exhaustive cannot try "{refused}"',
             why=f"its faults are {', '.join(KINDS)}",
-            try_=f"let a seed choose instead: zraft run --nemesis {others[0]} -- COMMAND",
+            try_=f"let a seed choose instead: zraft run --nemesis {refused} -- COMMAND",
         )
     return [*KINDS] if "client" in words or not named else named
 

@@ -86,6 +86,9 @@ class Searching:
         except ZraftError as error:  # the results so far have cost many runs
             self._out.warning(f"the search cannot go on: {printable(error.what)}")
             search.interrupt(ExitStatus(error.exit_code))
+        # No run has passed since these failures, so state from an earlier run may explain them.
+        for trial in self._unchecked:
+            trial.verdict = "unconfirmed"
         self._out.clear_progress()
         return search
 
@@ -107,10 +110,10 @@ class Searching:
         faults = [trial.place.strike]
         for _ in range(ATTEMPTS):
             result, failure = self._run_with(faults)
-            trial.verdict = "survived" if result.struck else "unreached"
             if result.struck:
                 break
         if failure is None:
+            trial.verdict = "survived" if result.struck else "unreached"
             return
         trial.verdict = "unconfirmed"
         trial.failure = failure
@@ -142,8 +145,6 @@ class Searching:
             return result, None
         failure = Failure.of(result, last_output)
         if not result.struck:
-            for trial in self._unchecked:
-                trial.verdict = "unconfirmed"
             search.fail_without_faults(failure)
             raise _Stop
         return result, failure

@@ -42,6 +42,8 @@ def program(tmp_path, monkeypatch):
     program = SimpleNamespace(
         runs=[], plans=[], code=lambda _place: 0, reaches=lambda _place: True, stop_at=0
     )
+    program.places = PLACES
+    program.calls = len(NUMBERS)
 
     def run_once(_run, _program, plan, _settings, out, *, values, unattended, **_):
         place = plan.only[0].nth if plan.only else 0
@@ -50,14 +52,15 @@ def program(tmp_path, monkeypatch):
         struck = plan.only if program.reaches(place) else []
         ended = ExitStatus(program.code(place if struck else 0))
         plan.save(directory := make_directory(out, "run", len(program.runs)))
-        calls = select_calls([lost_reply(strike.nth) for strike in struck], len(NUMBERS))
+        calls = select_calls([lost_reply(strike.nth) for strike in struck], program.calls)
         if not values:
             calls.drop_values()
         if unattended:
             unattended.output.write(b"noise\n" * 999 + b"\x1b[2Jline/%d is wrong\xff\n" % place)
         is_stopped = len(program.runs) == program.stop_at
         counts = dict.fromkeys(plan.kinds, 0)
-        return Result(ended, is_stopped, 1, counts, directory, calls, struck, (), True, PLACES)
+        places = program.places
+        return Result(ended, is_stopped, 1, counts, directory, calls, struck, (), True, places)
 
     monkeypatch.setattr(run, "_run_once", run_once)
     monkeypatch.setattr(ExitStatus, "repeat", lambda status: status.code)  # it may send SIGINT
@@ -163,10 +166,59 @@ def test_an_early_end_reports_what_is_known(program, capsys, how, code, has_fail
     assert ("--exhaustive-runs was reached" if flags else "was interrupted") in text
 
 
+@pytest.mark.parametrize(("flags", "stop_at"), [(["--exhaustive-runs", "3"], 0), ([], 4)])
+def test_an_early_end_confirms_no_failure_that_old_state_may_explain(
+    program, capsys, flags, stop_at
+):
+    program.code = lambda _place: 3 * (len(program.runs) > 1)
+    program.stop_at = stop_at
+    assert search(capsys, 3, *flags)[1] == ["unconfirmed", *["untried"] * 7]
+
+
+def test_a_place_that_was_missed_only_once_is_not_called_unreached(program, capsys):
+    program.reaches = lambda _place: False
+    assert search(capsys, 0, "--exhaustive-runs", "2") == ("budget", ["untried"] * 8)
+
+
+def test_a_budget_that_is_too_small_names_a_larger_one(program, capsys):
+    assert "needs at least 9 runs" in told(capsys, 0, "--exhaustive-runs", "3")
+    program.code = lambda place: int(place == 8)
+    assert "needs at least 11 runs" in told(capsys, 1, "--exhaustive-runs", "10")
+
+
+def test_a_lost_lease_names_its_write_and_has_its_advice_beside_it(program, capsys):
+    strike = Strike("expire", 1, "writes", 1, 7, 1)
+    program.places = [Place(strike, "put", [b"balance"], holder=b"wallet"), PLACES[1]]
+    program.code = lambda place: int(place > 0)
+    lease, reply = told(capsys, 1).split("One fault is enough:")[1:]
+    assert 'the place: expire at put on "balance", under "wallet"' in lease
+    assert "must be fenced" in lease
+    assert "must be fenced" not in reply
+
+
+@pytest.mark.parametrize(
+    ("calls", "reason"), [(0, "made no call to this cluster"), (3, "made 3 calls; reads are not")]
+)
+def test_a_search_without_places_says_why(program, capsys, calls, reason):
+    program.places = []
+    program.calls = calls
+    assert reason in told(capsys, 0)
+
+
+def test_a_replay_says_that_its_place_is_gone(program, capsys):
+    program.code = lambda place: int(place == 2)
+    replay = shlex.split(told(capsys, 1).partition("again: zraft")[2].splitlines()[0])
+    assert main(replay) == 1
+    assert "search again" not in capsys.readouterr().err
+    program.reaches = lambda _place: False
+    assert main(replay) == 0
+    assert "search again" in capsys.readouterr().err
+
+
 def test_a_prefix_narrows_the_places(program, capsys):
     assert "all 1 single fault survived" in told(capsys, 0, "--prefix", "line/7")
     assert program.runs == [0, 7]
-    assert "no chosen fault has a place" in told(capsys, 0, "--prefix", "other")
+    assert "--prefix matches none of the 8 places" in told(capsys, 0, "--prefix", "other")
 
 
 @pytest.mark.parametrize(
@@ -189,6 +241,9 @@ def test_no_values_keeps_keys_out_of_the_summary(program, capsys, mode):
     [
         ("--exhaustive --nemesis kill", 'cannot try "kill"'),
         ("--exhaustive --nemesis client,outage", 'cannot try "outage"'),
+        ("--exhaustive --nemesis all", 'cannot try "all"'),
+        ("--exhaustive --seed 0", "--seed contradicts"),
+        ("--exhaustive --shrink-runs 3", "--shrink-runs contradicts"),
         ("--exhaustive --shrink", "--shrink contradicts"),
         ("--exhaustive --repeat 2", "--repeat contradicts"),
         ("--exhaustive --replay runs", "--replay contradicts"),
