@@ -22,7 +22,8 @@ PAGES = sorted(
 )
 ENDS = {"|", "&&", "||", ";", ">", ">>", "<", "&", "#", "·", "→"}
 IN_LINE = re.compile(r"`(zraft [^`]+)`")
-PROMPT = re.compile(r"^(\s+|)(\w?\$ )?((?:ZRAFT_\w+=\S+ )*)(?:scripts/)?zraft (?=\S)")
+# A line that begins with "zraft run: " is output of that command.
+PROMPT = re.compile(r"^(\s+|)(\w?\$ )?((?:ZRAFT_\w+=\S+ )*)(?:scripts/)?zraft (?!run: )(?=\S)")
 
 
 class Quote(NamedTuple):
