@@ -23,7 +23,7 @@ class Source(NamedTuple):
 
     fee: str = FEES[0]
     revision: int = 0  # counts the edits that the build notices
-    is_versioned: bool = False  # `charge` has a second version, which writes capitals
+    is_versioned: bool = False  # `charge` has a second version, which writes capitals and migrates
 
     @property
     def build(self) -> Build:
@@ -34,7 +34,7 @@ class Source(NamedTuple):
 @cache
 def till(fee: str, *, is_versioned: bool, is_durable: bool) -> type[Replicated]:
     """Return the class that charges this fee."""
-    base = _in_database() if is_durable else _in_memory()
+    base = _in_database(has_migration=is_versioned) if is_durable else _in_memory()
 
     def charge(self: Replicated) -> str:
         if fee == BROKEN_DISK:
@@ -65,9 +65,13 @@ def _in_memory() -> type[Replicated]:
     return Till
 
 
-def _in_database() -> type[Replicated]:
+def _in_database(*, has_migration: bool) -> type[Replicated]:
+    migrations = {1: "CREATE TABLE charges (id INTEGER PRIMARY KEY, fee TEXT NOT NULL)"}
+    if has_migration:
+        migrations[2] = "CREATE INDEX by_fee ON charges (fee)"
+
     class Till(Database):
-        schema = {1: "CREATE TABLE charges (id INTEGER PRIMARY KEY, fee TEXT NOT NULL)"}  # noqa: RUF012
+        schema = migrations
 
         def add(self, fee: str) -> str:
             self.db.execute("INSERT INTO charges (fee) VALUES (?)", (fee,))

@@ -31,11 +31,12 @@ if TYPE_CHECKING:
     from zraft.testing.sim.world import World
 
 POLL_US = 20_000
-GAP_US = 400_000  # mean time between two edits
-NEGLECT_US = 600_000  # mean time until the user attends to an edit again
-HARMLESS_SHARE = 0.4
+GAP_US = 200_000  # mean time between two edits
+NEGLECT_US = 400_000  # mean time until the user attends to an edit again
+HARMLESS_SHARE = 0.3
 UNSEEN_SHARE = 0.2  # of the harmful edits
 ABSENCE_SHARE = 0.3
+POWER_SHARE = 0.15  # of the crashes
 KILLED_DEPLOY_SHARE = 0.1  # of the restarts of a deploy
 
 Script = Iterator[None]
@@ -76,6 +77,7 @@ class Edits:
 
     def _poll(self, _: None) -> None:
         self._checks.note_reach(self._world.network.all_links())
+        self._run_one_spare()
         if self._script is not None:
             for node in self._nodes.values():
                 if not self._world.restarts and node.server is None:
@@ -83,6 +85,18 @@ class Edits:
             if next(self._script, StopIteration) is StopIteration:
                 self._script = None
         self._scene.scheduler.after(POLL_US, self._poll)
+
+    def _run_one_spare(self) -> None:
+        """Start the other spares only when they are added: waiting for that takes many messages."""
+        members = self._world.members.newest.everybody
+        spares = [member for member in self._world.wipes.living() if member not in members]
+        for node in self._nodes.values():
+            if node.member_id in spares[1:] and not node.shadow.terms:
+                node.is_kept_down = True
+                node.crash(power=False, how="spare")
+            elif node.is_kept_down and node is not self._absent:
+                node.is_kept_down = False
+                self._start(node)
 
     def _edit_at_random(self) -> Script:
         self._world.operators.only_replaces = "members" not in self._scene.plan.features
@@ -126,7 +140,8 @@ class Edits:
         draws, before = self._draws, self.installed
         self._world.operators.only_replaces = True
         if draws.chance(ABSENCE_SHARE):
-            yield from self.keep_down(draws.pick(self._members()))
+            members = self._leader_last()
+            yield from self.keep_down(draws.pick((members[-1], draws.pick(members))))
         is_seen = not draws.chance(UNSEEN_SHARE)
         self._scene.reach("harmful_edit" if is_seen else "unseen_edit")
         code = self.edited(fee=fee, is_seen=is_seen)
@@ -177,11 +192,12 @@ class Edits:
         running = [node for node in self._members() if node.server is not None]
         if running and self._draws.chance(0.5):
             running = [self._draws.pick(running)]
+        power = self._draws.chance(POWER_SHARE)
         for node in running:
             if self._is_idle(node):
-                node.crash(power=False)
+                node.crash(power=power)
             else:
-                node.crash_trigger.arm(1, power=False)
+                node.crash_trigger.arm(1, power=power)
         yield from self._neglect()
 
     def _neglect(self) -> Script:
