@@ -310,6 +310,92 @@ def test_replays_do_not_outvote_the_last_node_that_ran_the_command(nodes):
     assert all(server.settled_index <= nodes.record(1).index for server in nodes.live[1:])
 
 
+def test_replays_wait_for_a_member_that_answers_late(nodes):
+    nodes.cut.add(1)
+    nodes.erase(2, 3)
+    nodes.install(HIGHER_FEE)
+    nodes.start(2, 3)
+    nodes.run_for(800)
+    assert nodes.servers[2].applied_index > nodes.record(1).index
+    nodes.cut.clear()
+    nodes.run_for(2000)
+    assert nodes.exits.keys() == {2, 3}
+
+
+def test_replays_settle_nothing_on_their_way_to_a_claim(nodes):
+    first_payment = nodes.record(1).index
+    for _ in range(10):
+        nodes.call("pay", 1)
+    forget_digests(nodes.servers[1])
+    nodes.erase(2, 3)
+    nodes.install(HIGHER_FEE)
+    nodes.start(2, 3)
+    nodes.slow |= {2, 3}
+    nodes.slow_us = 1_000_000  # one entry in each slice
+    nodes.run_for(3000)
+    assert nodes.exits.keys() == {2, 3}
+    assert max(nodes.record(node).index for node in (2, 3)) < first_payment
+
+
+def test_the_vote_of_a_process_that_has_ended_does_not_count(nodes):
+    nodes.install(COMMENT)
+    nodes.kill_and_start(2, 3)
+    nodes.lead(2)
+    nodes.down.add(1)
+    follower = nodes.servers[3]
+    nodes.slow.add(3)
+    follower._applier.apply_until = lambda ends_ns: None
+    nodes.send("pay", 1)
+    nodes.run_for(100)
+    nodes.down.add(2)
+    follower.peers.incarnation = lambda peer: 99 if peer == 2 else 1
+    del follower._applier.apply_until
+    nodes.run_for(100)
+    assert follower.settled_index < follower.replica.last_call_index
+
+
+def test_a_node_checks_as_soon_as_it_hears_of_a_new_process(nodes):
+    follower = nodes.servers[3]
+    nodes.loses_reports = True
+    follower.peers.incarnation = lambda peer: 99 if peer == 2 else 1
+    assert nodes.call("pay", 1) == 13
+    assert follower.settled_index < follower.replica.last_call_index
+
+
+def test_a_node_whose_settled_state_differs_from_a_majority_has_diverged(nodes):
+    nodes.install(COMMENT)
+    nodes.kill_and_start(3)
+    nodes.servers[3].replica._running ^= 1
+    nodes.request(1, encode_put(b"key", b"value"))
+    nodes.run_for(100)
+    assert {node: type(error) for node, error in nodes.exits.items()} == {3: DivergedError}
+    assert nodes.record(3) == NO_RECORD
+
+
+@every_form
+def test_a_snapshot_replaces_unsettled_state_and_the_replies_from_it(nodes):
+    nodes.stop(3)
+    assert nodes.call("pay", 1) == 13
+    nodes.install(HIGHER_FEE)
+    nodes.loses_reports = True
+    nodes.start(3)
+    nodes.run_for(300)
+    request = nodes.read_stale(3)
+    assert len(nodes.servers[3].settler.replies) == 1
+    nodes.cut.add(3)
+    nodes.call("idle")
+    nodes.first._cutter.cut_through(nodes.first.applied_index)
+    nodes.run_for(1000)
+    nodes.cut.clear()
+    nodes.run_for(1000)
+    assert nodes.servers[3].snapshots.received_chunks
+    nodes.loses_reports = False
+    nodes.call("idle")
+    nodes.run_for(1000)
+    assert nodes.totals() == {1: 13, 2: 13, 3: 13}
+    assert not nodes.results_of(request)
+
+
 def test_a_failure_of_one_host_is_not_its_result(nodes):
     nodes.hides_edits = True
     nodes.stop(3)
