@@ -75,6 +75,16 @@ def deploy(host):
     return host.json("cluster deploy", timeout_s=WAIT_S)
 
 
+def replay_alone(host, node):
+    """Start a node that must stop for its old entries. A leader's snapshot could come first."""
+    host.firewall("drop")
+    path = host.cluster_directory() / node / "exit.json"
+    with host.running(f"{PROGRAM} cluster up"):
+        wait_until(f"{node} has stopped", lambda: path.exists() or None, timeout_ms=WAIT_S * 1000)
+    assert json.loads(path.read_text())["reason"] == "changed_result"
+    host.firewall("open")
+
+
 def test_classes_go_through_deploys_and_their_accidents_under_writes(tmp_path):
     with hosts(5, ENVIRON) as made:
         a, b, c, _, e = made
@@ -111,7 +121,7 @@ def test_classes_go_through_deploys_and_their_accidents_under_writes(tmp_path):
             assert deploy(b)["absent"] == ["n5"]
             calls.check(7, NODES[:-1])
             e.power_on()
-            e.zraft("cluster up", exits=78)  # its log has charges of the old fee
+            replay_alone(e, "n5")
             assert deploy(b)["repaired"] == ["n5"]
             calls.check(7)
 
