@@ -242,7 +242,9 @@ SEARCHED = {
         "isolate", "kill", window_bytes=0, segment_bytes=4096
     ),
     "work-stranded-by-a-skipped-pass": named("plain", nodes=3, apply_batch_entries=1),
-    "quick-turn-keeps-old-deadline": busy_with("idle", world="store"),
+    "quick-turn-keeps-old-deadline": busy_with(
+        "transfer", "step-down", "kill", world="thrift", burst_commits=0, think_us=10 * MS
+    ),
 }
 """For each bug, a world in which most seeds find it."""
 
