@@ -119,6 +119,8 @@ def _describe(error: Exception) -> str:
     text = traceback.format_exception_only(error)[-1].strip()
     if isinstance(error, ZraftError):  # its own advice would read like that for the import
         text = f"{type(error).__name__}: {error.what}"
+    if isinstance(error, SyntaxError) and error.filename and error.filename.endswith(".py"):
+        return f"{text} ({error.filename}, line {error.lineno})"  # That file has no frame.
     frames = traceback.extract_tb(error.__traceback__)
     own = [frame for frame in frames if "importlib" not in frame.filename]
     own = [frame for frame in own if not Path(frame.filename).is_relative_to(_PACKAGE)]

@@ -112,6 +112,12 @@ def test_an_import_that_fails_inside_zraft_names_the_line_of_the_caller(tmp_path
     assert "\n" not in why
 
 
+def test_a_syntax_error_is_placed_in_its_own_file_and_not_at_the_import(tmp_path) -> None:
+    (tmp_path / "typo_app.py").write_text("import typo_helper\n")
+    (tmp_path / "typo_helper.py").write_text("FEE = 1\n\ndef fee(:\n")
+    assert refused("typo_app:X", str(tmp_path)).why.endswith("typo_helper.py, line 3)")
+
+
 def test_a_failed_import_names_the_exception_and_the_line(place: str) -> None:
     """The user's line, not the import machinery's."""
     error = refused("shop_for_tests.broken:X", place)
