@@ -21,6 +21,8 @@ from zraft.protocol.client import Natural
 from zraft.protocol.entries import pack, read
 
 FORMAT = 1
+HELD = "the commands are held while a class is deployed"
+"""The reason in the refusal of a held command, by which a client knows it."""
 
 
 class Hold(NamedTuple):

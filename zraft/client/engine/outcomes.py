@@ -26,6 +26,7 @@ from zraft.errors import (
 )
 from zraft.inputs.text import printable
 from zraft.machine.apply import DEFECT, NO_CHANGES, UNDONE
+from zraft.machine.holds import HELD
 from zraft.machine.kv.commands import CALL
 from zraft.machine.kv.refusals import (
     COMPACTED,
@@ -128,6 +129,12 @@ def _refused(case: RequestContext, node: str, reply: Reply) -> ZraftError:
             return InvalidCommand(what, why=why, try_="correct it and send it again", **rest)
         case _ if case.unsure:
             return _unknown(case, "sent, maybe more than once, without a definite answer", why)
+        case Code.BUSY if _text(reply) == HELD:
+            tries = (
+                "send it again after the deploy, or give the client a longer timeout",
+                f"{_STATUS}    # shows a deploy that has not finished",
+            )
+            return Busy(what, why=why, try_=tries, **rest)
         case Code.BUSY:
             tries = ("send it again after a while", "keep fewer requests outstanding")
             return Busy(what, why=why, try_=tries, **rest)

@@ -34,9 +34,8 @@ from zraft.protocol.entries import pack
 
 MAX_HOLD_MS = 600_000
 
-HELD = b"the commands are held while a class is deployed"
 RETRY_MS = 50
-"""The reason and the delay in the refusal of a held command."""
+"""The delay in the refusal of a held command."""
 
 _NOT_A_COMMAND = int(Flag.BARRIER | Flag.SESSION | Flag.USERS)
 

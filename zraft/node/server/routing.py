@@ -25,13 +25,14 @@ from zraft.core.state import FAR_MS
 from zraft.errors import DecodeError
 from zraft.events.spec import EventReporter
 from zraft.machine.base import CommandError
+from zraft.machine.holds import HELD
 from zraft.machine.levels import WITH_BULK
 from zraft.machine.replica import Replica
 from zraft.machine.rights.refusals import DENIED
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
 from zraft.node.server.audit import Audit
 from zraft.node.server.forwards import Forwards, with_own_ids
-from zraft.node.server.holds import HELD, RETRY_MS, Holder
+from zraft.node.server.holds import RETRY_MS, Holder
 from zraft.node.server.lessor import RenewalBatcher
 from zraft.node.server.levels import LevelUpgrader
 from zraft.node.server.outcomes import Outcomes
@@ -471,7 +472,7 @@ class RequestRouter:
         """Refuse a held command, unless its first copy was applied while this one was parked."""
         self.outcomes.finish(ticket)
         if not self._answer_locally(ticket, now_ms):
-            self.outcomes.answer(ticket, Code.BUSY, HELD, delay_ms=RETRY_MS)
+            self.outcomes.answer(ticket, Code.BUSY, HELD.encode(), delay_ms=RETRY_MS)
 
     def propose_batch(self, now_ms: int) -> None:
         """Propose the batch of lease renewals that is due, if any, as one entry."""

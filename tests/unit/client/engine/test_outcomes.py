@@ -18,6 +18,7 @@ from zraft.errors import (
     Unsupported,
     ZraftError,
 )
+from zraft.machine.holds import HELD
 from zraft.protocol.client import Code, Consistency, Reply
 from zraft.protocol.request_ids import format_request_id
 
@@ -146,6 +147,20 @@ def test_a_write_that_was_only_refused_is_not_applied(
     assert not found.maybe_applied
     assert found.request_id is not None
     assert "says: text" in found.why
+
+
+def test_a_held_command_is_not_blamed_on_the_load() -> None:
+    shell = Shell()
+    shell.submit(timeout_ms=800)
+    while shell.core.outstanding:
+        for key, request in shell.turn():
+            reply = Reply(request.request_id, Code.BUSY, key, 1, 7, 0, HELD.encode())
+            shell.core.on_replies(key, CLUSTER, [reply], shell.now_ms)
+        if shell.core.outstanding:
+            shell.now_ms = shell.wake_ms()
+    found = shell.result()
+    assert type(found) is Busy
+    assert all("deploy" in step for step in found.try_)
 
 
 def test_a_refused_write_is_not_sent_again_when_little_time_is_left() -> None:
