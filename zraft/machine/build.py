@@ -19,6 +19,7 @@ from types import ModuleType
 from typing import NamedTuple
 
 MAX_NAMED = 6  # differences in one message
+_MODULE = "module "
 
 # One process has imported these before a user's class, and another only because of that class.
 _OWN_PACKAGES = frozenset(
@@ -38,6 +39,23 @@ class Build(NamedTuple):
     def fingerprint(self) -> int:
         """A number above 0 that is equal for equal builds, on whichever host."""
         return int(_hash(f"{name}={part}" for name, part in sorted(self.parts.items())), 16) + 1
+
+    @property
+    def modules(self) -> list[str]:
+        """The names of the user's modules, and of the packages that those import."""
+        return [name.removeprefix(_MODULE) for name in self.parts if name.startswith(_MODULE)]
+
+    def differing_files(self, directory: Path) -> list[Path]:
+        """Return the files below a directory that are other versions of this build's modules."""
+        differing = []
+        for module in self.modules:
+            file = directory / f"{module.replace('.', '/')}.py"
+            if os.access(file, os.R_OK) and file.is_file():
+                own = _source_hash(file)
+                # A module outside the packages of the classes is hashed as a library of one file.
+                if self.parts[_MODULE + module].rpartition("#")[2] not in {own, _hash([own])}:
+                    differing.append(file)
+        return differing
 
     def changes_since(self, earlier: Build) -> str:
         """Return the differences from another build as a phrase; empty if there are none."""
@@ -75,11 +93,11 @@ def imported_build(class_modules: Collection[str], earlier_modules: Collection[s
         if _is_given(package) or (file := _file_of(module)) is None:
             continue
         if package in users_packages:
-            parts[f"module {name}"] = f"#{_source_hash(file)}"
+            parts[_MODULE + name] = f"#{_source_hash(file)}"
         elif name not in earlier_modules:
             libraries.setdefault(package, []).append(_source_hash(file))
     for package, hashes in libraries.items():
-        parts[f"module {package}"] = f"{_version_of(package)}#{_hash(hashes)}"
+        parts[_MODULE + package] = f"{_version_of(package)}#{_hash(hashes)}"
     parts["Python"] = "{}.{}".format(*sys.version_info)
     if "sqlite3" in sys.modules:
         parts["SQLite"] = _sqlite_build()

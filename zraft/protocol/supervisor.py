@@ -237,7 +237,10 @@ class Retire(msgspec.Struct, tag="retire", frozen=True):
 
 
 class CheckClasses(msgspec.Struct, tag="check-classes", frozen=True, kw_only=True):
-    """Load the installed classes in a new process, as the next node would. Changes nothing."""
+    """Load the installed classes in a new process, as the next node would.
+
+    This changes nothing, except that it deletes their outdated bytecode.
+    """
 
     against: str = ""  # a node: the classes must fit those that its log has recorded
     held: bool = False  # they start from a held snapshot, so their commands may differ

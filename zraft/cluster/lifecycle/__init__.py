@@ -7,6 +7,7 @@ preflight     trying the installed classes on every host
 class_check   the process that tries them on one host
 installed     what that process checks
 kept_lines    the lines that a class must keep in a rollback
+bytecode      deleting caches that hide an edit from Python
 environments  moving a host's nodes into another Python environment
 readiness     waiting for started nodes to apply their logs
 catchup       waiting until started nodes have caught up with the leader

@@ -6,12 +6,13 @@ This imports the user's code, so it runs only in the child process of `class_che
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import cast
 
 from zraft.cluster.access.view import ClusterView
+from zraft.cluster.lifecycle.bytecode import drop_stale_bytecode
 from zraft.cluster.lifecycle.kept_lines import lines_to_keep
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.errors import LevelError
@@ -34,6 +35,7 @@ def check_installed(directory: Path, request: CheckClasses) -> ClassesReply:
     """
     cluster = read_cluster(directory)
     machine, kinds, build = load_with_build(recorded_config(cluster).machine)
+    drop_stale_bytecode(build.modules)
     classes = {
         kind.__name__: cast(ObjectMachine, make_machine(kind, kind.__name__)) for kind in kinds
     }
@@ -43,10 +45,32 @@ def check_installed(directory: Path, request: CheckClasses) -> ClassesReply:
         with closing(ClusterView(directory, cluster, os.environ)) as view:
             reply = view.ask(request.against, GetClasses())
         assert isinstance(reply, LoggedClasses), f"not an answer about classes: {reply}"
-        for logged in reply.classes:
-            version = ClassVersion(logged.version, logged.commands, logged.schema, logged.name)
-            check_fit(classes, version, held=request.held)
+        versions = [
+            ClassVersion(logged.version, logged.commands, logged.schema, logged.name)
+            for logged in reply.classes
+        ]
+        check_all_fit(classes, versions, held=request.held)
     return ClassesReply(build={**build.parts}, shape=fingerprint_of(classes))
+
+
+def check_all_fit(
+    classes: Mapping[str, ObjectMachine], logged: Iterable[ClassVersion], *, held: bool
+) -> None:
+    """Raise one LevelError for all classes that do not fit, so that one edit can mend them."""
+    errors = []
+    for version in logged:
+        try:
+            check_fit(classes, version, held=held)
+        except LevelError as error:
+            errors.append(error)
+    if len(errors) == 1:
+        raise errors[0]
+    if errors:
+        raise LevelError(
+            f"{len(errors)} classes do not fit the cluster",
+            why="\n".join(f"{error.what}: {error.why}" for error in errors),
+            try_=tuple(dict.fromkeys(step for error in errors for step in error.try_)),
+        )
 
 
 def check_fit(classes: Mapping[str, ObjectMachine], logged: ClassVersion, *, held: bool) -> None:

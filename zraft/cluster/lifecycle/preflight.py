@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
 
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
@@ -76,7 +77,21 @@ def check_deploy(
             raise _refusal(cluster, host, reply)
         assert isinstance(reply, ClassesReply), f"not an answer about classes: {reply}"
         installed[_host_name(host)] = reply
-    return compare_hosts(installed) if compares else []
+    if not compares:
+        return []
+    build = Build(next(iter(installed.values())).build)
+    return [*compare_hosts(installed), *compare_working_copy(build)]
+
+
+def compare_working_copy(installed: Build) -> list[str]:
+    """Return a warning if the working directory has edits that a deploy would leave out."""
+    files = [*installed.differing_files(Path()), *installed.differing_files(Path("src"))]
+    if not files:
+        return []
+    more = f" and {len(files) - 1} more" if len(files) > 1 else ""
+    what = f"this deploy leaves out ./{files[0]}{more}: the nodes load another copy, which differs"
+    advice = "Install this copy, or name the class here with `zraft cluster up`; then deploy again"
+    return [f"{what}. {advice}"]
 
 
 def compare_hosts(installed: Mapping[str, ClassesReply]) -> list[str]:

@@ -1,12 +1,20 @@
 """What a deploy compares before it holds anything, and what it tells the user."""
 
+import importlib
+import os
+import py_compile
+import sys
+from pathlib import Path
+
 import pytest
 
 import zraft
 from tests.unit.cluster.lifecycle.scripted import Scripted
-from zraft.cluster.lifecycle.installed import check_fit
-from zraft.cluster.lifecycle.preflight import check_restart, compare_hosts
+from zraft.cluster.lifecycle.bytecode import drop_stale_bytecode
+from zraft.cluster.lifecycle.installed import check_all_fit, check_fit
+from zraft.cluster.lifecycle.preflight import check_restart, compare_hosts, compare_working_copy
 from zraft.errors import ConfigError, ControlError, LevelError
+from zraft.machine.build import imported_build
 from zraft.machine.levels import NEWEST
 from zraft.machine.load import make_machine
 from zraft.protocol.supervisor import ClassesReply
@@ -120,3 +128,78 @@ def test_a_changed_field_is_refused_and_a_changed_command_needs_the_hold():
     changed = machine_of(["count: int = 0", SELL[0], "def sell(self, many: int) -> None: ..."])
     assert refusal(deployed, changed) is None
     assert refusal(deployed, changed, held=False).try_ == ("zraft cluster deploy",)
+
+
+def test_a_rollback_is_told_the_lines_of_all_classes_at_once():
+    logged = [
+        machine_of([field, *SELL]).describe_installed(1, NEWEST.number)._replace(name=name)
+        for name, field in {"Shop": "sold: int = 0", "Till": "cash: int = 5"}.items()
+    ]
+    with pytest.raises(LevelError, match=r"(?s)sold: int = 0.*cash: int = 5"):
+        check_all_fit({"Shop": machine_of(SELL), "Till": machine_of(SELL)}, logged, held=True)
+
+
+SOURCES = {
+    "toll_app/__init__.py": "",
+    "toll_app/service.py": "import toll_rates\nFEE = 1\n",
+    "toll_rates.py": "RATE = 1\n",
+}
+
+
+def write_sources(directory):
+    (directory / "toll_app").mkdir(parents=True)
+    for name, text in SOURCES.items():
+        (directory / name).write_text(text)
+
+
+def forget_sources():
+    for name in ("toll_app", "toll_app.service", "toll_rates"):
+        sys.modules.pop(name, None)
+
+
+def import_sources():
+    """Import them anew, and return their build."""
+    forget_sources()
+    earlier = set(sys.modules)
+    importlib.import_module("toll_app.service")
+    return imported_build(["toll_app.service"], earlier)
+
+
+@pytest.fixture
+def installed(tmp_path, monkeypatch):
+    write_sources(tmp_path / "installed")
+    monkeypatch.syspath_prepend(tmp_path / "installed")
+    yield tmp_path / "installed"
+    forget_sources()
+
+
+@pytest.mark.parametrize("layout", ["", "src/"])
+@pytest.mark.parametrize("edited", ["toll_app/service.py", "toll_rates.py"])
+def test_an_edit_of_a_copy_that_no_node_loads_gets_a_warning(
+    installed, tmp_path, monkeypatch, layout, edited
+):
+    build = import_sources()
+    monkeypatch.chdir(tmp_path)
+    assert compare_working_copy(build) == []
+    write_sources(tmp_path / layout)
+    assert compare_working_copy(build) == []
+    (tmp_path / layout / edited).write_text("FEE = 5\n")
+    (warning,) = compare_working_copy(build)
+    assert f"leaves out ./{layout}{edited}:" in warning
+
+
+def test_an_edit_that_keeps_the_size_and_the_time_of_a_file_reaches_the_nodes(installed):
+    by_time = py_compile.PycInvalidationMode.TIMESTAMP
+    caches = {
+        name: py_compile.compile(installed / name, invalidation_mode=by_time) for name in SOURCES
+    }
+    file = installed / "toll_rates.py"
+    before = file.stat()
+    file.write_text("RATE = 5\n")
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+    build = import_sources()
+    assert sys.modules["toll_rates"].RATE == 1
+    drop_stale_bytecode(build.modules)
+    assert [name for name, cache in caches.items() if not Path(cache).exists()] == [file.name]
+    import_sources()
+    assert sys.modules["toll_rates"].RATE == 5

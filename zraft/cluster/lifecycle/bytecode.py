@@ -1,0 +1,34 @@
+"""Finds cached bytecode that Python takes for current although its source file has changed.
+
+Python trusts a cache if the source has the same size, and the same time in whole seconds. Both hold
+if a script replaces a digit within one second, or if an archive gives all files one time. A node
+would then run the old code, while its build describes the new source.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Iterable
+from contextlib import suppress
+from importlib.machinery import SourceFileLoader
+from pathlib import Path
+
+
+def drop_stale_bytecode(module_names: Iterable[str]) -> None:
+    """Delete the outdated caches of these imported modules, where this process may."""
+    for name in module_names:
+        spec = getattr(sys.modules.get(name), "__spec__", None)
+        if spec is not None and spec.cached and isinstance(spec.loader, SourceFileLoader):
+            with suppress(OSError):
+                if _is_stale(spec.loader):
+                    Path(spec.cached).unlink()
+
+
+def _is_stale(loader: SourceFileLoader) -> bool:
+    with warnings.catch_warnings(action="ignore"):
+        try:
+            current = loader.source_to_code(loader.get_data(loader.path), loader.path)
+        except SyntaxError:
+            return True
+        return loader.get_code(loader.name) != current
