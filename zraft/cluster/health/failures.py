@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.quorum import Statuses, assess_quorum
-from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, LevelError
+from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, DivergedError, LevelError
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
 
@@ -28,9 +28,28 @@ def has_stopped_for_its_code(row: NodeRow) -> bool:
     return row.state == "fatal" and row.last_exit is not None and row.last_exit.code == EXIT_CONFIG
 
 
+def has_diverged(row: NodeRow) -> bool:
+    """Return whether a node is down because its state differs from that of the others."""
+    last = row.last_exit
+    return row.state == "fatal" and last is not None and last.reason == DivergedError.code
+
+
 def cannot_replay(last: LastExit | None) -> bool:
     """Return whether a node has exited because its code does not fit the entries of its log."""
     return last is not None and last.reason in {ChangedResultError.code, LevelError.code}
+
+
+def has_changed_results(last: LastExit | None) -> bool:
+    """Return whether a node has exited because its code computes other results than before."""
+    return last is not None and last.reason == ChangedResultError.code
+
+
+def edit_advice(cluster: str, *, has_leader: bool) -> str:
+    """Return how to keep an edit for which nodes have stopped. A deploy needs a leader."""
+    deploy = f"zraft cluster deploy -C {cluster}"
+    if has_leader:
+        return deploy
+    return f"undo the edit, run `zraft cluster up -C {cluster}`, edit again, then: {deploy}"
 
 
 def why_not_serving(row: NodeRow) -> str:
@@ -53,13 +72,17 @@ def why_not_serving(row: NodeRow) -> str:
 def revival_advice(
     cluster: str, down: Iterable[str], rows: Mapping[str, NodeRow]
 ) -> tuple[str, ...]:
-    """Return what may restore a quorum. A start does not help a node whose data is unusable."""
+    """Return what may restore a quorum. A start does not help against lost data or an edit."""
     exits = {name: rows[name].last_exit if name in rows else None for name in sorted(down)}
-    startable = [name for name, last in exits.items() if last is None or last.code != EXIT_DATA]
+    edited = {name for name, last in exits.items() if has_changed_results(last)}
+    lost = {name for name, last in exits.items() if last is not None and last.code == EXIT_DATA}
+    startable = [name for name in exits if name not in edited | lost]
     advice = [f"zraft node start {','.join(startable)} -C {cluster}"] if startable else []
     if any(last is not None and last.out_of_memory for last in exits.values()):
         advice.insert(0, more_memory_advice(cluster))
-    if len(startable) < len(exits):
+    if edited:
+        advice.append(edit_advice(cluster, has_leader=False))
+    if lost:
         advice.append(_WHAT_IS_LEFT)
     return tuple(advice)
 

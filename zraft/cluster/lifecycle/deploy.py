@@ -9,7 +9,8 @@ The only state of a deploy is the hold, which is in the log. A deploy that was k
 finished by another, from any host.
 
 A node that has stopped for an edit cannot take part: its log has commands that only the old code
-can run. It is replaced by a new member, which begins with the leader's held snapshot.
+can run. It is replaced by a new member, which begins with the leader's held snapshot. So is a node
+that has diverged, which is how an edit of a data file shows: its own snapshot may be wrong.
 """
 
 from __future__ import annotations
@@ -31,7 +32,12 @@ from zraft.cluster.health.conditions import (
     members,
     unmet,
 )
-from zraft.cluster.health.failures import cannot_replay, has_stopped_for_its_code, why_not_serving
+from zraft.cluster.health.failures import (
+    cannot_replay,
+    has_diverged,
+    has_stopped_for_its_code,
+    why_not_serving,
+)
 from zraft.cluster.health.objects import object_states
 from zraft.cluster.lifecycle.preflight import AskHosts, check_deploy
 from zraft.cluster.lifecycle.restarts import ActFunction, RestartEvent, RollingRestart
@@ -120,6 +126,8 @@ class Deploy:
             is_released = not was_held and self._undo_hold()
             if isinstance(error, ZraftError) and not is_released:
                 error.try_ += (f"commands may still be held; to finish: {self._command}",)
+            if isinstance(error, ZraftError):
+                error.try_ += self._repair_advice()
             raise
         held_ms = self._deadline.elapsed_ms - held_since_ms
         if not hold_only and not leader.failed_migrations:
@@ -160,6 +168,7 @@ class Deploy:
             if _follows(statuses[name], leader)
             or _is_half_replaced(statuses[name], leader)
             or has_stopped_for_its_code(rows[name])
+            or has_diverged(rows[name])
         ]
         absent = [name for name in names if name not in self._present]
         if absent or not hold_only:
@@ -225,13 +234,13 @@ class Deploy:
         leader = self._cluster.wait_for_leader(self._deadline)
         statuses, rows = self._cluster.overview()
         for name in self._present:
-            is_half_replaced = _is_half_replaced(statuses[name], leader)
-            if not (is_half_replaced or has_stopped_for_its_code(rows[name])):
+            must_replace = _is_half_replaced(statuses[name], leader) or has_diverged(rows[name])
+            if not (must_replace or has_stopped_for_its_code(rows[name])):
                 continue
             self._tell("repairing", name)
             self._stopped.add(name)
             message = ""
-            if is_half_replaced or not self._try_start(name):
+            if must_replace or not self._try_start(name):
                 is_learner = name in leader.learners and name not in leader.joining
                 data = self._replace(name, is_learner, self._deadline.step_ms).data
                 message = f"it is a new member, and its old directory is {data or 'set aside'}"
@@ -297,6 +306,13 @@ class Deploy:
                 self._release(Deadline(UNDO_MS))
                 return True
         return False
+
+    def _repair_advice(self) -> tuple[str, ...]:
+        """A node may learn only at its restart that it has diverged. The next deploy repairs it."""
+        with contextlib.suppress(ZraftError):
+            if names := [name for name, row in self._cluster.table().items() if has_diverged(row)]:
+                return (f"to replace {', '.join(names)} and go on: {self._command}",)
+        return ()
 
     # Helpers
 

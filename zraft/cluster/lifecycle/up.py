@@ -23,7 +23,12 @@ from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView
 from zraft.cluster.checks.gateways import gateway_failure, gateway_warnings
 from zraft.cluster.checks.refusals import check_data_dir, check_nodes, check_platform, check_same
 from zraft.cluster.health.conditions import leader_status, unmet
-from zraft.cluster.health.failures import has_failed, why_not_serving
+from zraft.cluster.health.failures import (
+    edit_advice,
+    has_changed_results,
+    has_failed,
+    why_not_serving,
+)
 from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.lifecycle.aliases import started_as
 from zraft.cluster.lifecycle.environments import move_here
@@ -41,6 +46,7 @@ from zraft.cluster.supervisors.remote import SILENT, Host, HostRequests, ask_hos
 from zraft.config import without_newest_defaults
 from zraft.core.model import quorum_size
 from zraft.errors import (
+    EXIT_CONFIG,
     EXIT_DATA,
     EXIT_LOCKED,
     EXIT_SOFTWARE,
@@ -527,6 +533,8 @@ class UpOperation:
                 f"zraft doctor {quoted(result.directory)}",
             )
             repair = replace if result.leader else rescue
+        elif code == EXIT_CONFIG and has_changed_results(first.last_exit):
+            repair = edit_advice(result.name, has_leader=result.leader is not None)
         elif first.progress:
             repair = "zraft cluster wait"
         elif first.last_exit is not None and first.last_exit.out_of_memory:

@@ -3,7 +3,8 @@
 import pytest
 
 from zraft.cluster.doctor import environment
-from zraft.cluster.health.failures import why_not_serving
+from zraft.cluster.health.failures import revival_advice, why_not_serving
+from zraft.errors import ChangedResultError
 from zraft.protocol.supervisor import LastExit, NodeRow
 
 
@@ -17,6 +18,15 @@ def test_a_crash_without_stderr_is_named_by_its_signal(expected, why):
     assert (
         why_not_serving(NodeRow(name="n1", desired="up", state="starting", last_exit=last)) == why
     )
+
+
+def test_a_node_that_stopped_for_an_edit_is_not_told_to_start_again():
+    last = LastExit(pid=7, code=78, reason=ChangedResultError.code)
+    rows = {"n1": NodeRow(name="n1", desired="up", state="fatal", last_exit=last)}
+    start, undo = revival_advice("shop", ["n1", "n2"], rows)
+    assert start == "zraft node start n2 -C shop"
+    assert undo.startswith("undo the edit")
+    assert undo.endswith("zraft cluster deploy -C shop")
 
 
 def test_doctor_says_what_to_do_about_a_full_disk(tmp_path, monkeypatch):

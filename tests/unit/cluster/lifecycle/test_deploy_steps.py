@@ -5,9 +5,9 @@ import pytest
 from tests.unit.cluster.lifecycle.scripted import Scripted
 from zraft.cluster.lifecycle.deploy import Deploy
 from zraft.cluster.members.membership import MemberResult
-from zraft.errors import ControlError, StorageError, Unavailable
+from zraft.errors import ControlError, DivergedError, StorageError, Unavailable
 from zraft.protocol.node import Accepted, HoldClasses, HoldStatus
-from zraft.protocol.supervisor import ClassesReply, NodeRow
+from zraft.protocol.supervisor import ClassesReply, LastExit, NodeRow
 
 
 class Deployed(Scripted):
@@ -72,6 +72,18 @@ def test_a_node_that_cannot_replay_is_replaced_under_the_hold_and_not_restarted_
     result = cluster.run()
     assert cluster.steps == ["hold", "n2", "replace n2", "n1", "n3", "release"]
     assert (result.repaired, result.restarted) == (["n2"], ["n1", "n3"])
+
+
+def test_a_node_that_has_diverged_is_replaced_without_a_start_from_its_own_snapshot():
+    cluster = Deployed(3)
+    last = LastExit(pid=7, code=70, reason=DivergedError.code)
+    row = NodeRow(name="n1", desired="up", state="fatal", last_exit=last)
+    cluster.after_restart["n1"] = [lambda: cluster.rows.update(n1=row)]
+    with pytest.raises(Exception, match="to replace n1 and go on: zraft cluster deploy"):
+        cluster.run()
+    cluster.steps.clear()
+    assert cluster.run().repaired == ["n1"]
+    assert cluster.steps == ["hold", "replace n1", "n2", "n3", "release"]
 
 
 def test_a_repaired_learner_stays_a_learner_and_a_hold_alone_restarts_no_sound_node():
