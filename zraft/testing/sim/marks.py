@@ -187,10 +187,14 @@ RARE_WITH_EDITS = {
     "stopped_by_tie": "a node stopped because no result had a majority",
     "deploy_killed": "a deploy was interrupted, and repeated",
     "edit_survived_with_a_member_down": "the others recovered from an edit while a member was down",
+}
+"""Too rare for the few such worlds of a default campaign; required if it names `edits`."""
+
+LIMITS_OF_EDITS = {
     "result_lost_with_its_record": "a run ended because no member in reach knew a result any more",
     "unseen_edit_diverged": "a run ended because an edit that the build missed had split the nodes",
 }
-"""Too rare for the few such worlds of a default campaign; required if it names `edits`."""
+"""These end a run within the limits of the guide. Directed tests reach them; no campaign has to."""
 
 OF_FEATURES = {
     "edits": WITH_EDITS | RARE_WITH_EDITS,
@@ -218,7 +222,7 @@ class Marks:
 
     def reach(self, mark: str) -> None:
         """Count a situation that one of the tables above names."""
-        assert mark in _KNOWN, mark
+        assert mark in _KNOWN or mark in LIMITS_OF_EDITS, mark
         self.counts[mark] += 1
 
 

@@ -20,6 +20,7 @@ from zraft.core.model import EntryType, MemberId
 from zraft.core.quorum import holds_quorum
 from zraft.errors import ChangedResultError
 from zraft.machine.holds import decode_hold_change
+from zraft.machine.levels import decode_level
 from zraft.machine.objects.addressed import is_addressed
 from zraft.protocol.entries import Entry
 from zraft.testing.sim.checks.history import HistoryChecks
@@ -61,9 +62,11 @@ class TillHistory(HistoryChecks):
         self._is_held = False
 
     def on_committed(self, index: int, entry: Entry) -> None:
-        """Follow holds and sessions, and note the charges."""
+        """Follow levels, holds and sessions, and note the charges."""
         if entry.type == EntryType.SESSION:
             self._sessions.on_session_entry(index, entry)
+        elif entry.type == EntryType.LEVEL:
+            self.level = max(self.level, decode_level(entry.body).number)
         elif entry.type == EntryType.HOLD:
             self._is_held = decode_hold_change(entry.body).is_held
             self._reach("commands_held" if self._is_held else "commands_released")

@@ -21,6 +21,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from zraft.errors import ControlError
+from zraft.machine.levels import WITH_SETTLING
 from zraft.testing.sim.env.code import FEES, Source
 from zraft.testing.sim.trace import Violation
 
@@ -100,6 +101,10 @@ class Edits:
 
     def _edit_at_random(self) -> Script:
         self._world.operators.only_replaces = "members" not in self._scene.plan.features
+        # Below this level there are no holds, and a node has only its own record to go by.
+        self._client.is_charging = False
+        yield from self._await(lambda: self._world.history.level >= WITH_SETTLING)
+        self._client.is_charging = True
         yield from self._await_charge()
         while not self._is_ending:
             fee = next(self._fees, None) if self._may_harm() else None
@@ -270,7 +275,7 @@ class Edits:
             if not wipes.lost_of(self._world.members.newest):
                 self._scene.reach("replaced_for_its_code")
                 wipes.inject(node)
-                if self._is_ending:
+                if not self._world.restarts:  # the operators may have left with the faults
                     self._world.operators.end()
             return
         node.has_failed = False
