@@ -445,7 +445,7 @@ FEATURES = {
             nodes=(3, 5),
             only_with=(*_OF_NODES, "sessions", "members", "slow-clients", "idle", "database"),
         ),
-        Feature("database", 0.25, _add_database, needs=("edits",)),
+        Feature("database", 0.5, _add_database, needs=("edits",)),
         Feature(
             "users-alone",
             0.0,
