@@ -60,10 +60,10 @@ class UserChecks:
     def user_in_entry(self, request: Request, index: int) -> int:
         """Return the user for the entry that this leader is about to append at an index."""
         user = request.user
-        if user == ANONYMOUS and not self._guard.table.is_enabled and self._is_table_final():
-            user = 0  # so a cluster without users pays nothing in its log
-        if request.flags & _USERS:
+        if request.flags & _USERS:  # it keeps its user, whom the audit trail names
             self._term, self._changed_at = self._raft.term, index
+        elif user == ANONYMOUS and not self._guard.table.is_enabled and self._is_table_final():
+            user = 0  # so a cluster without users pays nothing in its log
         return user
 
     def may_merge(self, renewal: Request) -> bool:

@@ -11,7 +11,7 @@ from zraft.machine.kv import commands as kv
 from zraft.machine.rights import messages as m
 from zraft.machine.rights import table
 from zraft.machine.rights.refusals import FULL, NO_RIGHT
-from zraft.protocol.client import Consistency, Flag, as_user
+from zraft.protocol.client import ANONYMOUS, Consistency, Flag, as_user
 from zraft.protocol.entries import pack
 
 WRITE = Consistency.WRITE
@@ -47,6 +47,13 @@ def test_each_change_names_who_asked_for_what_and_no_secret(lines):
         '(admin) changed the users: grant role (user "app", role "root")',
         'app changed the users: delete user (user "app")',
     ]
+
+
+def test_a_change_by_a_caller_without_credentials_is_not_put_down_to_an_admin(lines):
+    bench = started(1)
+    bench.request(1, pack(m.GrantRole("app", "root")), flags=as_user(ANONYMOUS) | Flag.USERS)
+    bench.settle()
+    assert lines[-1] == '(anonymous) changed the users: grant role (user "app", role "root")'
 
 
 @pytest.mark.parametrize(
