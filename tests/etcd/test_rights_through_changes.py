@@ -89,6 +89,7 @@ def test_a_node_that_is_back_alone_serves_only_rights_that_its_log_has_not_repla
         with GrpcClient(url) as client:
             assert [first_response(client, token=token) for token in tokens] == [NOT_READY] * 2
             assert client.call(pb.StatusRequest(), token=tokens[0]).errors == [NO_LEADER[1]]
+            assert client.call(pb.StatusRequest()).errors == [NO_LEADER[1]], "no login works now"
 
 
 @pytest.mark.needs("etcdctl")

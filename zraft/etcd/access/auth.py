@@ -245,7 +245,12 @@ class Authenticator:
         """
         if credential.common_name is not None and self._is_replaying and self.is_required:
             return True
-        if self._logins is None or not (credential.token or credential.common_name):
+        if self._logins is None:
+            return False
+        if credential is _NO_CREDENTIAL and self.is_required and not self._is_protected:
+            status = await self._monitor.status()
+            return status.leader is None and is_outdated(status)  # no caller can get a token then
+        if not (credential.token or credential.common_name):
             return False
         is_trusted = credential.common_name is not None or not self._is_protected
         return is_trusted and is_outdated(await self._monitor.status())
