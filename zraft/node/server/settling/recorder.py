@@ -39,7 +39,7 @@ class Recorder:
         self._sync_ms = st.now_ms + SYNC_EVERY_MS
         self._has_failed = False
         if file.is_damaged:
-            report("record.damaged", path=str(file.path))
+            self._report("record.damaged", path=str(file.path))
         index, term, _ = self.record
         if index > st.log.compacted.index and st.log.term(index) != term:
             self.record = NO_RECORD  # a rescue has cut or replaced the log
