@@ -88,3 +88,13 @@ def test_former_connections_do_not_pile_up_and_the_oldest_write_survives(bench):
         bench.await_replacement()
     assert len(bench.open) <= MAX_FORMER + 2
     bench.answer(*slow)
+
+
+def test_connections_that_carried_nothing_do_not_displace_those_with_a_write(bench):
+    first = bench.write()
+    bench.await_replacement()
+    second = bench.write()
+    for _ in range(MAX_FORMER + 2):
+        bench.await_replacement()
+    bench.answer(*first)
+    bench.answer(*second)

@@ -435,7 +435,10 @@ class ClientCore:
                 self._queue.append(pending)
             elif pending.repeatable:
                 self._try_again(pending, node)
-        return [*node.in_flight.values(), *node.earlier.values()]
+        awaited = node.in_flight | node.earlier
+        sent = [pending for wire_id, pending in awaited.items() if wire_id not in node.left_behind]
+        node.left_behind = set(awaited)
+        return sent
 
     def _try_again(self, pending: Pending, node: Node) -> None:
         node.set_aside(pending)

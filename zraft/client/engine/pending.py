@@ -63,6 +63,7 @@ class Node:
     earlier: dict[int, Pending] = field(default_factory=dict)
     suspected_ms: int = 0  # when it fell silent, or a second connection was last asked for
     replacements: int = 0  # how many were asked for, with less than a minute between them
+    left_behind: set[int] = field(default_factory=set)  # the wire ids on replaced connections
 
     @property
     def is_awaited(self) -> bool:
