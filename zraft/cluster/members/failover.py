@@ -30,6 +30,9 @@ from zraft.transport.tcp import connect
 RETRY_MS = 2
 STUCK_MS = 40
 DEADLINE_MS = 400
+"""Short, so that the barriers of a long election do not pile up and then all enter the log."""
+SLOW_DEADLINE_MS = 60_000
+"""For the barriers after one that expired although a probed node leads, as with slow disks."""
 MAX_OUTSTANDING = 2
 
 
@@ -59,6 +62,8 @@ class WriteProbe:
         self._poller = zmq.Poller()
         self._nodes: deque[_Survivor] = deque()
         self._next_id = secrets.randbits(48)
+        self._deadline_ms = DEADLINE_MS
+        self._members = {file.member_id(name) for name in names}
         for name in names:
             socket = self._context.socket(zmq.DEALER)
             socket.setsockopt(zmq.LINGER, 0)
@@ -106,7 +111,7 @@ class WriteProbe:
             session=0,
             sequence=0,
             ack_below=0,
-            deadline_ms=DEADLINE_MS,
+            deadline_ms=self._deadline_ms,
             consistency=Consistency.WRITE,
             flags=Flag.BARRIER,
             body=b"",
@@ -133,6 +138,8 @@ class WriteProbe:
             for reply in replies:
                 if reply.code == Code.OK:
                     return AcceptedWrite(mono_ns, reply.term)
+                if reply.code == Code.UNKNOWN and reply.leader in self._members:
+                    self._deadline_ms = SLOW_DEADLINE_MS
                 if reply.request_id == node.waits_for:
                     node.waits_for = 0
                     node.next_ms = clock.now_ms() + RETRY_MS

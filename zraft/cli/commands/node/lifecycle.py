@@ -205,11 +205,15 @@ def _break(
     run.out.result(document, human)
     raise_failures(results)
     if wait and goal.names and accepted is None:
+        quorum = len(goal.nodes) // 2 + 1
+        try_ = [f"zraft node {_opposite(action)} {','.join(goal.names)}{run.suffix}"]
+        if len(survivors) >= quorum:
+            try_.insert(0, f"zraft cluster status{run.suffix}    it may only be slow")
         raise Unavailable(
             "no node accepted a write afterwards",
             why=f"{len(survivors)} of {len(goal.nodes)} nodes are left ({', '.join(survivors)}); "
-            f"a quorum needs {len(goal.nodes) // 2 + 1}",
-            try_=(f"zraft node {_opposite(action)} {','.join(goal.names)}{run.suffix}",),
+            f"a quorum needs {quorum}",
+            try_=tuple(try_),
         )
     if wait is False and goal.leader in goal.names:
         run.out.hint(f"watch the failover: zraft cluster status{run.suffix}")
