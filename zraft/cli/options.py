@@ -131,6 +131,11 @@ class Run(typer.Context):
         return "" if self.cluster == usual else f" -C {self.cluster}"
 
     @property
+    def safe_suffix(self) -> str:
+        """Return `suffix` for a harmful command: ZRAFT_CLUSTER may be set for one command only."""
+        return self.suffix if self.cluster == DEFAULT_CLUSTER else f" -C {self.cluster}"
+
+    @property
     def advisor(self) -> Advisor:
         """Return what makes suggested commands reach this cluster."""
         return Advisor.of(self.directory, self.environ)

@@ -13,11 +13,13 @@ ROOT = Path(__file__).parents[3]
 SHOP = Advisor("shop")
 
 PASSED_ON = {
+    "zraft/cli/commands/cluster/lifecycle.py:down",
     "zraft/cli/commands/kv/admin.py:compact",
     "zraft/cli/render/node_faults.py:explain_node_fault",
     "zraft/cli/render/status.py:store_text",
     "zraft/client/engine/outcomes.py",
     "zraft/client/engine/outcomes.py:_full",
+    "zraft/cluster/access/credentials.py:revoke_command",
     "zraft/cluster/doctor/checkup.py:_rescue",
     "zraft/cluster/doctor/checkup.py:judge_progress",
     "zraft/cluster/health/failures.py:lost_data_advice",
@@ -73,7 +75,8 @@ def strings_in(node, parents):
 def as_printed(part):
     if isinstance(part, ast.Constant):
         return part.value
-    return " -C shop" if re.search(r"suffix$|^s$", ast.unparse(part.value)) else "x"
+    # A plain `suffix` is empty if ZRAFT_CLUSTER selects the cluster, maybe for one command only.
+    return " -C shop" if ast.unparse(part.value) == "run.safe_suffix" else " x"
 
 
 def is_argument(node, *names):

@@ -145,8 +145,8 @@ def warn_of_unused_settings(run: Run, warn: Callable[[str], None] | None = None)
         if key in given:
             warn(
                 f"{key} stays {value_text(old)} in spite of {origins[key]}; to change it:"
-                f" zraft cluster down --here{run.suffix} (stops this host's nodes),"
-                f" then zraft cluster up{run.suffix}"
+                f" zraft cluster down --here{run.safe_suffix} (stops this host's nodes),"
+                f" then zraft cluster up{run.safe_suffix}"
             )
 
 

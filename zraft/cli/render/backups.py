@@ -134,7 +134,7 @@ def print_revived_keys(run: Run, keys: Sequence[KnownKey], cluster: ClusterFile)
     if not has_key_table(cluster):
         out.line("Nothing checks them until the cluster has --host, or an etcd API with --etcd-ca.")
         return
-    out.line(f"To revoke one, by its label or digits: zraft key revoke LABEL{suffix}")
+    out.line(f"To revoke one, by its label or digits: zraft key revoke LABEL{run.safe_suffix}")
     if cluster.transport == "ipc" or all(key.role == "join" for key in keys):
         return
     out.line(f"If clients have access files, get a code here: zraft host code{suffix}")

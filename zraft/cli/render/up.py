@@ -178,7 +178,8 @@ def _print_next(run: Run, result: UpResult, file: ClusterFile) -> None:
     out.line(f"Data   {home_short(result.directory)}      Logs   zraft logs tail -f{s}")
     machine = file.settings.get("machine", {}).get("name", BUILT_IN_MACHINE)
     first = f"zraft kv put hello world{s}   ·   " if machine == BUILT_IN_MACHINE else ""
-    out.line(f"Next   {first}zraft node kill leader --wait{s}   ·   zraft cluster status{s}")
+    kill = f"zraft node kill leader --wait{run.safe_suffix}"
+    out.line(f"Next   {first}{kill}   ·   zraft cluster status{s}")
 
 
 def home_short(path: str) -> str:

@@ -49,7 +49,7 @@ def deploy(
     except KeyboardInterrupt:
         run.out.message(
             "\nNo node stays down, but commands may still be held."
-            f" To finish: zraft cluster deploy{run.suffix}"
+            f" To finish: zraft cluster deploy{run.safe_suffix}"
         )
         raise
     document = {
@@ -62,7 +62,7 @@ def deploy(
         raise ConfigError(
             "the new code runs, but a migration has failed and changed nothing",
             why="\n".join(result.failed_migrations),
-            try_=f"correct the script or the rows, then: zraft cluster deploy{run.suffix}",
+            try_=f"correct the script or the rows, then: zraft cluster deploy{run.safe_suffix}",
         )
     return EXIT_OK
 
@@ -104,7 +104,7 @@ def _print(run: Run, result: DeployResult) -> None:
             "commands are held until all nodes run new code, or for ten minutes if none does"
         )
         run.out.hint(
-            f"now restart the nodes with the new code, or: zraft cluster deploy{run.suffix}"
+            f"now restart the nodes with the new code, or: zraft cluster deploy{run.safe_suffix}"
         )
         return
     names = " ".join(sorted([*result.repaired, *result.restarted]))

@@ -149,7 +149,7 @@ def join(
     if replace and not result.changed:
         run.out.warning(
             f"{replace} is this machine's node already, and keeps its data;"
-            f" to start it empty: zraft node replace {replace}{run.suffix}"
+            f" to start it empty: zraft node replace {replace}{run.safe_suffix}"
         )
     warn_of_unused_settings(run)
     for warning in (*insecure_warnings(run.cluster_file()), *own_memory_warnings(run)):

@@ -301,10 +301,10 @@ def down(
         elif result.purged:
             run.out.line(f"Data   deleted: {home_short(result.directory)}")
         elif result.was_running or not result.failures:
-            s = run.suffix
             run.out.line(
                 f"Data   kept in {home_short(result.directory)}"
-                f"      start again: zraft cluster up{s}   delete: {delete}{s}"
+                f"      start again: zraft cluster up{run.suffix}"
+                f"   delete: {delete}{run.safe_suffix}"
             )
 
     run.out.result(document, human)

@@ -94,7 +94,7 @@ def _rolling(run: Run) -> int:
         run.out.message(
             f"\nrestarted: {' '.join(done) or 'none'}; "
             f"not yet restarted: {' '.join(rolling.left) or 'none'}. "
-            f"No node stays down. Restart the others: zraft node restart NAME{run.suffix}"
+            f"No node stays down. Restart the others: zraft node restart NAME{run.safe_suffix}"
         )
         raise
     run.out.result(restart_document(result, rolling=True), lambda: _print(run, result))

@@ -359,7 +359,7 @@ def _start(run: Run, spec: UpSpec, before: ClusterFile | None) -> UpResult:
         print_changes(run, _changes(run, before))
         run.out.message(
             f"\nnodes that have started keep running; continue: zraft cluster up{run.suffix}"
-            f"   stop: zraft cluster down{run.suffix}"
+            f"   stop: zraft cluster down{run.safe_suffix}"
         )
         raise
 

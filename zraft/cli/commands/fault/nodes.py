@@ -184,7 +184,7 @@ def disk_rot(
             else f"--file {chosen}"
         )
         confirm(run, what, flag="--yes", again=f"zraft fault disk-rot {name} {how}")
-    heal = f"zraft node replace {name}{run.suffix}"
+    heal = f"zraft node replace {name}{run.safe_suffix}"
     if not can_replace(name, goal.cluster.statuses()):
         heal = "the other nodes can replace it only once they have a quorum"
     if entries:

@@ -126,7 +126,7 @@ def add(
     }
     make_stdout_private(run)
     run.out.result(document, lambda: run.out.line(text.rstrip("\n")))
-    revoke_it = revoke_command(label, run.suffix)
+    revoke_it = revoke_command(label, run.safe_suffix)
     may = f"act as the user {printable(user)}" if user else MAY[Role(role)]
     run.out.message(f"The holder of this file can {may}. To revoke: {revoke_it}")
     return EXIT_OK
@@ -173,7 +173,9 @@ def add_etcd_credential(run: Run, label: str, role: Role, credential: EtcdCreden
     run.out.result({**document, **details, "warnings": warnings}, lambda: run.out.line(line))
     for warning in warnings:
         run.out.warning(warning)
-    run.out.message(f"{holder} can {MAY[role]}. To revoke: {revoke_command(label, run.suffix)}")
+    run.out.message(
+        f"{holder} can {MAY[role]}. To revoke: {revoke_command(label, run.safe_suffix)}"
+    )
     if is_ipc and len(known.keys) == 1:
         run.out.message("Other certificates of the CA are refused unless you add them, too.")
     return EXIT_OK

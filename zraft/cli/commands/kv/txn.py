@@ -108,7 +108,7 @@ def txn(
     if document["more"]:
         run.out.warning(
             f"more keys are left: one transaction deletes at most {MAX_DELETED_KEYS:,} until all "
-            f"members run zraft 0.5.0; zraft kv delete --prefix{run.suffix} deletes all"
+            f"members run zraft 0.5.0; zraft kv delete --prefix{run.safe_suffix} deletes all"
         )
     for warning in warnings:
         run.out.warning(warning)
