@@ -214,6 +214,10 @@ class ServerBench:
         """Return what a node that starts needs in order to settle. Without it, none does."""
         return None
 
+    def work_for(self, duration_ms: int) -> None:
+        """Advance the clock that the servers work by."""
+        self._work_us += 1000 * duration_ms
+
     def _clock_ns(self) -> int:
         self._work_us += self.slow_us
         return self._work_us * 1000

@@ -444,7 +444,8 @@ class Server:
         while True:
             ready = raft.ready()
             if ready is not None:
-                self._carry_out(ready)
+                # A slow sync would use up every slice, and a busy node would then apply too little.
+                slice_ends_ns += self._carry_out(ready) * 1_000_000
                 if ready.restore is not None:
                     self._restore(ready.restore, slice_ends_ns)
                 if ready.committed is not None:
@@ -465,8 +466,9 @@ class Server:
             if not raft.has_work:
                 return
 
-    def _carry_out(self, ready: Ready) -> None:
-        """Send, persist, send the responses, report, and tell the core that it was done."""
+    def _carry_out(self, ready: Ready) -> int:
+        """Send, persist, send the responses, report, and tell the core; return the sync's ms."""
+        sync_ms = 0
         if crashpoints.armed:
             crashpoints.reach("flush.before-send")
         if ready.messages:
@@ -487,6 +489,7 @@ class Server:
         self.raft.advance(ready)
         if crashpoints.armed:
             crashpoints.reach("flush.advanced")
+        return sync_ms
 
     def _restore(self, snapshot: SnapshotMeta, slice_ends_ns: int) -> None:
         self._applier.drop()

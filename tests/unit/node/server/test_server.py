@@ -346,3 +346,19 @@ def test_turn_ends_after_a_command_that_uses_up_its_slice() -> None:
     assert not bench.answers[writes[-1]]
     bench.settle()
     assert [bench.only_answer(write).code for write in writes] == [Code.OK] * 3
+
+
+def test_a_slow_sync_leaves_the_slice_for_applying(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a node that syncs in every turn would apply one entry per sync, and fall behind."""
+    bench = elected(1)
+    server = bench.servers[bench.leader()]
+    sync = server.storage.sync
+
+    def sync_slowly() -> None:
+        sync()
+        bench.work_for(700)
+
+    monkeypatch.setattr(server.storage, "sync", sync_slowly)
+    writes = [bench.request(1, encode_put(b"k", b"v")) for _ in range(20)]
+    server.flush(now_ms=bench.now_ms)
+    assert sum(bool(bench.answers[write]) for write in writes) == 20
