@@ -51,7 +51,7 @@ def renew_half(directory):
 
 
 def view_of(file, **desired):
-    rows = {name: SimpleNamespace(desired=state) for name, state in desired.items()}
+    rows = {name: SimpleNamespace(desired=aim, state="running") for name, aim in desired.items()}
     return SimpleNamespace(file=file, table=lambda: rows)
 
 
