@@ -75,7 +75,7 @@ def test_a_member_that_went_down_keeps_the_old_level() -> None:
     gone, last = (member for member in bench.ids if member != leader)
     for member in (leader, gone):
         upgrade(bench, member, 2)
-        bench.servers[member].levels.settled = False
+        bench.servers[member].levels.is_up_to_date = False
     bench.run_for(200)
     bench.down.add(gone)
     bench.run_for(1_000)
@@ -96,7 +96,7 @@ def test_a_member_that_is_added_again_announces_its_level_again() -> None:
     (last,) = set(bench.ids) - {leader, away.member_id}
     upgrade(bench, leader, 2)
     upgrade(bench, away.member_id, 2)
-    bench.servers[leader].levels.settled = False
+    bench.servers[leader].levels.is_up_to_date = False
     bench.run_for(200)
     raft.change_members([MemberChange(ChangeKind.REMOVE, away)], now_ms=bench.now_ms)
     bench.run_for(1_000)
@@ -119,7 +119,7 @@ def test_a_learner_counts() -> None:
     for member in bench.ids:
         upgrade(bench, member, 1 if member == learner else 2)
     for server in bench.servers.values():
-        server.levels.settled = False
+        server.levels.is_up_to_date = False
     bench.run_for(500)
     assert levels_of(bench) == {1}
     upgrade(bench, learner, 2)
@@ -134,7 +134,7 @@ def test_a_member_that_leaves_is_told_before_the_level_rises() -> None:
     gone, other = (member for member in bench.ids if member != leader)
     for member in (leader, other):
         upgrade(bench, member, 2)
-        bench.servers[member].levels.settled = False
+        bench.servers[member].levels.is_up_to_date = False
     bench.run_for(200)
     change = MemberChange(ChangeKind.REMOVE, MemberInfo(gone, ""))
     bench.servers[leader].raft.change_members([change], now_ms=bench.now_ms)

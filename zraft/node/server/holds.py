@@ -182,7 +182,7 @@ class Holder:
         if hold is not None and (before is None or hold.index != before.index):
             self._report("hold.begun", index=hold.index)
             self._cutter.cut_through(hold.index)
-            self._levels.settled = False  # the release needs the members' fingerprints
+            self._levels.is_up_to_date = False  # the release needs the members' fingerprints
 
     def _is_over(self, hold: Hold, now_ms: int) -> bool:
         """Return whether the leader should release without a request."""

@@ -81,7 +81,7 @@ class LevelUpgrader:
 
     def __init__(self, raft: Raft, replica: Replica, report: EventReporter) -> None:
         """Announce the class version, if any. Peers' levels are learned from their responses."""
-        self.settled = False
+        self.is_up_to_date = False
         """Whether the highest level and class version that this node supports are in force."""
         self._raft = raft
         self._replica = replica
@@ -137,11 +137,11 @@ class LevelUpgrader:
             raft.state.settings = raft.state.settings._replace(class_version=fingerprint)
         is_newest = version >= self.newest_version and not self._waiting_objects()
         is_newest &= own < WITH_HOLDS or not self._may_reshape()
-        self.settled = level.number >= own and is_newest
+        self.is_up_to_date = level.number >= own and is_newest
         if self._versioned is not None and own >= WITH_STRICT_OBJECTS:
-            self.settled &= bool(self._versioned.schema)
+            self.is_up_to_date &= bool(self._versioned.schema)
         leadership = raft.state.leadership
-        if self.settled or leadership is None:
+        if self.is_up_to_date or leadership is None:
             return
         if not (raft.takes_proposals and raft.can_serve_reads) or leadership.leaving:
             return  # inform removed members first: an older version would stop at the entry

@@ -220,7 +220,7 @@ class RequestRouter:
 
         Not if a limit falls between them, or one may be a duplicate, a renewal or above the level.
         """
-        if not (self._levels.settled and self._admission.is_uniform(run)):
+        if not (self._levels.is_up_to_date and self._admission.is_uniform(run)):
             return False
         session = run.request.session
         if not session:
@@ -274,7 +274,7 @@ class RequestRouter:
                 self.outcomes.answer(ticket, kept.code, kept.result, index=kept.index)
                 return True
         if request.consistency == _STALE and self.reading.is_recent(request, now_ms):
-            if not self._levels.settled and self._levels.is_early_query(request):
+            if not self._levels.is_up_to_date and self._levels.is_early_query(request):
                 return False
             if request.flags >= _USERS and self._users.is_outdated(request):
                 return False
@@ -395,7 +395,7 @@ class RequestRouter:
         if leader == NOBODY:
             self._park(tickets, now_ms)
             return
-        if not self._levels.settled:
+        if not self._levels.is_up_to_date:
             tickets = self._without_early(tickets, now_ms)
         if any(map(_CONSISTENCY_OF, tickets)):  # not only writes
             tickets = self.reading.take(tickets, now_ms)
@@ -430,7 +430,7 @@ class RequestRouter:
 
     def _propose(self, writes: list[Ticket], now_ms: int, *, may_wait: bool = True) -> None:
         """Propose writes; a copy of one that is already in the log waits with it."""
-        if not self._levels.settled:
+        if not self._levels.is_up_to_date:
             writes = [ticket for ticket in writes if self._check_level(ticket, now_ms)]
         self._proposals.begin(self._raft.term)
         if self._holds.can_hold and self._holds.may_be_holding:

@@ -221,8 +221,8 @@ class Server:
     def note_if_steady(self) -> bool:
         """Return whether upkeep can wait; if so, `flush_quickly` works until that changes."""
         is_idle = self.settler is None or self.settler.is_idle
-        is_calm = is_idle and self.levels.settled and not self.handing_over
-        return self._steady.begin(is_settled=is_calm)
+        is_calm = is_idle and self.levels.is_up_to_date and not self.handing_over
+        return self._steady.begin(is_calm=is_calm)
 
     def full_turn_due_ms(self, now_ms: int) -> int:
         """After `flush_quickly`, return when a full turn is due. No reply should wait for this."""
@@ -261,7 +261,7 @@ class Server:
             return
         self.raft.step(message, now_ms=now_ms)
         if type(message) is AppendEntriesResponse:
-            if not self.levels.settled:
+            if not self.levels.is_up_to_date:
                 self.levels.on_answer(message)
         elif type(message) is InstallSnapshotResponse:
             self._steady.has_ended = True
@@ -373,7 +373,7 @@ class Server:
             if not was_settled and settler.is_settled():
                 self.snapshots.on_settled(now_ms)  # the next entries would put that off again
         self.routing.retry(now_ms)
-        if not self.levels.settled:
+        if not self.levels.is_up_to_date:
             self.levels.maybe_raise(now_ms=now_ms)
         self.lessor.on_flush(now_ms)
         if self.snapshots.wants_entry:

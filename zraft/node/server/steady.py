@@ -23,11 +23,11 @@ class SteadyState:
         self.log_deadline_ms: int | None = None
         """The first deadline that is not a request's; None if it may have moved."""
 
-    def begin(self, *, is_settled: bool) -> bool:
-        """Allow quick turns if the core is steady and the rest `is_settled`; return whether so."""
+    def begin(self, *, is_calm: bool) -> bool:
+        """Allow quick turns if the core is steady and the rest `is_calm`; return whether so."""
         st = self._st
         configuration = st.configurations.newest
-        is_steady = is_settled and st.leader_id != NOBODY and configuration.index <= st.commit_index
+        is_steady = is_calm and st.leader_id != NOBODY and configuration.index <= st.commit_index
         self._standing = st.term, st.leader_id, configuration
         self.has_ended, self.log_deadline_ms = not is_steady, None
         return is_steady

@@ -84,7 +84,7 @@ def test_a_class_waits_for_the_last_member_while_the_store_serves(obstacle):
     restart(bench, [3], shop.Shop)
     assert in_force(bench) == [{"Shop": 1}] * 3
     assert answer(bench, 3, ADD).code == Code.OK
-    assert all(server.levels.settled for server in bench.servers.values())
+    assert all(server.levels.is_up_to_date for server in bench.servers.values())
     assert len({server.replica.digest() for server in bench.servers.values()}) == 1
 
 

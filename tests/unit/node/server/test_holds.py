@@ -284,7 +284,7 @@ def test_an_added_command_is_unsupported_until_all_members_have_it(tills):
     tills.kill_and_start(3, 1)
     assert tills.call("ping") == 7
     assert len({server.replica.digest() for server in tills.live}) == 1
-    assert all(server.levels.settled for server in tills.live)
+    assert all(server.levels.is_up_to_date for server in tills.live)
 
 
 def test_a_restart_does_not_record_a_new_field_so_that_it_can_be_undone(tills):
