@@ -371,11 +371,20 @@ class Simulation:
         return int(count * max([self.plan.settings.election_max_ms, *in_force]) * 1000 * SLACK)
 
     def _wait(self, what: str, limit_us: int, done: object) -> None:
-        """Run the world until `done()`; Violation if that takes longer than the limit."""
+        """Run the world until `done()`; Violation if that takes longer than the limit.
+
+        A slow sync from before the wait may let the election timeouts grow only during it. The
+        limit then grows by what ten of them have gained.
+        """
         assert callable(done)
         scheduler = self._scheduler
         end_us = scheduler.now_us + limit_us
+        timeouts_us = self._timeouts_us(LEADER_TIMEOUTS)
         while not done():
+            gained_us = max(0, self._timeouts_us(LEADER_TIMEOUTS) - timeouts_us)
+            timeouts_us += gained_us
+            limit_us += gained_us
+            end_us += gained_us
             if scheduler.now_us >= end_us:
                 raise Violation(f"no progress: {what} within {limit_us // 1000} ms")
             scheduler.run_until(min(scheduler.now_us + 5_000, end_us))
