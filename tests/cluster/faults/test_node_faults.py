@@ -94,7 +94,7 @@ def test_a_node_that_a_fault_stops_advises_to_heal_it(live, client):
     name = follower_of(live)
     fault = live.cluster.faults.disk_full(name)
     client.kv.put("full", "1", at=live.leader())
-    advice = f"try: zraft fault heal {fault.id}"
+    advice = f"try: zraft -C t fault heal {fault.id}"
     assert row_once(live, name, "fatal").last_exit.stderr_tail.rstrip().endswith(advice)
     (start,) = live.cluster.act("start", [name])
     assert start.failure.why.rstrip().endswith(advice)
