@@ -172,6 +172,10 @@ class Network:
                 self._reach("boot_count_refused")
                 node.fail(error)
 
+    def level_of(self, member: MemberId) -> int:
+        """Return the highest level that a member's current or last process supports."""
+        return self._nodes[member].level
+
     def incarnation_heard(self, me: MemberId, peer: MemberId) -> int:
         """Return the highest incarnation of `peer` that the process of `me` has accepted."""
         return max(self._filters[me][_PEER].incarnation(peer), self._newest[me][peer])

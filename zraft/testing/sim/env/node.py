@@ -172,6 +172,7 @@ class SimNode:
 
     def _reset(self) -> None:
         """Reset all state that does not survive the process."""
+        self.level_of = self._network.level_of
         heard = partial(self._network.incarnation_heard, self.member_id)
         self.peers = SimPeers(self.send, heard, self._before_receive, self._reach)
         self.bulk = SimBulk(self.send)

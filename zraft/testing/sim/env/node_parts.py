@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from zraft.config import Machine
-from zraft.core.model import Recovered
+from zraft.core.model import MemberId, Recovered
 from zraft.events.spec import EventReporter
 from zraft.machine.base import StateMachine
 from zraft.machine.kv.store import KV
@@ -134,7 +135,7 @@ def _make_guard(node: SimNode, raft: ObservedRaft, this_process: int) -> Rollbac
     """Return the guard against lost data, in worlds that have it; older versions have none."""
     if not node.plan.guarded or node.level < WITH_GUARD:
         return None
-    return RollbackGuard(
+    guard = _Guard(
         raft.state,
         WatermarkFile(member_directory(node.member_id), files=node.disk),
         node.peers,
@@ -142,6 +143,18 @@ def _make_guard(node: SimNode, raft: ObservedRaft, this_process: int) -> Rollbac
         report=node.report,
         name_of=str,
     )
+    guard.level_of = node.level_of
+    return guard
+
+
+class _Guard(RollbackGuard):
+    """Knows that simulated older versions send `Pace` messages, which real ones do not."""
+
+    level_of: Callable[[MemberId], int]
+
+    def expect_answer(self, peer: MemberId) -> None:
+        if self.level_of(peer) >= WITH_GUARD:
+            super().expect_answer(peer)
 
 
 def make_turn(node: SimNode, server: Server) -> Turn:
