@@ -156,8 +156,10 @@ def test_a_node_has_not_caught_up_with_a_leader_that_has_committed_nothing_yet(p
     with filled(place, snapshot=False) as cluster:
         control = cluster.up()
         done = control.statuses()["n1"]
-        elected = replace(done, commit=0, applied=0, restored_index=done.last_index)
-        views = [elected, replace(elected, commit=done.commit, applied=3), done]
+        elected = replace(
+            done, commit=0, applied=0, settled_index=0, restored_index=done.last_index
+        )
+        views = [elected, replace(elected, commit=done.commit, applied=3, settled_index=3), done]
         monkeypatch.setattr(control, "statuses", lambda **_: {"n1": views.pop(0)})
         (caught,) = wait_caught_up(control, control.act("resume", ["n1"]), 10_000)
         monkeypatch.undo()
