@@ -36,6 +36,7 @@ OTHER_EXIT_CODES = {
     EXIT_INTERNAL: "A bug in zraft, or an unexpected failure.",
     EXIT_CHECK_FAILED: "A check failed: of a history, a simulated run, a lesson or an exercise.",
     EXIT_INCONCLUSIVE: "A check could not decide, or too little happened to prove anything.",
+    124: "`zraft run --exhaustive` ended your command, because it hung.",
     126: "`zraft lock`, `zraft elect` or `zraft run` could not start your command.",
     EXIT_DEGRADED: "cluster status: the cluster works, but something is missing.",
     EXIT_NO_QUORUM: "cluster status: no majority can answer, so nothing is written.",
