@@ -95,7 +95,12 @@ def _check_events(answer: WatchResponse, expected: list[Item]) -> StoreViolation
             rule, extra[0].modified, at_ns, f"{span}, with the extra {spell(extra)}"
         )
     if len(received) < len(events):
-        again = next(one for one, following in pairwise(events) if one == following)
+        # The two events of one key and revision may even have different values.
+        again = next(
+            event
+            for event, following in pairwise(events)
+            if (event.modified, event.key) == (following.modified, following.key)
+        )
         return StoreViolation(
             "doubled", again.modified, at_ns, f"{span}, with {spell([again])} twice"
         )

@@ -203,6 +203,11 @@ BAD: dict[str, tuple[str, int, list[Line]]] = {
         [*WRITES, heard("w", (0, 60), (3, 4), [A2])],
     ),
     "an event comes twice": ("doubled", 2, [*AB, heard("w", (0, 60), (1, 3), [A1, A1, B1])]),
+    "an event comes with two values": (
+        "doubled",
+        2,
+        [*AB, heard("w", (0, 60), (1, 3), [A1, made("a", "other", 2), B1])],
+    ),
     "events are out of order": ("order", 3, [*AB, heard("w", (0, 60), (1, 3), [B1, A1])]),
     "an event comes before its turn": ("order", 3, [*AB, heard("w", (0, 60), (1, 2), [A1, B1])]),
     "an event has the value of a later one": (
