@@ -271,8 +271,12 @@ class Edits:
         code, wipes = self.installed, self._world.wipes
         has_tried = node.code == code
         is_stuck = has_tried and (self._checks.fee == code.fee or self._is_held())
-        if is_stuck and self._checks.last_index_without(code.fee) and not self._lacks_quorum():
-            if not wipes.lost_of(self._world.members.newest):
+        old_index = self._checks.last_index_without(code.fee)
+        if is_stuck and old_index and not self._lacks_quorum():
+            leader = self._nodes.leader()
+            if leader is None or leader.raft.first_index <= old_index:
+                self._ask_leader(holds=True)  # as a deploy does; a new member would stop too
+            elif not wipes.lost_of(self._world.members.newest):
                 self._scene.reach("replaced_for_its_code")
                 wipes.inject(node)
                 if not self._world.restarts:  # the operators may have left with the faults
