@@ -178,8 +178,8 @@ def test_configurations_and_strange_entries_in_words() -> None:
     )
     words = describe_entry(payload(2, encode_configuration(there), EntryType.CONFIG), {})
     assert words.text.endswith("joining n6, n1 at 10.0.0.1:21000/0")
-    newer = payload(2, b"", 9)  # type: ignore[arg-type]  # a type that this version does not have
-    assert describe_entry(newer, {}).type == "type 9"
+    newer = payload(2, b"", 99)  # type: ignore[arg-type]  # a type that this version does not have
+    assert describe_entry(newer, {}).type == "type 99"
     assert describe_entry(b"\xc1", {}).type == "?"
 
 
