@@ -10,6 +10,7 @@ from zraft._compat import PackagePath
 from zraft._version import __version__
 from zraft.errors import (
     Busy,
+    ChangedResultError,
     Compacted,
     ConfigError,
     Conflict,
@@ -146,6 +147,7 @@ __all__ = [
     "CallResult",
     "CallSelector",
     "CasResult",
+    "ChangedResultError",
     "ChangesResult",
     "Client",
     "Cluster",
