@@ -5,7 +5,7 @@ import shlex
 import sys
 import tempfile
 from pathlib import Path
-from unittest.mock import Mock
+from types import SimpleNamespace
 
 import pytest
 
@@ -66,11 +66,17 @@ def test_the_example_of_the_guide(zraft_run, version, verdict):  # noqa: F811
 
 
 def test_a_command_that_hangs_is_ended():
-    faults = Mock(next_step_ms=lambda: 1)
+    def ignore(*_):
+        pass
+
+    faults = SimpleNamespace(
+        next_step_ms=lambda: 1, step=ignore, undo_all=ignore, stop_pausing=ignore
+    )
+    reaper = SimpleNamespace(note_command=ignore)
     with tempfile.TemporaryFile() as output:
         options = {"ends_leftovers": True, "unattended": Unattended(output, 0)}
         ended, is_interrupted = run_under_faults(
-            ["sleep", "600"], {}, faults, Mock(), Mock(), **options
+            ["sleep", "600"], {}, faults, reaper, None, **options
         )
         output.seek(0)
         assert b"seemed to hang" in output.read()
