@@ -22,7 +22,8 @@ SUBCLASSES = {
     "Conflict": "CasConflict LockBusy",
     "ControlError": "NotHeld NotLeader",
     "DecodeError": "HistoryError UnknownKind",
-    "Exception": "CommandError FellBehind Lost PicklableError _Elapsed _OutOfRuns",
+    "Exception": "CommandError FellBehind LimitReached Lost PicklableError _Elapsed _NodeExited"
+    " _OutOfRuns _Stop",
     "ForeignDataError": "OutdatedDataError",
     "Http2Error": "StreamError",
     "InvalidCommand": "PermissionDenied",
