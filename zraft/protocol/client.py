@@ -55,6 +55,12 @@ class Flag(IntFlag):
     USERS = 512  # a change or query of the table of users (zraft.machine.rights.messages)
 
 
+QUERIES_WAIT = b"too many queries wait"
+LONG_QUERIES_WAIT = b"too many long queries wait"
+QUERY_GAVE_WAY = b"this long query had to give way to many writes, or to a copy of the tables"
+POSTPONEMENTS = frozenset({QUERIES_WAIT, LONG_QUERIES_WAIT, QUERY_GAVE_WAY})
+"""The refusals of queries that 0.7.0 would have run. A client repeats those even with `at=`."""
+
 USER_SHIFT = 16
 FLAG_BITS = (1 << USER_SHIFT) - 1
 """Masks the user out of `flags`."""

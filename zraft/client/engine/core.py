@@ -55,7 +55,7 @@ from zraft.client.engine.witnesses import Witnesses
 from zraft.core.records import new_record
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, decode_opened, encode_op
-from zraft.protocol.client import FLAG_BITS, Code, Consistency, Flag, Reply, Request
+from zraft.protocol.client import FLAG_BITS, POSTPONEMENTS, Code, Consistency, Flag, Reply, Request
 from zraft.protocol.request_ids import NO_WRITE_ID, WITHOUT_SESSION, WriteId
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES, decode_part
 from zraft.transport.deadlines import IdleTimeout
@@ -684,7 +684,9 @@ class ClientCore:
         if is_full:
             self.nodes.on_full(node, reply.delay_ms, now_ms)
         certain = reply.code in _RETRIED or not pending.is_write
-        is_last = pending.target is not None or now_ms >= retry_cutoff_ms(pending)
+        is_postponed = reply.code in _RETRIED and reply.body in POSTPONEMENTS
+        is_asked_once = pending.target is not None and not is_postponed
+        is_last = is_asked_once or now_ms >= retry_cutoff_ms(pending)
         if is_last and reply.code in _RETRIED and self._end_started_subscription(pending):
             return
         pending.unsure = pending.unsure or not (certain or reply.code in _REFUSED)
@@ -720,6 +722,9 @@ class ClientCore:
     ) -> None:
         """Follow the hint of a refusal, or try again after at least `least_ms`."""
         pending.refusals += 1
+        if pending.target is not None:
+            self._delay(pending, now_ms, least_ms)
+            return
         if reply.code == Code.NOT_LEADER and not pending.wait_ms:
             hinted = self.nodes.of_member(reply.leader)
             pending.hints += 1

@@ -61,7 +61,7 @@ from zraft.node.server.users import BELOW_LEVEL, UserChecks, is_watched_query
 from zraft.node.server.watched_queries import Usage, WatchedQueries
 from zraft.node.server.watches import WatchRegistry
 from zraft.node.server.witnessed import WitnessedReads
-from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.client import QUERIES_WAIT, Code, Consistency, Flag, Reply, Request
 from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 ROUTE_RETRY_MS = 5
@@ -662,9 +662,7 @@ class RequestRouter:
         ticket.state = TicketState.READING
         if self.query_queue.is_full:
             self.outcomes.finish(ticket)
-            self.outcomes.answer(
-                ticket, Code.BUSY, b"too many queries wait", delay_ms=FULL_DELAY_MS
-            )
+            self.outcomes.answer(ticket, Code.BUSY, QUERIES_WAIT, delay_ms=FULL_DELAY_MS)
         else:
             self.query_queue.add(ticket)
 

@@ -28,7 +28,7 @@ from zraft.errors import (
     TooLargeError,
     Unavailable,
 )
-from zraft.protocol.client import Code, Flag, Reply
+from zraft.protocol.client import QUERIES_WAIT, QUERY_GAVE_WAY, Code, Flag, Reply
 from zraft.protocol.wire import (
     MAX_CLIENT_FRAME_BYTES,
     MAX_LARGE_REQUEST_BYTES,
@@ -327,6 +327,21 @@ def test_a_target_is_the_only_node_that_is_asked() -> None:
         assert key == 2
         shell.answer((key, request), code)
         assert type(shell.result()) is error
+
+
+@pytest.mark.parametrize(
+    ("code", "why"), [(Code.BUSY, QUERIES_WAIT), (Code.UNAVAILABLE, QUERY_GAVE_WAY)]
+)
+def test_a_query_that_its_target_has_postponed_is_sent_there_again(code: Code, why: bytes) -> None:
+    shell = Shell()
+    shell.submit(STALE, target="n2")
+    ((key, request),) = shell.turn()
+    refusal = Reply(request.request_id, code, 2, 1, 0, 2, why)
+    shell.core.on_replies(key, CLUSTER, [refusal], shell.now_ms)
+    again = shell.run_until_sent()
+    assert again[0] == key
+    shell.answer(again)
+    assert isinstance(shell.result(), Reply)
 
 
 def test_a_targets_hint_is_told_and_not_followed() -> None:
