@@ -349,7 +349,8 @@ EVENTS: dict[str, EventSpec] = {
         "reason",
         "there is no worker for long queries: {reason}",
         "Long queries run in the node, where writes wait for them. If other code is installed,"
-        " deploy it or restore the old one. The node tries again every 10 s.",
+        " deploy it or restore the old one. The node tries again every 10 s, unless your code"
+        " changes a global variable or uses SIGALRM.",
     ),
     "apply.abandoned": _log(
         "warning",

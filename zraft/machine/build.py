@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 MAX_NAMED = 6  # differences in one message
 _MODULE = "module "
+_LIBRARY_DIRECTORIES = frozenset({"site-packages", "dist-packages"})
 
 # One process has imported these before a user's class, and another only because of that class.
 _OWN_PACKAGES = frozenset(
@@ -109,6 +110,19 @@ def imported_files() -> list[Path]:
     modules = sys.modules.copy().items()
     own = (module for name, module in modules if name.split(".")[0] not in sys.stdlib_module_names)
     return [*filter(None, map(_file_of, own))]
+
+
+def own_modules(class_modules: Collection[str]) -> dict[str, ModuleType]:
+    """Return the imported modules in the packages of the classes, and those that are no library."""
+    users_packages = {name.partition(".")[0] for name in class_modules}
+    modules = {}
+    for name, module in sys.modules.copy().items():
+        package = name.partition(".")[0]
+        if _is_given(package) or name == "__main__" or (file := _file_of(module)) is None:
+            continue
+        if package in users_packages or _LIBRARY_DIRECTORIES.isdisjoint(file.parts):
+            modules[name] = module
+    return modules
 
 
 def _is_given(package: str) -> bool:

@@ -26,6 +26,7 @@ import zraft
 
 HERE = pathlib.Path(__file__).parent
 EDITION = "first"
+CACHE = {}
 (HERE / f"imported-{EDITION}-{os.getpid()}").touch()
 
 class Sales(zraft.Database):
@@ -43,6 +44,23 @@ class Sales(zraft.Database):
             time.sleep(0.01)
         (count,) = self.db.execute("SELECT count(*) FROM sales").fetchone()
         return count, os.getpid(), EDITION + padding
+
+    @zraft.command
+    def sell_and_clear(self) -> None:
+        self.sell()
+        CACHE.clear()
+
+    @zraft.query
+    def cached_count(self) -> int:
+        if not CACHE:
+            time.sleep(0.1)
+            (CACHE["count"],) = self.db.execute("SELECT count(*) FROM sales").fetchone()
+        return CACHE["count"]
+
+    @zraft.command
+    def rename(self, edition: str) -> None:
+        global EDITION
+        EDITION = edition
 
     @zraft.query
     def fail(self) -> None:
@@ -150,6 +168,21 @@ def test_code_that_is_installed_but_not_deployed_never_runs(site):
     assert edition == "second"
     site.cluster.stop()
     wait_for_end(pid)
+
+
+def test_a_long_query_sees_a_global_variable_that_a_command_has_set(site):
+    pid = site.worker_pid()
+    site.sales.rename("renamed")
+    assert site.sales.report("open") == (0, site.node_pid, "renamed")
+    (event,) = wait_until("the event", lambda: site.cluster.events("worker.missing") or None)
+    assert "reported.EDITION" in event["reason"]
+    wait_for_end(pid)
+
+
+def test_a_cache_that_commands_clear_is_never_stale(site):
+    for count in (1, 2, 3):
+        site.sales.sell_and_clear()
+        assert site.sales.cached_count() == count
 
 
 @pytest.mark.needs("linux")

@@ -30,6 +30,7 @@ ENDLESS = "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i FROM n)"
 def _restore_the_timer():
     """The test runner's own timeout may use it."""
     handler, timer = signal.getsignal(signal.SIGALRM), signal.setitimer(signal.ITIMER_REAL, 0)
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)
     yield
     signal.signal(signal.SIGALRM, handler)
     signal.setitimer(signal.ITIMER_REAL, *timer)
@@ -153,6 +154,33 @@ def test_no_finalizer_and_no_callback_of_the_collector_is_interrupted(monkeypatc
 
     monkeypatch.setattr(trial, "TICK_S", 1000)
     assert trial.Trial().run(query, None, b"") >= 4
+
+
+@pytest.mark.parametrize("user", ["module", "command", "query"])
+def test_trials_end_once_the_users_code_uses_the_signal(user):
+    def on_alarm(*_):
+        raise TimeoutError
+
+    def guarded(_ctx, _call):
+        before = signal.signal(signal.SIGALRM, on_alarm)
+        signal.alarm(1000)
+        signal.alarm(0)
+        signal.signal(signal.SIGALRM, before)
+
+    def timer(_ctx, _call):
+        return signal.getitimer(signal.ITIMER_REAL)
+
+    reports = []
+    if user == "module":
+        signal.signal(signal.SIGALRM, on_alarm)
+    run = trial.Trial(lambda: reports.append(None)).run
+    if user == "command":
+        signal.signal(signal.SIGALRM, on_alarm)
+    if user == "query":
+        run(guarded, None, b"")
+    assert run(timer, None, b"") == (0, 0)
+    assert reports
+    assert (signal.getsignal(signal.SIGALRM) is on_alarm) == (user != "query")
 
 
 def test_an_import_is_never_interrupted(tmp_path, monkeypatch):

@@ -32,13 +32,11 @@ from zraft.machine.objects.addressed import decode_addressed
 from zraft.machine.replica import MACHINE, Replica
 from zraft.node.server.long_calls import LongCalls
 from zraft.node.server.ports import QueryWaiter, WorkerPort
-from zraft.protocol.client import Code
+from zraft.protocol.client import LONG_QUERIES_WAIT, QUERY_GAVE_WAY, Code
 
 MAX_QUEUED = 100  # different queries
 RETURN_MS = 5000  # after which a query that the leader has sent away counts as a new one
 
-_FULL = f"{MAX_QUEUED} long queries wait".encode()
-_OVERTAKEN = b"this long query had to give way to many writes, or to a copy of the tables"
 _ABANDONED = b"no caller waited for this long query any more"
 _STOPPING = b"the node is stopping"
 
@@ -142,7 +140,7 @@ class LongQueries:
         answer = self._worker.receive()
         if (run := self._run) is not None:
             if not run.loan.is_active:  # first: the worker may have read a file that was changing
-                self._cancel(run, Code.UNAVAILABLE, _OVERTAKEN, now_ms)
+                self._cancel(run, Code.UNAVAILABLE, QUERY_GAVE_WAY, now_ms)
             elif answer is not None:
                 self._finish(run, answer, now_ms)
             elif not _is_awaited(run.asked.waiters, now_ms):
@@ -151,6 +149,8 @@ class LongQueries:
                 self._give_way(run, now_ms)
         if self._refused:
             self._make_room(now_ms)
+        if self._queue and self._can_begin:
+            self._worker.check_variables()  # only now: a command may have run since the trial
         if self._queue and self._can_begin:
             self._between_runs(now_ms)
             self._begin_next(now_ms)
@@ -185,12 +185,12 @@ class LongQueries:
     def _give_way(self, run: _Run, now_ms: int) -> None:
         recent = {query: ms for query, ms in self._gave_way_ms.items() if now_ms < ms + RETURN_MS}
         self._gave_way_ms = recent | {run.query: now_ms}
-        self._cancel(run, Code.UNAVAILABLE, _OVERTAKEN, now_ms)
+        self._cancel(run, Code.UNAVAILABLE, QUERY_GAVE_WAY, now_ms)
 
     def _make_room(self, now_ms: int) -> None:
         """Let the refused callers try again, and drop the queries whose callers have gone."""
         refused, self._refused = self._refused, []
-        _end(refused, Code.BUSY, _FULL, 0, now_ms)
+        _end(refused, Code.BUSY, LONG_QUERIES_WAIT, 0, now_ms)
         for query, asked in [*self._queue.items()]:
             if not _is_awaited(asked.waiters, now_ms):
                 del self._queue[query]

@@ -95,6 +95,10 @@ class WorkerPort(Protocol):
         """Whether there is no worker, not even one that is about to be ready."""
         ...
 
+    def check_variables(self) -> None:
+        """Go missing if a job might see other variables of the user's modules than the node has."""
+        ...
+
     def begin(self, job: "Job") -> None:
         """Start a job. It gets one answer, even if the worker dies, unless it is cancelled."""
         ...

@@ -4,6 +4,7 @@ Only a node with a `Database` has one. `zraft.node.server.long_queries` decides 
 
     trial      in the node: interrupts a query that takes long, or much memory
     handle     in the node: starts the worker, sends it jobs, and replaces it
+    variables  in both: notices when their copies of the user's variables may differ
     channel    the messages between the two
     __main__   the worker itself
 """

@@ -18,6 +18,7 @@ import sys
 from contextlib import suppress
 
 from msgspec.msgpack import decode
+from msgspec.structs import replace
 
 from zraft._version import __version__
 from zraft.errors import ConfigError
@@ -29,6 +30,7 @@ from zraft.machine.explanations import explanations
 from zraft.machine.limits import query_timer
 from zraft.machine.load import find_class
 from zraft.node.worker.channel import Channel, Hello, Setup
+from zraft.node.worker.variables import ModuleVariables
 from zraft.protocol.client import Code
 from zraft.system.line_coverage import NodeCoverage
 from zraft.system.memory import (
@@ -59,7 +61,9 @@ def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
     channel = Channel(socket.socket(fileno=descriptor))
-    kinds = _import_classes(channel)
+    setup = decode(channel.receive() or b"", type=Setup)
+    kinds = _import_classes(channel, setup)
+    variables = ModuleVariables(setup.modules)
     reset_inherited()  # a handler of the user's for SIGTERM would let a query outlive the node
     query_timer.enable()
     explanations.is_enabled = True
@@ -72,13 +76,12 @@ def main() -> None:
         answer = _run(borrowers[job.name], job, node_pid)
         if coverage is not None:
             coverage.save()
-        channel.send(answer)
+        channel.send(replace(answer, changed_variable=variables.find_change()))
         gc.collect()  # the traceback of a failed query may hold all of its rows
 
 
-def _import_classes(channel: Channel) -> dict[str, type]:
+def _import_classes(channel: Channel, setup: Setup) -> dict[str, type]:
     """Import what the node has imported, and tell it the build."""
-    setup = decode(channel.receive() or b"", type=Setup)
     sys.path[:] = map(os.fsdecode, setup.search_path)
     earlier_modules = set(sys.modules)
     gc.freeze()
@@ -88,9 +91,8 @@ def _import_classes(channel: Channel) -> dict[str, type]:
     except ConfigError as error:
         channel.send(Hello(__version__, {}, f"{error.what}: {error.why}"))
         return {}
-    modules = [path.partition(":")[0] for path in setup.classes.values()]
     gc.freeze()
-    channel.send(Hello(__version__, {**imported_build(modules, earlier_modules).parts}))
+    channel.send(Hello(__version__, {**imported_build(setup.modules, earlier_modules).parts}))
     return kinds
 
 

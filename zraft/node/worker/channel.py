@@ -21,6 +21,11 @@ class Setup(msgspec.Struct, frozen=True, array_like=True):
     search_path: list[bytes]
     classes: dict[str, str]  # `package.module:Class`, by the name that a job has
 
+    @property
+    def modules(self) -> list[str]:
+        """The names of the modules that define the classes."""
+        return [path.partition(":")[0] for path in self.classes.values()]
+
 
 class Hello(msgspec.Struct, frozen=True, array_like=True):
     """What the worker has imported, or why it could not."""

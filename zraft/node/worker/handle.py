@@ -6,6 +6,9 @@ libzmq's threads and SQLite's connections, and the user's modules may have threa
 A worker that has ended is replaced only if none of the node's imported files has changed since.
 Otherwise the new one would run code that is installed but not deployed. A worker is used only once
 it has reported the node's own build. Without a worker, long queries run in the node.
+
+The worker is *retired*, until the node's next start, if the user's code does what works only in one
+process: it changes a variable of its modules, or uses the signal that interrupts a query.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ import subprocess
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 
 import zmq
 from msgspec import MsgspecError
@@ -33,6 +37,7 @@ from zraft.machine.object_settings import split_names
 from zraft.machine.replica import MACHINE
 from zraft.node.worker.channel import Channel, Hello, Setup
 from zraft.node.worker.trial import Trial
+from zraft.node.worker.variables import ModuleVariables
 from zraft.protocol.client import Code
 from zraft.transport.poller import Poller
 
@@ -60,7 +65,7 @@ class WorkerHandle:
         self, classes: Mapping[str, str], build: Build, poller: Poller, report: EventReporter
     ) -> None:
         """Start the worker. `classes` are those of `Setup`, and `build` is what they gave here."""
-        self.attempt: Attempt = Trial().run
+        self.attempt: Attempt = Trial(partial(self._retire, "your code uses SIGALRM")).run
         self._setup = Setup([*map(os.fsencode, sys.path)], {**classes})
         self._build = build
         self._poller = poller
@@ -68,7 +73,9 @@ class WorkerHandle:
         self._child: _Child | None = None
         self._retry_ms = 0
         self._problem = ""  # the last one that was reported
+        self._is_retired = False
         self._spawn()
+        self._variables = ModuleVariables(self._setup.modules)
         self._stamps = {file: _stamp(file) for file in imported_files()}
 
     @property
@@ -81,6 +88,10 @@ class WorkerHandle:
     def is_idle(self) -> bool:
         """Whether `begin` may be called."""
         return self._child is not None and self._child.has_greeted and not self._child.has_job
+
+    def check_variables(self) -> None:
+        """Retire the worker if the node's copy of the user's variables has changed."""
+        self._retire_for(self._variables.find_change())
 
     def begin(self, job: Job) -> None:
         """Send a job."""
@@ -99,7 +110,7 @@ class WorkerHandle:
         """Look after the worker; return the answer to the job once it has come."""
         child = self._child
         if child is None:
-            if clock.now_ms() >= self._retry_ms:
+            if not self._is_retired and clock.now_ms() >= self._retry_ms:
                 self._replace()
             return None
         if child.channel.unsent:
@@ -146,7 +157,11 @@ class WorkerHandle:
         is_cancelled = child.interrupts > 0
         child.has_job = False
         child.interrupts = 0
-        return None if is_cancelled else decode(message, type=Answer)
+        answer = decode(message, type=Answer)
+        self._retire_for(answer.changed_variable)  # this answer is still right, but no later one
+        if self._is_retired:
+            self.close()
+        return None if is_cancelled else answer
 
     # The life of a worker
 
@@ -201,7 +216,8 @@ class WorkerHandle:
             self._do_without(f"it ended with {ending} while it started")
             return None
         self._report("worker.ended", child_pid=child.process.pid, reason=ending)
-        self._replace()
+        if not self._is_retired:
+            self._replace()
         if not child.has_job or child.interrupts:
             return None
         # No client repeats a refusal, so a query that kills its worker fails only once.
@@ -214,6 +230,19 @@ class WorkerHandle:
             self._spawn()
         else:
             self._do_without(f"{changed} has changed since the node started")
+
+    def _retire_for(self, changed_variable: str) -> None:
+        if changed_variable:
+            self._retire(f"your code changes {changed_variable}, which a worker would not share")
+
+    def _retire(self, problem: str) -> None:
+        """End the worker once it has answered its job, and start no other."""
+        if self._is_retired:
+            return
+        self._is_retired = True
+        self._do_without(problem)
+        if self._child is not None and not self._child.has_job:
+            self.close()
 
     def _do_without(self, problem: str) -> None:
         self._retry_ms = clock.now_ms() + RETRY_MS

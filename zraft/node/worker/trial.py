@@ -5,12 +5,17 @@ the wall clock, because a query that waits for the disk holds up the node too. T
 the process is not scheduled count as one, so a busy host does not make short queries look long.
 But so do those during one call into C. That is why each tick also looks at the processor time, and
 at the wall clock if the query has blocked.
+
+A process has only one such timer. If the user's code uses it or its signal, trials end, and queries
+run uninterrupted from then on.
 """
 
 from __future__ import annotations
 
 import gc
 import weakref
+from _signal import getsignal  # type: ignore[import-not-found]  # that of `signal` is far slower
+from collections.abc import Callable
 from signal import ITIMER_REAL, SIGALRM, setitimer, signal
 from types import FrameType
 from typing import NamedTuple
@@ -39,18 +44,25 @@ class _Reading(NamedTuple):
 
 
 class Trial:
-    """Owns SIGALRM. There is one per process, in the main thread."""
+    """Owns SIGALRM, unless the user's code does. There is one per process, in the main thread."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_signal_taken: Callable[[], None] = lambda: None) -> None:
+        self._on_signal_taken = on_signal_taken
+        self._handler = self._on_tick  # each lookup of a method would give another object
+        self._has_timer = True
         self._is_running = False
         self._interrupts = 0
         self._ticks = 0
         self._began_cpu_ns = 0
         self._first = _Reading(0, 0, 0)  # of the first tick
-        signal(SIGALRM, self._on_tick)
+        if not callable(getsignal(SIGALRM)):
+            signal(SIGALRM, self._handler)
 
     def run(self, query: RunQuery, ctx: Ctx, call: bytes) -> bytes:
         """Return a query's result, or raise `CommandError(LONG_QUERY)`."""
+        if not self._has_timer or getsignal(SIGALRM) is not self._handler:
+            self._on_signal_taken()
+            return query(ctx, call)
         self._start_counting()
         try:
             self._is_running = True
@@ -58,7 +70,8 @@ class Trial:
             return query(ctx, call)
         finally:
             self._is_running = False  # first: Python runs no handler before this statement
-            setitimer(ITIMER_REAL, 0)
+            _, interval_s = setitimer(ITIMER_REAL, 0)
+            self._has_timer = interval_s > 0  # a call of `alarm` has cleared the interval otherwise
             if self._interrupts:  # also if the query has caught the interruption, and returned
                 self._interrupts = 0
                 query_timer.has_expired = False

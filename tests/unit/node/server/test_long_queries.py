@@ -42,7 +42,7 @@ class FakeWorker:
 
     def __init__(self, kind):
         self.borrower = Borrower(kind)
-        self.is_missing = False
+        self.is_missing = self.has_other_variables = False
         self.job = self.answer = None
         self.jobs = self.trials = 0
 
@@ -55,6 +55,9 @@ class FakeWorker:
             self.trials += 1
             raise CommandError(LONG_QUERY)
         return query(ctx, call)
+
+    def check_variables(self):
+        self.is_missing = self.has_other_variables
 
     def begin(self, job):
         self.job = job
@@ -424,6 +427,14 @@ def test_without_a_worker_the_node_runs_the_query_itself(nodes):
     nodes.leaders_worker.is_missing = True
     nodes.finish(answer=Answer(Code.INVALID, b"it has died"))
     assert [nodes.result("report", request) for request in (first, second)] == ["INVALID", 11]
+
+
+def test_a_query_runs_in_the_node_if_a_variable_has_changed_while_it_waited(nodes):
+    first, second = nodes.ask(1), nodes.ask(2)
+    nodes.leaders_worker.has_other_variables = True
+    nodes.finish()
+    assert [nodes.result("report", request) for request in (first, second)] == [11, 11]
+    assert nodes.leaders_worker.jobs == 1
 
 
 def test_a_node_that_stops_sends_its_callers_away_and_takes_its_snapshot(nodes):

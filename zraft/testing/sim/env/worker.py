@@ -39,6 +39,9 @@ class SimWorker:
             raise CommandError(LONG_QUERY)
         return query(ctx, call)
 
+    def check_variables(self) -> None:
+        """Do nothing: this worker shares its node's process."""
+
     def begin(self, job: Job) -> None:
         """Start a job."""
         self._job = job
