@@ -201,7 +201,7 @@ class DatabaseConnection:
             run(cursor, rules.mode + sql, parameters)
             if cursor.description is not None and "RETURNING" not in words:
                 result = DatabaseCursor(cursor, self._rows(cursor))
-                if rules.mode != QUERY:
+                if rules.mode != QUERY or rules.is_local:
                     self._lazy[result] = None
                 return result
             # A write checks its foreign keys after its last row, which the method may not read.

@@ -12,7 +12,7 @@ from zraft.machine.base import Ctx, stamp_of, stamped
 from zraft.machine.database.connection import DatabaseConnection
 from zraft.machine.database.machine import tables_in_memory
 from zraft.machine.database.mistakes import find_mistakes
-from zraft.machine.database.rules import COMMAND, OWN, QUERY
+from zraft.machine.database.rules import COMMAND, OWN, QUERY, Rules
 from zraft.machine.database.tables import Tables
 from zraft.machine.load import warn_of_mistake
 
@@ -47,7 +47,13 @@ class LocalTables:
         finally:
             self._mode = COMMAND
             if self._tables is not None:
-                self._tables.rules.mode = COMMAND
+                self._end(self._tables.rules)
+
+    def _end(self, rules: Rules) -> None:
+        rules.mode = COMMAND
+        if table := rules.changed_by_query:
+            rules.changed_by_query = ""
+            warn_of_mistake(self._kind, f"db: a query changed {table}, which a cluster refuses")
 
     def _begin(self, mode: str) -> None:
         self._mode = mode

@@ -71,6 +71,8 @@ class Rules:
         """Whether a CREATE, ALTER or DROP runs, for which SQLite uses its own tables."""
         self.is_local = False
         """Whether the object is a unit test's, whose statements are not in a transaction."""
+        self.changed_by_query = ""
+        """A table that a local object's query has written. 0.7.0 allowed that, so it only warns."""
         self.level = 0
         """That of the running migration."""
         self.full_text = FullTextTables()
@@ -138,7 +140,9 @@ class Rules:
         if table in {"sqlite_master", "sqlite_temp_master"}:
             return ""  # SQLite protects them itself, and asks this at the first use of json_each
         if self.mode == QUERY:
-            return f"is a query, but changed {table}"
+            if not self.is_local:
+                return f"is a query, but changed {table}"
+            self.changed_by_query = table
         if (table, self.mode, by) == (
             "sqlite_sequence",
             MIGRATION,

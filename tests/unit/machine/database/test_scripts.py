@@ -237,7 +237,7 @@ def test_a_local_object_keeps_earlier_rows_and_forgets_earlier_counters():
     with pytest.raises(sqlite3.IntegrityError):
         local.run("INSERT OR ROLLBACK INTO t (name) VALUES ('a')")
     assert (local.add("b"), local.run("SELECT last_insert_rowid()")) == (2, [(0,)])
-    with pytest.raises(sqlite3.ProgrammingError, match="is a query, but changed t"):
-        local.ask("DELETE FROM t")
+    with pytest.warns(RuntimeWarning, match="a query changed t, which a cluster refuses"):
+        local.ask("DELETE FROM t WHERE name = 'b'")
     local.db.execute("INSERT INTO t (name) VALUES ('c')")
-    assert local.count() == 3
+    assert local.count() == 2
