@@ -86,7 +86,9 @@ def _run(directory: Path, ready_fd: int | None, parent: ParentWatch | None) -> i
     # $TMPDIR is often a small tmpfs, and a sort that fills it would stop every node. SQLite reads
     # this variable when it is first imported, and deletes each such file as it opens it.
     if not os.environ.get("SQLITE_TMPDIR"):
-        os.environ["SQLITE_TMPDIR"] = str(directory.absolute())
+        from zraft.system.room import temporary_directory
+
+        os.environ["SQLITE_TMPDIR"] = str(temporary_directory(directory).absolute())
     from zraft.config import Machine
     from zraft.events.preload import preload_structlog
     from zraft.node.printing import capture_stdout

@@ -22,8 +22,28 @@ def spare_bytes(directory: Path) -> int:
         return sys.maxsize
     if not disk.f_blocks:  # some network file systems report no sizes
         return sys.maxsize
-    reserve_bytes = min(RESERVE_BYTES, disk.f_blocks * disk.f_frsize // MAX_RESERVE_SHARE)
-    return disk.f_bavail * disk.f_frsize - reserve_bytes
+    return disk.f_bavail * disk.f_frsize - _reserve_of(disk)
+
+
+def reserve_bytes(directory: Path) -> int:
+    """Return the size of the reserve; 0 if the disk does not tell."""
+    try:
+        return _reserve_of(os.statvfs(directory))
+    except OSError:
+        return 0
+
+
+def _reserve_of(disk: os.statvfs_result) -> int:
+    return min(RESERVE_BYTES, disk.f_blocks * disk.f_frsize // MAX_RESERVE_SHARE)
+
+
+def temporary_directory(own: Path) -> Path:
+    """Return the place for large temporary files: the system's, if its disk has more room."""
+    usual = Path(os.environ.get("TMPDIR") or "/var/tmp")  # as SQLite chooses it
+    if not (os.access(usual, os.W_OK | os.X_OK) and os.access(own, os.X_OK)):
+        return own
+    is_other_disk = usual.stat().st_dev != own.stat().st_dev
+    return usual if is_other_disk and spare_bytes(usual) > spare_bytes(own) else own
 
 
 def used_bytes(directory: Path) -> int:

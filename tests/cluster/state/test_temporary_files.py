@@ -9,6 +9,7 @@ import pytest
 
 import zraft
 from tests.cluster.supervised import home
+from zraft.system import room
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("linux")]
 
@@ -34,6 +35,16 @@ class Sorter(zraft.Database):
 def test_they_are_in_the_nodes_directory():
     with home() as place:
         environ = {name: value for name, value in place.environ.items() if name != "SQLITE_TMPDIR"}
+        environ["TMPDIR"] = str(place.base)  # on the same disk, so it has no more room
         with zraft.start(objects=[Sorter], nodes=1, environ=environ) as cluster:
             directories = cluster.proxy(Sorter, timeout=60).sort()
             assert set(map(Path, directories)) == {(cluster.up().directory / "n1").resolve()}
+
+
+@pytest.mark.parametrize("has_more_room", [True, False])
+def test_another_disk_is_used_only_if_it_has_more_room(tmp_path, monkeypatch, has_more_room):
+    other = Path("/dev/shm")
+    own = tmp_path if tmp_path.stat().st_dev != other.stat().st_dev else Path("/proc")
+    monkeypatch.setenv("TMPDIR", str(other))
+    monkeypatch.setattr(room, "spare_bytes", {own: 1, other: 2 * has_more_room}.get)
+    assert room.temporary_directory(own) == (other if has_more_room else own)

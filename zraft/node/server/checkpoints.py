@@ -8,6 +8,8 @@
 A full snapshot doubles the disk space and slows a start, so a checkpoint replaces it once its
 readers have had their time. It also fails, or is replaced early, rather than take the room that
 the log and the files need (`zraft.system.room`). A checkpoint is what frees the log, so it may.
+A backup is most wanted when the disk is nearly full, so it may borrow from that room while little
+is written.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from zraft.core.state import FAR_MS
 from zraft.errors import MachineError, StorageError
 from zraft.machine.replica import Replica, Section
 from zraft.node.server.snapshots import EVERY_MS, PendingSnapshot, Snapshotter
-from zraft.system.room import used_bytes
+from zraft.system.room import reserve_bytes, used_bytes
 
 COMMIT_MS = 10  # the longest that a group stays open
 
@@ -33,6 +35,10 @@ KEEP_BYTES_PER_MS = 10_000
 
 DROP_BELOW_BYTES = -(8 << 20)
 """With less to spare, a full snapshot is not kept. One that has only just fitted gets a margin."""
+
+BACKUP_SHARE = 0.75
+WRITE_FACTOR = 8
+"""A backup may borrow this share of the reserve, less so many times the log's growth meanwhile."""
 
 
 class Checkpointer(Snapshotter):
@@ -137,7 +143,7 @@ class Checkpointer(Snapshotter):
             self._keep(full, now_ms)
         if self._is_awaited:
             self._is_awaited, self._all_full_ms = False, self._keep_ms
-        if self.spare_bytes() < DROP_BELOW_BYTES:
+        if self._room_bytes() < DROP_BELOW_BYTES:
             self._keep_ms = self._all_full_ms = 0
         has_failed = bool(self.failure) and self._takes_checkpoint
         is_time = now_ms >= self._keep_ms and not (has_failed or self._to_compact)
@@ -213,8 +219,16 @@ class Checkpointer(Snapshotter):
             self._need_room(0)
         super()._write(taking, ends_ns)
 
+    def _room_bytes(self) -> int:
+        """Return how much more of the disk a full snapshot may take, which may be negative."""
+        if not (self._is_awaited or self._now_ms < self._all_full_ms):
+            return self.spare_bytes()
+        reserve = min(reserve_bytes(runner.directory) for runner in self._durables)
+        borrowed_bytes = int(reserve * BACKUP_SHARE) - WRITE_FACTOR * self._log_bytes
+        return self.spare_bytes() + max(0, borrowed_bytes)
+
     def _need_room(self, size_bytes: int) -> None:
-        lacking_bytes = size_bytes - self.spare_bytes()
+        lacking_bytes = size_bytes - self._room_bytes()
         if lacking_bytes > 0:
             raise StorageError(
                 "the disk has no room for a full snapshot",

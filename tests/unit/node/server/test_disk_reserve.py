@@ -15,6 +15,7 @@ NO_ROOM = "the disk has no room for a full snapshot"
 @pytest.fixture
 def bench(monkeypatch):
     monkeypatch.setattr(checkpoints, "used_bytes", lambda _: 10 * MIB)
+    monkeypatch.setattr(checkpoints, "reserve_bytes", lambda _: 0)  # so a backup borrows nothing
     settings = Settings(trailing_entries=0, trailing_bytes=0, held_bytes=0)
     limits = Limits(snapshots=SnapshotLimits(8000))
     bench = ServerBench(3, limits, settings=settings, machine=Ledger)
@@ -62,6 +63,27 @@ def test_a_full_snapshot_is_dropped_early_if_writes_need_its_room(bench):
     bench.run_for(200)
     assert is_full(bench)
     bench.spare_bytes = -10 * MIB
+    bench.run_for(200)
+    assert not is_full(bench)
+
+
+@pytest.mark.parametrize(("free_mib", "fits"), [(26, True), (25, False)])
+def test_a_backup_may_take_three_quarters_of_the_reserve(bench, monkeypatch, free_mib, fits):
+    monkeypatch.setattr(checkpoints, "reserve_bytes", lambda _: 64 * MIB)
+    bench.spare_bytes = (free_mib - 64) * MIB
+    bench.snapshots.request()
+    bench.run_for(300)
+    assert is_full(bench) == fits
+
+
+def test_a_backup_gives_the_reserve_back_to_writes(bench, monkeypatch):
+    monkeypatch.setattr(checkpoints, "reserve_bytes", lambda _: 64 * MIB)
+    monkeypatch.setattr(checkpoints, "WRITE_FACTOR", MIB)
+    bench.spare_bytes = -30 * MIB
+    bench.snapshots.request()
+    bench.run_for(300)
+    assert is_full(bench)
+    write(bench, 100)
     bench.run_for(200)
     assert not is_full(bench)
 
