@@ -10,7 +10,7 @@ from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.users import PASSWORD, enable, log_in
 from tests.support.etcd_server import etcd
-from zraft.etcd.rpc.errors import LOG_IN_AGAIN
+from zraft.etcd.rpc.errors import INVALID_TOKEN
 from zraft.etcd.rpc.messages import CompareTarget, SortOrder, SortTarget, pb
 from zraft.etcd.services.watch import DENIED
 
@@ -390,7 +390,7 @@ def test_running_watches_differ_from_etcd_only_as_the_guide_says(seed):
                 may_read = watch.name in tokens and watch.may_read(theirs, tokens[watch.name][1])
                 if watch.name == ended:
                     seen["its token has ended"] += 1
-                    assert found == LOG_IN_AGAIN
+                    assert found == INVALID_TOKEN
                     if may_read:
                         watch.ours = our_user.watch(token=tokens[watch.name][0])
                         assert watch.create(watch.ours, start_revision=revision)

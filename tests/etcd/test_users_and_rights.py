@@ -27,6 +27,7 @@ from zraft.topology.passwords import hash_password
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 WAIT_MS = 60_000
+GO = "grpc-go/1.59.0"
 NESTED_DENIAL = 2, PERMISSION_DENIED[1]
 
 
@@ -122,6 +123,7 @@ def test_a_revocation_ends_waiting_calls_and_takes_them_out_of_the_queue(root, a
 def test_a_token_works_at_each_gateway_until_its_own_password_changes(shared, root, app):
     get, stream, token = pb.RangeRequest(key=b"/app/k"), app.watch(), app.metadata["token"]
     create(stream, key=get.key)
+    create(stream_of_go := app.watch(user_agent=GO), key=get.key)
     root.call(pb.AuthRoleAddRequest(name="other"))
     assert status_of(root.call, get, token=token) is None
     as_root = root.metadata["token"].partition(".")[0] + "." + token.partition(".")[2]
@@ -130,7 +132,8 @@ def test_a_token_works_at_each_gateway_until_its_own_password_changes(shared, ro
     hashed = base64.b64encode(hash_password(b"new"))
     root.call(pb.AuthUserChangePasswordRequest(name="app", hashedPassword=hashed))
     assert status_of(app.call, get) == status_of(app.watch().receive) == INVALID_TOKEN
-    assert status_of(stream.receive) == LOG_IN_AGAIN
+    assert status_of(stream.receive) == INVALID_TOKEN
+    assert status_of(stream_of_go.receive) == LOG_IN_AGAIN
     assert status_of(log_in, app, "app") == AUTH_FAILED
     assert post(shared["n2"], "auth/authenticate", {"name": "app", "password": "new"})[0] == 200
 
@@ -207,7 +210,7 @@ def test_the_flag_holds_at_the_other_gateway_at_once(shared, root):
         for _ in range(3):
             assert status_of(anyone.call, put) == USER_EMPTY
             root.call(pb.AuthDisableRequest())
-            assert not create(stream := anyone.watch(), key=b"quiet").canceled
+            assert not create(stream := anyone.watch(user_agent=GO), key=b"quiet").canceled
             assert status_of(log_in, anyone, "root") == NOT_ENABLED
             root.call(pb.AuthEnableRequest())
             assert status_of(anyone.call, put) == USER_EMPTY

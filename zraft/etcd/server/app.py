@@ -248,7 +248,7 @@ class Gateway:
         credential: Credential | None,
         stream: Stream,
     ) -> RpcError | None:
-        """Run a stream that was admitted. If its token ends, tell its client to log in again."""
+        """Run a stream that was admitted. If its token ends, tell Go's client to log in again."""
         try:
             async with self._guarded(
                 method, call, credential, requires_leader=call.requires_leader
@@ -258,7 +258,9 @@ class Gateway:
         except ExceptionGroup as group:
             error = as_rpc_error(group)
             can_resume = call.user != 0 and method.request_type is not pb.SnapshotRequest
-            if can_resume and error.status in LOGGED_OUT:
+            # Other clients know etcd's error, on which they log in again, and 0.7.0 has sent that.
+            is_go = b"grpc-go/" in exchange.headers.get(b"user-agent", b"")
+            if can_resume and is_go and error.status in LOGGED_OUT:
                 return RpcError(*LOG_IN_AGAIN)
             return self.error_for(error, method, call)
         return None
