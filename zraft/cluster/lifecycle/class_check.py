@@ -7,6 +7,7 @@ or hang.
 
 from __future__ import annotations
 
+import errno
 import os
 import subprocess
 import sys
@@ -20,7 +21,7 @@ import msgspec
 from zraft.cluster.supervisors.launch import child_environment
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import BUILT_IN_MACHINE
-from zraft.errors import ConfigError, ZraftError
+from zraft.errors import ConfigError, LockedError, ZraftError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import CheckClasses, ClassesReply
 from zraft.storage.private import disk_errors
@@ -30,6 +31,7 @@ from zraft.transport.control import failure_of
 
 PROGRAM = "zraft.cluster.lifecycle.class_check"
 OUTPUT_TAIL_BYTES = 1000
+_IN_USE = frozenset({errno.EADDRINUSE, errno.EWOULDBLOCK})  # of a port, and of a lock
 
 
 class _Job(msgspec.Struct):
@@ -94,6 +96,17 @@ class ClassCheck:
         self._files.close()
 
 
+def _unless_in_use(error: ZraftError) -> ZraftError:
+    """Make a failed import no reason to refuse a restart, if a running node may be its cause."""
+    cause = error.__cause__
+    while cause is not None and not (isinstance(cause, OSError) and cause.errno in _IN_USE):
+        cause = cause.__context__
+    if cause is None:
+        return error
+    what = "the classes cannot be checked, because a port or a lock that they need is taken"
+    return LockedError(what, why=error.why, try_="take it on first use, and not during the import")
+
+
 def _run_child(job: _Job) -> None:
     from zraft.cluster.lifecycle.installed import check_installed  # only the child needs it
 
@@ -103,7 +116,7 @@ def _run_child(job: _Job) -> None:
     try:
         reply = check_installed(Path(os.fsdecode(job.directory)), job.request)
     except ZraftError as error:
-        reply = failure_of(error)
+        reply = failure_of(_unless_in_use(error))
     with open(job.reply_fd, "wb") as file:
         file.write(msgspec.json.encode(reply))
     os._exit(0)  # A thread that an import has started must not keep this process alive.
