@@ -16,10 +16,14 @@ eventually = partial(wait_until, timeout_ms=1000 * PATIENCE_S)
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[zraft.LocalCluster]:
+def shared(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[zraft.LocalCluster]:
+    """Start the node, with the classes that the test module lists in `OBJECTS`."""
+    objects = getattr(request.module, "OBJECTS", [])
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("ZRAFT_HOME", str(tmp_path_factory.mktemp("h")))
-        with zraft.start(nodes=1) as cluster:
+        with zraft.start(objects=objects, nodes=1) as cluster:
             yield cluster
 
 

@@ -11,7 +11,11 @@ import pytest
 
 import zraft
 from examples.inventory import Inventory
+from tests.cluster.recipe_fixtures import cluster, shared  # noqa: F401
 from zraft.checked import CheckedCluster
+
+# ruff: noqa: F811
+OBJECTS = [Inventory]  # for the fixture `shared`
 
 RECIPES = """Client KvClient Lock Election LeaderJob Lease Semaphore ReadWriteLock Counter Party
     Barrier DoubleBarrier Queue""".split()
@@ -94,14 +98,6 @@ def compiled_examples(kinds):
         if method.__name__ not in NEED_A_STATE_MACHINE and (example := example_of(method)):
             code = STATED_RESULT.sub(as_assertion, example)
             yield compile(code, method.__qualname__, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("ZRAFT_HOME", str(tmp_path_factory.mktemp("h")))
-        with zraft.start(objects=[Inventory], nodes=1) as cluster:
-            yield cluster
 
 
 @pytest.mark.cluster

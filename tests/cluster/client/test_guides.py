@@ -12,11 +12,13 @@ import pytest
 import zraft
 from examples.bank import Bank
 from examples.inventory import Inventory
-from tests.cluster.recipe_fixtures import client, cluster  # noqa: F401
+from tests.cluster.recipe_fixtures import client, cluster, shared  # noqa: F401
 from tests.cluster.supervised import home
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.cluster
+
+OBJECTS = [Inventory]  # for the fixture `shared`
 
 GUIDES = Path(__file__).parents[3] / "docs" / "guide"
 STATED_RESULT = re.compile(
@@ -28,14 +30,6 @@ try:
 except NameError as error:
     print(f"NameError: {error}", *error.__notes__, sep="\\n")
 """
-
-
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("ZRAFT_HOME", str(tmp_path_factory.mktemp("h")))
-        with zraft.start(objects=[Inventory], nodes=1) as cluster:
-            yield cluster
 
 
 def samples(guide):
@@ -55,11 +49,12 @@ def run(code, **names):
 
 @pytest.fixture
 def watched(client, monkeypatch):
-    """Return the client, each of whose watches gets a put of its prefix."""
+    """Return the client, each of whose watches gets a put of its prefix or key."""
     watch = client.kv.watch
 
     def with_a_change(prefix, **options):
-        options.setdefault("from_revision", client.kv.put(prefix, "new").revision)
+        key = prefix.start if isinstance(prefix, zraft.KeyRange) else prefix
+        options.setdefault("from_revision", client.kv.put(key, "new").revision)
         return watch(prefix, **options)
 
     monkeypatch.setattr(client.kv, "watch", with_a_change)
@@ -122,21 +117,21 @@ def test_watched_queries(client, capsys):
 
 @pytest.mark.slow
 def test_the_calls_in_place_of_python_etcd3s(client):
-    run(samples("from-etcd3"), client=client)
+    run(samples("from-etcd3"), client=client, zraft=zraft)
 
 
 @pytest.mark.slow
 def test_a_watch_in_place_of_kazoos(watched):
     watched.kv.put("a/b", "old")
     seen = []
-    run(samples("from-kazoo"), client=watched, use=seen.append)
+    run(samples("from-kazoo"), client=watched, use=seen.append, zraft=zraft)
     assert [one.value for one in seen] == [b"old", b"new"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("guide", ["from-etcd3", "from-kazoo"])
 def test_the_translated_calls(client, guide):
-    table = (GUIDES / f"{guide}.md").read_text("utf-8").partition("## What differs")[0]
+    table = (GUIDES / f"{guide}.md").read_text("utf-8").partition("## Differences from")[0]
     cells = re.findall(r"(?m)^\|.* \| (.*) \|$", table)
     calls = [
         re.findall(r"`((?:with |for |client\.|t\.|counter\.)[^`…]*\([^`…]*)`", cell)
@@ -159,9 +154,12 @@ def output_of(program, directory):
 
 
 @pytest.mark.thorough
-def test_the_class_in_place_of_pysyncobjs(tmp_path):
-    code = re.search(r"(?s)class Counter\(zraft.*", samples("from-pysyncobj"))[0]
-    assert output_of(f"import zraft\n{code}", tmp_path) == "1\n"
+@pytest.mark.parametrize("name", ["Counter", "Scores"])
+def test_the_classes_in_place_of_pysyncobjs(name, tmp_path):
+    programs = samples("from-pysyncobj").split("import zraft\n")
+    [code] = [program for program in programs if f"class {name}(zraft" in program]
+    [stated] = re.findall(r"print\(.*\)  # (.*\n)", code)
+    assert output_of(f"import zraft\n{code}", tmp_path) == stated
 
 
 @pytest.mark.thorough
@@ -170,12 +168,14 @@ def test_objects(tmp_path):
     page = (GUIDES / "objects.md").read_text("utf-8")
     checked = re.sub(r"(?m)^( *)(\w.*\))  # (.*)$", r"\1assert \2 == \3", page)
     first, *blocks = re.findall(r"(?s)```python\n(.*?)```", checked)
-    classes = [block for block in blocks if "(zraft.Replicated)" in block]
+    classes = [block for block in blocks if re.search("(?m)^class ", block)]
     calls = "".join(block for block in blocks if block not in classes)
     start, guard, main = first.partition("if __name__")
-    main = main.replace("[Inventory]", "[Inventory, Orders, Tickets, Till]")
+    names = re.findall(r"class (\w+)\((?:zraft.Replicated|Inventory)\)", page)
+    main = main.replace("[Inventory]", f"[{', '.join(names)}]")
+    calls = f"mails = []\nsend_mail = mails.append\n{calls}assert len(mails) == 1\n"
     rest = indent(f"client = cluster.client(timeout=60)\n{calls}{SHOW_THE_BUG}", 8 * " ")
-    assert (main + rest).count("assert ") >= 9, "the pattern no longer fits the page"
+    assert (main + rest).count("assert ") >= 15, "the pattern no longer fits the page"
     shown = output_of("".join([start, *classes, guard, main, rest]), tmp_path)
     shown = re.sub(r'File ".*", line \d+', 'File "/home/ada/shop.py", line 8', shown)
     assert shown.startswith("NameError")

@@ -1,10 +1,11 @@
-"""The tutorial and the first page on Python work as they are written."""
+"""The tutorial, the first page on Python and the guide to deploys work as they are written."""
 
 import re
 from pathlib import Path
 
 import pytest
 
+from tests.cluster.harness import wait_until
 from tests.cluster.reader import new_reader
 from tests.support.ports import own_address
 
@@ -34,3 +35,25 @@ def test_the_everyday_calls_return_what_their_comments_say():
         (reader.directory / "everyday.py").write_text(code)
         printed = reader.type("zraft run -n 1 -- python everyday.py")
     assert re.search(r"print\(.*  # (.*)", code)[1] in printed
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+@pytest.mark.timeout(600)
+def test_a_class_is_edited_rolled_back_and_given_a_version():
+    text = (GUIDE / "changing-a-class.md").read_text("utf-8").partition("## Upgrade Python")[0]
+    before, status, after = text.rpartition("    $ zraft cluster status\n")
+    with new_reader() as reader:
+        try:
+            printed = reader.follow(before)
+            wait_until(
+                "the leader raises the version",
+                lambda: "has version 2" in reader.type("zraft cluster status") or None,
+                timeout_ms=60_000,
+            )
+            printed += reader.follow(status + after)
+        finally:
+            reader.type("zraft cluster down")
+    balances = re.findall(r"(?m)^    (\d+)$", text)  # `follow` accepts any number
+    assert len(balances) == 4
+    assert re.findall(r"(?m)^\d+$", printed) == balances
