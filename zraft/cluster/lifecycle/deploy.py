@@ -156,6 +156,9 @@ class Deploy:
         """Refuse a deploy that could not end well. Return the leader, and the absent members."""
         check_restartable(self._cluster.file)
         leader = self._cluster.wait_for_leader(self._deadline)
+        # A restart would begin the migration of an earlier deploy again. Also, the code has to
+        # fit the version that the migration puts in force.
+        self._watch(self._none_migrates, self._deadline, "an earlier deploy has not ended")
         with contextlib.suppress(Unavailable):  # then those members count as down
             self._cluster.watch(self._all_have_started, Deadline(GRACE_MS), "not all have started")
         statuses, rows = self._cluster.overview()
@@ -183,6 +186,15 @@ class Deploy:
         for name in absent:
             self.warn(f"{name} is down; install the new code there before it starts again")
         return leader, absent
+
+    def _none_migrates(self, statuses: Statuses) -> NotYet | None:
+        for status in statuses.values():
+            if status is not None and is_migrating(status):
+                self._deadline.on_progress()
+                return NotYet(f"{status.name} {long_entry_text(status)}")
+        if leader_status(statuses) is None:  # a node is silent while SQLite sorts
+            return NotYet(unmet("leader", statuses))
+        return None
 
     def _all_have_started(self, statuses: Statuses) -> NotYet | None:
         leader = leader_status(statuses)

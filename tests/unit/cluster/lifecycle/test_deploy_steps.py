@@ -20,6 +20,7 @@ class Deployed(Scripted):
     def __init__(self, count):
         super().__init__(count)
         self.steps = []
+        self.checked_ms = None
         self.everywhere(build="old", newest_level=8)
 
     def everywhere(self, **fields):
@@ -57,6 +58,7 @@ class Deployed(Scripted):
 
     def run(self, *, hold_only=False, timeout_ms=60_000):
         def ask(requests, _timeout_ms):
+            self.checked_ms = clock.now_ms()
             return dict.fromkeys(requests, ClassesReply())
 
         deploy = Deploy(self, ask=ask, act=self.act, replace=self.replace, timeout_ms=timeout_ms)
@@ -154,6 +156,16 @@ def test_a_deploy_waits_for_a_long_migration(monkeypatch, is_committed, is_new_l
     cluster.after_restart["n3"] = [lambda: cluster.begin_entry(HOUR_MS, is_committed=is_committed)]
     assert cluster.run(timeout_ms=IdleTimeout(60_000)).held_ms >= HOUR_MS
     assert cluster.steps == ["hold", "n1", "n2", "n3", "release"]
+
+
+def test_a_second_deploy_checks_and_restarts_nothing_during_the_migration_of_the_first(monkeypatch):
+    """A restart would begin it again, and the check has to see the scripts that it records."""
+    cluster = Busy(monkeypatch)
+    cluster.finish_snapshots()
+    cluster.begin_entry(HOUR_MS)
+    cluster.run(timeout_ms=IdleTimeout(60_000))
+    assert cluster.checked_ms >= HOUR_MS
+    assert cluster.steps == ["n1", "n2", "n3", "release"]
 
 
 def test_a_deploy_names_an_endless_command_and_does_not_wait_for_it(monkeypatch):
