@@ -16,7 +16,7 @@ from zraft.machine.objects.classes import newest_methods
 from zraft.node.server.settling.settler import UsersCode
 from zraft.protocol.client import Code, Consistency
 from zraft.storage.base import Identity
-from zraft.storage.settled import RecordFile
+from zraft.storage.settled import NO_RECORD, RecordFile
 
 IN_MEMORY = """
 class Till(Replicated):
@@ -91,8 +91,10 @@ class Tills(ServerBench):
 
     def users_code(self, me):
         self._starts[me] += 1
-        file = RecordFile(Path(f"/n{me}"), Identity(1, me), files=self.disks[me])
-        return UsersCode(self._build, file, self._starts[me], str)
+        return UsersCode(self._build, self._record_file(me), self._starts[me], str)
+
+    def _record_file(self, node):
+        return RecordFile(Path(f"/n{node}"), Identity(1, node), files=self.disks[node])
 
     def install(self, *edits):
         """Give the original class with these edits to the nodes that start from now on."""
@@ -111,6 +113,12 @@ class Tills(ServerBench):
         self.down.add(node)
         for _ in self.servers[node].snapshots.save_at_stop(self.now_ms):
             pass
+
+    def lose_records(self, *nodes):
+        """Let nodes lose the digests of their records, but not the builds, as a power cut may."""
+        for node in nodes:
+            file = self._record_file(node)
+            file.replace(NO_RECORD, file.build)
 
     def close(self):
         for server in self.servers.values():

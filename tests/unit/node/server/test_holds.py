@@ -101,9 +101,12 @@ def test_each_node_cuts_its_log_through_the_hold_and_restarts_held(tills):
 
 
 @databases
-def test_a_start_with_other_code_cuts_off_the_commands_that_the_tables_hold(tills):
+@pytest.mark.parametrize("is_power_cut", [False, True])
+def test_a_start_with_other_code_cuts_off_the_commands_that_the_tables_hold(tills, is_power_cut):
     """The replay takes their results from the notes, but a new member would run them."""
     index = tills.first.applied_index
+    if is_power_cut:
+        tills.lose_records(1, 2, 3)
     tills.install(HIGHER_FEE)
     tills.kill_and_start(1, 2, 3)
     tills.run_for(1000)

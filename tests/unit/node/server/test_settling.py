@@ -16,8 +16,7 @@ from zraft.machine.objects.machine import ObjectMachine
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.node.server.settling.replies import MAX_HOLD_MS
 from zraft.protocol.client import Code, Consistency, Flag
-from zraft.storage.base import Identity
-from zraft.storage.settled import NO_RECORD, RecordFile, erase_record
+from zraft.storage.settled import NO_RECORD, erase_record
 
 pytestmark = pytest.mark.slow
 
@@ -92,7 +91,7 @@ class Nodes(Tills):
             erase_record(Path(f"/n{node}"), files=self.disks[node])
 
     def record(self, node):
-        return RecordFile(Path(f"/n{node}"), Identity(1, node), files=self.disks[node]).record
+        return self._record_file(node).record
 
     def totals(self):
         return {node: self.call("read", node=node) for node in self.ids if node not in self.down}
@@ -207,9 +206,7 @@ def test_a_node_that_loses_the_periodic_vote_erases_its_record(nodes):
 
 
 def test_a_replay_that_no_record_covers_is_named(nodes, events):
-    files = [RecordFile(Path(f"/n{n}"), Identity(1, n), files=nodes.disks[n]) for n in nodes.ids]
-    for file in files:  # as after a power cut
-        file.replace(NO_RECORD, file.build)
+    nodes.lose_records(1, 2, 3)
     nodes.install(HIGHER_FEE)
     nodes.start(1, 2, 3)
     nodes.run_for(1000)
@@ -663,7 +660,10 @@ def forget_digests(server, through=1 << 62):
 
 
 @every_form
-def test_new_code_settles_nothing_until_a_quorum_is_past_the_old_commands(nodes, monkeypatch):
+@pytest.mark.parametrize("is_record_lost", [False, True])
+def test_new_code_settles_nothing_until_a_quorum_is_past_the_old_commands(
+    nodes, monkeypatch, is_record_lost
+):
     """Or the lagging member could run the log with neither code, and the quorum would be lost."""
     nodes.lead(2)
     nodes.slow.add(3)
@@ -673,6 +673,8 @@ def test_new_code_settles_nothing_until_a_quorum_is_past_the_old_commands(nodes,
     nodes.stop(1)
     nodes.stop(3)
     nodes.slow.clear()
+    if is_record_lost:
+        nodes.lose_records(1)
     # The new processes never hear of node 2.
     monkeypatch.setattr(type(nodes.servers[1].peers), "incarnation", lambda _, peer: int(peer != 2))
     nodes.install(HIGHER_FEE)

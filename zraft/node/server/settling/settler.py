@@ -115,7 +115,7 @@ class Settler:
         )
         self.naming_changes = self._disputes.naming_changes
         self.has_new_build = self._disputes.has_new_build
-        self._earlier_index = self._recorder.record.index
+        self._earlier_index = 0  # how far earlier processes have run the user's code
         self._settled_digest = 0
         self._limit_index = 0  # the last entry that may be applied while it checks
         self._goal: Claim | None = None  # the claim that this node applies entries up to
@@ -142,6 +142,7 @@ class Settler:
     def start(self) -> None:
         """Begin at the snapshot, and replay the log as far as the record covers it."""
         self.on_restored()
+        self._earlier_index = self.last_call_index
         self._set_checking(is_checking=True)
         if self._recorder.record.index > self.settled_index:
             # This needs no quorum, so an edit is refused even if no other node is left to lead.
@@ -151,8 +152,12 @@ class Settler:
 
     @property
     def last_call_index(self) -> int:
-        """How far this node has run the user's code, in this process or an earlier one."""
-        return max(self._replica.last_call_index, self._recorder.record.index)
+        """How far this node has run the user's code, in this process or an earlier one.
+
+        After a power cut, the record may lag behind both the snapshot and the stored tables.
+        """
+        stored = (runner.stored_index for runner in self._replica.durables or ())
+        return max(self._replica.last_call_index, self._recorder.record.index, *stored)
 
     def build_of(self, member: MemberId) -> int | None:
         """Return the fingerprint of the build of a member's newest process, if it is known."""
