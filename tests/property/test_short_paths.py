@@ -4,6 +4,7 @@ import copy
 import enum
 import operator
 import random
+import sys
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Annotated, Any, Generic, TypeVar
@@ -14,11 +15,22 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import zraft
-from tests.releases.class_results import Color, Desk, Nested, Order, Packed, Size, Slotted
+from tests.releases.class_results import (
+    COMMAND_ENTRY,
+    Color,
+    Desk,
+    Nested,
+    Order,
+    Packed,
+    Size,
+    Slotted,
+    start,
+)
 from tests.support.desk_code import draw
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.levels import NEWEST, WITH_SHORT_PATHS
 from zraft.machine.objects import calls
+from zraft.machine.objects.addressed import encode_addressed
 from zraft.machine.objects.classes import newest_methods
 from zraft.machine.objects.equal import REFUSALS, EqualCodec
 from zraft.machine.objects.exact import ExactCodec, ExactSet
@@ -27,7 +39,7 @@ from zraft.machine.objects.plain_calls import NOT_PLAIN, PlainCalls, head_of
 from zraft.machine.objects.short import RecordCodec, short_codec
 from zraft.machine.objects.sorted_set import SortedSet
 from zraft.machine.objects.values import MAX_DEPTH, Codec
-from zraft.protocol.entries import pack
+from zraft.protocol.entries import decode_each, pack
 
 pytestmark = pytest.mark.slow
 quick = settings(derandomize=True, max_examples=150, deadline=None)
@@ -71,6 +83,16 @@ def test_fields_behave_as_with_the_general_views(seed):
         assert [*short.snapshot()] == [*general.snapshot()], code
         returned += new[1].startswith(r"b'\x92\x00") if new[0] == "returned" else 0
     assert returned > 180, "too few calls have worked"
+
+
+@pytest.mark.parametrize("use", ["d[key] = d[old]", "seen += [d[key]]", "seen += [d.get(key, 7)]"])
+def test_a_key_that_cannot_be_encoded_is_treated_as_by_the_general_views(use):
+    for keys in "d, old, key = self.counts, 'a', '\\ud800'", "d, old, key = self.prices, 1, 2**64":
+        body = calls.encode_call(Desk, Desk.run, f"{keys}; d[old] = 1; {use}")
+        general, short = machine_at(Desk, WITH_SHORT_PATHS - 1), machine_at(Desk, NEWEST.number)
+        assert outcome(short.apply, Ctx(1, 1, 1), body) == outcome(
+            general.apply, Ctx(1, 1, 1), body
+        )
 
 
 def test_a_loop_walks_all_pages_in_order():
@@ -178,6 +200,15 @@ class Dated:
     tags: Annotated[list[int], msgspec.Meta(max_length=0)] = field(default_factory=list)
 
 
+@dataclass
+class Mixed:
+    cents: int | float | None
+    note: bool | str = "a"
+    weight: float = 1
+    paid: bytes | int = b"a"
+    tags: Annotated[int, msgspec.Meta(ge=1)] | None = None
+
+
 class Private:
     """A descriptor as the manual of `dataclasses` shows it: the class sees only the default."""
 
@@ -202,7 +233,7 @@ class Intercepted:
 
 
 PLAIN_RECORDS = [Order, Slotted, Packed, Frozen, Box[int], PartlySlotted, Open]
-PLAIN_RECORDS += [Nested, Checked, Drawn, Rich, Dated]
+PLAIN_RECORDS += [Nested, Checked, Drawn, Rich, Dated, Mixed]
 NOT_PLAIN_RECORDS = [Renamed, Tagged, Hooked, Described, Intercepted]
 OTHERS = [int, float, str, bytes, bool, None, Any, int | None, float | Size, Color, list[int]]
 OTHERS += [list[Any], list[float | Size], datetime, Annotated[datetime, msgspec.Meta(tz=True)]]
@@ -242,6 +273,17 @@ def test_values_are_encoded_and_loaded_as_by_the_general_codec(hint):
         for data in (rng.choice(stored), *stored[-3:]):
             changed = outcome(short.encode_if_changed, value, data)
             assert changed == outcome(general.encode_if_changed, value, data)
+
+
+@pytest.mark.parametrize("hint", PLAIN_RECORDS, ids=str)
+def test_any_map_is_loaded_or_refused_as_by_the_general_codec(hint):
+    legacy = Codec(hint)
+    general, short = EqualCodec(ExactCodec(legacy)), short_codec(legacy)
+    for name in "customer", "cents", "note", "weight", "paid", "tags", "extra", "", 1:
+        for item in *SCALARS, 2**64 - 1, [1], {}, msgspec.Raw(b"\xa1\xff"):
+            for others in {}, {"cents": 1}, {"cents": 1, "customer": "a"}:
+                data = pack(others | {name: item})
+                assert outcome(short.load, data) == outcome(general.load, data)
 
 
 @dataclass
@@ -425,3 +467,25 @@ def test_a_scalar_result_is_decoded_as_any_other():
         for body in taken:
             general = outcome(calls.decode_result, Methods, method, body)
             assert outcome(plain.decode_result, body) == general
+
+
+# The stack
+
+
+@pytest.mark.parametrize("place", ["alone", "beside"])
+def test_each_command_of_a_run_has_the_stack_that_it_has_alone(place):
+    body = calls.encode_call(Desk, Desk.room, "None")
+    body = encode_addressed("Desk", body) if place == "beside" else body
+    entries = decode_each([pack([COMMAND_ENTRY, 1, 0, 0, 0, 0, body])] * 3)
+    _, replica = start(place, NEWEST.number)
+
+    def results(run, frames):
+        if frames:
+            return results(run, frames - 1)
+        return replica.start(replica.applied.index + 1, run, lambda: 0, 1).results
+
+    limit = sys.getrecursionlimit()
+    [alone] = results(entries[:1], 0)
+    assert calls.decode_result(Desk, Desk.room, alone) > limit
+    assert results(entries, 50) == results(entries, 0) == [alone] * 3
+    assert sys.getrecursionlimit() == limit

@@ -7,12 +7,15 @@ which give the same bytes and values for a plain one.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from inspect import Parameter
-from typing import Any
+from typing import Any, TypedDict
+
+from msgspec.msgpack import Decoder
 
 from zraft.machine.objects.calls import HEAD_END, RETURNED, call_head
 from zraft.machine.objects.classes import AnyMethod
-from zraft.machine.objects.short import decode
+from zraft.machine.objects.short import decode, exact_hint
 from zraft.machine.objects.values import MISFITS
 from zraft.protocol.entries import pack
 
@@ -43,6 +46,10 @@ class PlainCalls:
         has_plain_calls = all(self._types.values()) and len(kinds) <= _MAX_PARAMETERS
         self.head = call_head(method, 1, len(kinds)) if has_plain_calls and not may_grow else b""
         """Empty if the method has no plain calls."""
+        hints = {name: exact_hint(types) for name, types in self._types.items()}
+        self._unchecked = [name for name, hint in hints.items() if hint is Any]
+        arguments = TypedDict("Arguments", hints)  # type: ignore[misc]  # its keys vary
+        self._decode_call: Callable[[bytes], Any] = Decoder(tuple[str, int, arguments]).decode
 
     def encode(self, args: tuple[object, ...], kwargs: dict[str, object]) -> bytes | None:
         """Return what `calls.encode_call` would, or None if the call is not plain."""
@@ -64,11 +71,11 @@ class PlainCalls:
     def decode(self, body: bytes) -> dict[str, Any] | None:
         """Return the arguments of a call that begins with `head`, or None if it is not plain."""
         try:
-            arguments: dict[str, Any] = decode(body)[2]
+            arguments: dict[str, Any] = self._decode_call(body)[2]
         except (*MISFITS, RecursionError):
             return None
-        for name, types in self._types.items():
-            if type(arguments.get(name, NOT_PLAIN)) not in types:
+        for name in self._unchecked:
+            if type(arguments[name]) not in self._types[name]:
                 return None
         return arguments
 

@@ -8,23 +8,43 @@ same reason, the choice of a path depends on the value alone, and never on a cac
 from __future__ import annotations
 
 from enum import Enum
+from functools import reduce
 from inspect import getattr_static, isdatadescriptor
+from operator import or_
 from typing import Any, get_origin
 
-from msgspec import NODEFAULT, Raw, inspect
+from msgspec import NODEFAULT, Raw, defstruct, inspect
 from msgspec.msgpack import Decoder
+from msgspec.structs import asdict
 
 from zraft.machine.objects.equal import REFUSALS, EqualCodec
-from zraft.machine.objects.exact import ExactCodec, RecordShape, has_hooks
+from zraft.machine.objects.exact import ExactCodec, RecordShape, constraints_of, has_hooks
 from zraft.machine.objects.sameness import has_other_slots, is_same, is_slot
 from zraft.machine.objects.short_shapes import ShortShapes
 from zraft.machine.objects.values import MAX_DEPTH, MISFITS, SCALARS, Codec
 from zraft.protocol.entries import pack
 
 _Record = inspect.StructType | inspect.DataclassType
+_Scalar = (
+    inspect.NoneType
+    | inspect.BoolType
+    | inspect.IntType
+    | inspect.FloatType
+    | inspect.StrType
+    | inspect.BytesType
+)
 _FIELD_DEPTH = MAX_DEPTH - 1
+_NOT_STORED = object()
 
 decode = Decoder().decode
+
+
+def exact_hint(types: frozenset[type]) -> Any:
+    """Return a type with which msgspec takes only these scalars, and converts none; else Any."""
+    converts = float in types and int not in types
+    if not types or converts or types >= {str, bytes}:  # msgspec has no union of the last two
+        return Any
+    return reduce(or_, types)
 
 
 def short_codec(legacy: Codec) -> ShortCodec:
@@ -41,17 +61,17 @@ class ShortCodec:
     def __init__(self, legacy: Codec) -> None:
         exact = ExactCodec(legacy, ShortShapes())
         self.is_scalar = legacy.is_scalar
-        self._as_is = exact.as_is
+        self.as_is = exact.as_is
         self._shape = exact.for_nodes
         self._general = EqualCodec(exact)
 
     def encode(self, value: object) -> bytes:
         """Return the bytes of a value."""
-        return pack(value) if type(value) in self._as_is else self._general.encode(value)
+        return pack(value) if type(value) in self.as_is else self._general.encode(value)
 
     def encode_if_changed(self, value: object, stored: bytes | None) -> bytes | None:
         """Return the bytes of a value, or None if it is the stored one, in whichever spelling."""
-        if self.is_scalar and type(value) in self._as_is:
+        if self.is_scalar and type(value) in self.as_is:
             data = pack(value)
             return None if data == stored else data
         return self._general.encode_if_changed(value, stored)
@@ -59,7 +79,7 @@ class ShortCodec:
     def load(self, data: bytes | Raw) -> Any:
         """Decode a value for a method."""
         value = decode(data)
-        return value if type(value) in self._as_is else self._shape.load(value, MAX_DEPTH)
+        return value if type(value) in self.as_is else self._shape.load(value, MAX_DEPTH)
 
 
 class RecordCodec(ShortCodec):
@@ -74,9 +94,18 @@ class RecordCodec(ShortCodec):
             (field.name, shape.as_is, default, shape, field)
             for field, shape, default in self._shape.with_defaults
         ]
-        self._defaults = {field.name: field.default for field in info.fields}
+        self._names = [field.name for field in info.fields]
         self._count = len(self._fields)
-        self._is_only_dict = not any(is_slot(self._cls, name) for name in self._defaults)
+        self._is_only_dict = not any(is_slot(self._cls, name) for name in self._names)
+        has_own_setattr = self._cls.__setattr__ is not object.__setattr__  # such as a frozen one
+        self._assign = object.__setattr__ if has_own_setattr else setattr  # which is faster
+        hints = {field.name: _checked_hint(field, as_is) for _, as_is, *_, field in self._fields}
+        self._unchecked = [
+            (name, as_is, shape, field)
+            for name, as_is, _, shape, field in self._fields
+            if hints[name] is Any
+        ]
+        self._decode_stored = _decoder_of(info, hints).decode
 
     def encode(self, value: object) -> bytes:
         """See `ShortCodec.encode`."""
@@ -99,22 +128,21 @@ class RecordCodec(ShortCodec):
         if not self._is_only_dict:
             return self._shape.build(values)
         record = object.__new__(self._cls)
-        object.__setattr__(record, "__dict__", values)
+        self._assign(record, "__dict__", values)
         return record
 
     def _decode_fields(self, data: bytes | Raw) -> dict[str, Any] | None:
-        """Return the value of each field, or None if the data has more or less than those."""
-        given = decode(data)
-        if type(given) is not dict:
+        """Return the value of each field, or None if the data has others, or is unusual."""
+        try:
+            values = asdict(self._decode_stored(data))
+        except MISFITS:
             return None
-        values = self._defaults | given
-        if len(values) != self._count:
-            return None
-        for name, as_is, _, shape, field in self._fields:
-            if type(values[name]) in as_is:
+        for name, as_is, shape, field in self._unchecked:
+            item = values[name]
+            if type(item) in as_is:
                 continue
-            if name in given:
-                values[name] = shape.load(given[name], _FIELD_DEPTH)
+            if item is not _NOT_STORED:
+                values[name] = shape.load(item, _FIELD_DEPTH)
             elif field.required:
                 return None
             else:
@@ -139,7 +167,7 @@ class RecordCodec(ShortCodec):
             return b""
 
     def _attributes_of(self, record: object) -> dict[str, Any]:
-        slots = {name: getattr(record, name, NODEFAULT) for name in self._defaults}
+        slots = {name: getattr(record, name, NODEFAULT) for name in self._names}
         return slots | getattr(record, "__dict__", {})
 
     def _differs(self, record: object, stored: bytes) -> bool:
@@ -149,6 +177,23 @@ class RecordCodec(ShortCodec):
             return not all(is_same(getattr(record, name), before[name]) for name in before)
         except MISFITS:
             return False
+
+
+def _checked_hint(field: inspect.Field, as_is: frozenset[type]) -> Any:
+    """Return the type with which msgspec alone loads a field of scalars; Any for other fields."""
+    members = field.type.types if isinstance(field.type, inspect.UnionType) else [field.type]
+    is_scalar = all(isinstance(info, _Scalar) and not constraints_of(info) for info in members)
+    has_plain_default = field.required or type(field.default) in as_is
+    return exact_hint(as_is) if is_scalar and has_plain_default else Any
+
+
+def _decoder_of(info: _Record, hints: dict[str, Any]) -> Decoder[Any]:
+    """Return a decoder of a record's data into a Struct that has the fields with these types."""
+    fields = [
+        (field.name, hints[field.name], _NOT_STORED if hints[field.name] is Any else field.default)
+        for field in info.fields
+    ]
+    return Decoder(defstruct("Stored", fields, kw_only=True, forbid_unknown_fields=True))
 
 
 def _is_default(item: Any, default: object) -> bool:
