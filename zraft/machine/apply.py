@@ -27,7 +27,13 @@ from zraft.errors import MachineError, StateFilesError, ZraftError
 from zraft.machine.base import CommandError, Ctx, RestoresInSteps, StateMachine, Steps
 from zraft.machine.explanations import explanations
 from zraft.machine.failures import SuspectRefusal, has_local_cause, without_addresses
-from zraft.machine.limits import QueryTimeout, query_timer, with_ample_stack, with_full_stack
+from zraft.machine.limits import (
+    QueryTimeout,
+    RunStack,
+    query_timer,
+    with_ample_stack,
+    with_full_stack,
+)
 from zraft.protocol.wire import MAX_RESULT_BYTES
 
 OnError = Callable[[Ctx, BaseException], None]
@@ -60,17 +66,21 @@ def apply_safely(
     on_error: OnError | None = None,
     *,
     guarded: bool = False,
+    stack: RunStack | None = None,
 ) -> tuple[bool, bytes]:
     """Apply a command; return (True, its result) or (False, the reason as UTF-8 text).
 
     Args:
         guarded: the rules of level 5 for a user's code. The command has the whole stack, and every
             exception except MemoryError is a result.
+        stack: that of the run, if the command is guarded and is one of several.
     """
     try:
-        if guarded:
-            return _truncated(with_full_stack(_run, machine.apply, ctx, command, on_error))
-        return _run(machine.apply, ctx, command)
+        if not guarded:
+            return _run(machine.apply, ctx, command)
+        call = with_full_stack if stack is None else stack.with_full_stack
+        outcome = call(_run, machine.apply, ctx, command, on_error)
+        return outcome if outcome[0] else _truncated(outcome)
     except (MemoryError, StateFilesError):
         raise
     except BaseException as error:  # a machine's defect is a replicated result

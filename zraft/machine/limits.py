@@ -37,6 +37,25 @@ def with_full_stack(function: Callable[..., T], *arguments: object) -> T:
         sys.setrecursionlimit(limit)
 
 
+class RunStack:
+    """The stack for a run of commands, which all begin at one depth. It measures that only once."""
+
+    def __init__(self) -> None:
+        self._own_frames = 0
+
+    def with_full_stack(self, function: Callable[..., T], *arguments: object) -> T:
+        """Do what the function of that name does. Each call must come by the same path."""
+        limit = sys.getrecursionlimit()
+        try:
+            if not self._own_frames:
+                self._own_frames = _depth() + OWN_FRAMES
+            raised = self._own_frames + limit
+            sys.setrecursionlimit(raised if raised < _MAX_LIMIT else _MAX_LIMIT)
+            return function(*arguments)
+        finally:
+            sys.setrecursionlimit(limit)
+
+
 def with_ample_stack(function: Callable[..., T], *arguments: object) -> T:
     """Call a query with the whole recursion limit or more. This saves measuring the depth."""
     limit = sys.getrecursionlimit()

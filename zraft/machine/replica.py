@@ -77,6 +77,7 @@ from zraft.machine.levels import (
     encode_level,
     leap,
 )
+from zraft.machine.limits import RunStack
 from zraft.machine.objects.addressed import is_addressed
 from zraft.machine.objects.table import ObjectTable
 from zraft.machine.rights.guard import Guard
@@ -195,20 +196,6 @@ class ApplyBatch:
 def _runs_of(machine: StateMachine) -> AppliesRuns[Any] | None:
     """Return the machine if it applies runs. A subclass does not: plans would skip its `apply`."""
     return machine if type(machine) is KV else None
-
-
-def _first_calls(entries: list[Entry], next_sweep_ms: int) -> Iterator[Entry]:
-    """Yield the first commands for classes, of one term and up to a sweep.
-
-    Any of them may end the run, so this looks no further ahead than it is asked to.
-    """
-    run_term = entries[0].term
-    for entry in entries:
-        entry_type, term, log_time_ms, _, _, _, body = entry
-        is_call = entry_type == _COMMAND and is_addressed(body)
-        if not is_call or term != run_term or log_time_ms >= next_sweep_ms:
-            return
-        yield entry
 
 
 def _open_durables(
@@ -378,7 +365,7 @@ class Replica:
         is_command, runs = first.type == _COMMAND, self._runs
         if is_command and runs is not None and runs.may_take_long(first.body):
             if is_addressed(first.body) and self._takes_objects:
-                return self._start_calls(index, entries, clock_ns, ends_ns)
+                return self._apply_calls(index, entries, clock_ns, ends_ns)
             return self._start_long(index, entries, runs)
         if first.log_time_ms >= self._next_sweep_ms:
             self._sweep(first.log_time_ms)
@@ -395,16 +382,6 @@ class Replica:
                 return self._apply_planned(index, run, runs, (writes, results))
             del run[runs.count_bounded(bodies) :]
         return self._apply_commands(index, run, clock_ns, ends_ns)
-
-    def _start_calls(
-        self, index: int, entries: list[Entry], clock_ns: Callable[[], int], ends_ns: int
-    ) -> RunOutcome:
-        """Do what `start` does, if the first command is for a class beside the store."""
-        first = entries[0]
-        if first.log_time_ms >= self._next_sweep_ms:
-            self._sweep(first.log_time_ms)
-        run = _first_calls(entries, self._next_sweep_ms)
-        return self._apply_commands(index, run, clock_ns, ends_ns, are_calls=True)
 
     def _start_long(
         self, index: int, entries: list[Entry], runs: AppliesRuns[Write]
@@ -456,20 +433,11 @@ class Replica:
         return run[:before_sweep]
 
     def _apply_commands(
-        self,
-        first_index: int,
-        run: Iterable[Entry],
-        clock_ns: Callable[[], int],
-        ends_ns: int,
-        *,
-        are_calls: bool = False,
+        self, first_index: int, run: list[Entry], clock_ns: Callable[[], int], ends_ns: int
     ) -> RunOutcome:
-        """Run commands, each with a request id only once, until one is refused or is a retry.
-
-        Args:
-            are_calls: they are for the classes beside the store, and not for the machine.
-        """
+        """Run commands, each with a request id only once, until one is refused or is a retry."""
         machine, sessions, is_guarded = self._machine, self.sessions, self._is_guarded
+        stack = RunStack() if is_guarded else None
         results = self._run_results = []
         for index, entry in enumerate(run, first_index):
             _, term, log_time_ms, session, sequence, ack_below, body = entry
@@ -485,13 +453,9 @@ class Replica:
             else:
                 if user and (refusal := self.guard.command_refusal(user, body)):
                     ok, result = False, refusal
-                elif are_calls:
-                    ctx.stamp_ms = entry.stamp_ms
-                    ok, result = self.objects.apply(ctx, body, machine.created)  # type: ignore[attr-defined]  # the store
-                    self._tables = self.rights_digest + self.objects.digest
                 else:
                     ok, result = apply_safely(
-                        machine, ctx, body, self._on_error, guarded=is_guarded
+                        machine, ctx, body, self._on_error, guarded=is_guarded, stack=stack
                     )
                     self._machine_index = index  # an inner turn of the next entry asks for it
                     if not ok and is_guarded and self.level.number >= WITH_HIDDEN_ADDRESSES:
@@ -499,12 +463,56 @@ class Replica:
                 ran_at, code = index, _OK if ok else _INVALID
                 if begun is not None:
                     sessions.keep(begun, sequence, new_record(StoredResult, (index, code, result)))
-            self._note(ctx, code, result)
+            self._note(ctx, code, result, machine.digest())
             results.append(result)
             if code or ran_at != index or clock_ns() >= ends_ns:  # one may take milliseconds
                 break
         self._machine_index = index
         last = new_record(Outcome, (_COMMAND, term, code, result, ran_at))
+        return new_record(RunOutcome, (first_index, results, last))
+
+    def _apply_calls(
+        self, first_index: int, entries: list[Entry], clock_ns: Callable[[], int], ends_ns: int
+    ) -> RunOutcome:
+        """Do what `_apply_commands` does, for the first commands for classes beside the store.
+
+        Any of them may end the run, so this does not look ahead for its end.
+        """
+        first = entries[0]
+        if first.log_time_ms >= self._next_sweep_ms:
+            self._sweep(first.log_time_ms)
+        run_term, next_sweep_ms = first.term, self._next_sweep_ms
+        sessions, objects, stack = self.sessions, self.objects, RunStack()
+        store = cast("KV", self._machine)
+        created, store_digest = store.created, store.digest()  # no call changes the store
+        results = self._run_results = []
+        for index, entry in enumerate(entries, first_index):
+            entry_type, term, log_time_ms, session, sequence, ack_below, body = entry
+            is_call = entry_type == _COMMAND and body.startswith(CALL_HEAD)  # `is_addressed`
+            if not is_call or term != run_term or log_time_ms >= next_sweep_ms:
+                break
+            user = entry.user
+            ctx = new_record(Ctx, (index, term, log_time_ms))
+            ctx.stamp_ms = entry.stamp_ms
+            begun = (
+                sessions.begin(session, sequence, ack_below, log_time_ms, user) if session else None
+            )
+            if isinstance(begun, StoredResult):
+                ran_at, code, result = begun
+            else:
+                if user and (refusal := self.guard.command_refusal(user, body)):
+                    ok, result = False, refusal
+                else:
+                    ok, result = objects.apply(ctx, body, created, stack)
+                    self._tables = self.rights_digest + objects.digest
+                ran_at, code = index, _OK if ok else _INVALID
+                if begun is not None:
+                    sessions.keep(begun, sequence, new_record(StoredResult, (index, code, result)))
+            self._note(ctx, code, result, store_digest)
+            results.append(result)
+            if code or ran_at != index or clock_ns() >= ends_ns:
+                break
+        last = new_record(Outcome, (_COMMAND, run_term, code, result, ran_at))
         return new_record(RunOutcome, (first_index, results, last))
 
     def _apply_planned(
@@ -535,7 +543,7 @@ class Replica:
         if known is None:
             self.applied, known = ctx, StoredResult(ctx.index, _OK, results[-1])
         else:
-            self._note(ctx, known.code, known.result)
+            self._note(ctx, known.code, known.result, self._machine.digest())
             results.append(known.result)
         last = Outcome(_COMMAND, ctx.term, known.code, known.result, known.index)
         return RunOutcome(first_index, results, last)
@@ -627,13 +635,13 @@ class Replica:
         self, ctx: Ctx, entry_type: int, ran_at: int, code: Code, result: bytes
     ) -> RunOutcome:
         """Record an applied entry, and return its outcome as a run of one."""
-        self._note(ctx, code, result)
+        self._note(ctx, code, result, self._machine.digest())
         last = new_record(Outcome, (entry_type, ctx.term, code, result, ran_at))
         return new_record(RunOutcome, (ctx.index, [result], last))
 
-    def _note(self, ctx: Ctx, code: Code, result: bytes) -> None:
+    def _note(self, ctx: Ctx, code: Code, result: bytes, machine_digest: int | None) -> None:
         """Add an applied entry to the running digest."""
-        state = self.sessions.digest + self._tables + (self._machine.digest() or 0)
+        state = self.sessions.digest + self._tables + (machine_digest or 0)
         mixed = (ctx.index << 32 ^ crc32(result, code)) + state
         self._running = running = (self._running * MULTIPLIER + mixed + 1) & MASK
         self.history.append(running)

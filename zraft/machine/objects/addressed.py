@@ -53,7 +53,8 @@ class Addressed(NamedTuple):
     fence: Fence
 
 
-_decode = msgspec.msgpack.Decoder(tuple[int, bytes, bytes, bytes, Natural]).decode
+split_addressed = msgspec.msgpack.Decoder(tuple[int, bytes, bytes, bytes, Natural]).decode
+"""Return the five fields of a body as they are; MsgspecError."""
 
 
 def encode_addressed(name: str, call: bytes, fence: Fence = NO_FENCE) -> bytes:
@@ -69,7 +70,7 @@ def is_addressed(body: bytes) -> bool:
 def decode_addressed(body: bytes) -> Addressed:
     """Decode a body that `is_addressed`; CommandError."""
     try:
-        _, name, call, key, token = _decode(body)
+        _, name, call, key, token = split_addressed(body)
         fence = Fence(key, token) if key or token else NO_FENCE
         addressed: Addressed = new_record(Addressed, (name.decode(), call, fence))
     except (msgspec.MsgspecError, UnicodeDecodeError):

@@ -40,7 +40,7 @@ class _ExactLazy(_Lazy):
     def __get__(self, instance: object, owner: type) -> object:
         if instance is None:
             return getattr(owner.__bases__[0], self._name)
-        return super().__get__(instance, owner)
+        return _Lazy.__get__(self, instance, owner)  # `super` is slow
 
 
 def lazy_class(kind: type, fields: Collection[str], load: Load) -> type:

@@ -127,6 +127,7 @@ class ObjectMachine:
         self._recorded: dict[str, Initial] = {}  # in the schema
         self._initial: dict[str, Rows] = {}  # of the unchanged fields that a call has used
         self._changed: dict[str, Rows] = {}
+        self._fields_sum = 0  # their part of the digest
         self.level = FIRST.number
 
     @property
@@ -171,6 +172,7 @@ class ObjectMachine:
         arguments = None if plan is None else plan.plain.decode(body)
         if plan is not None and arguments is not None and plan.method.writes == writes:
             result_codec = plan.result
+            takes_warnings = writes  # the head of a plain command says so
         else:
             try:
                 call = calls.decode_call(body)
@@ -181,9 +183,10 @@ class ObjectMachine:
                 arguments = {key: plan.parameters[key].load(given[key]) for key in given}
             except (*MISFITS, RecursionError):
                 raise CommandError(NOT_A_CALL) from None
+            takes_warnings = calls.takes_warnings(body)
         method = plan.method
         state = new_record(CallState, (ctx, version, self._rules.is_exact))
-        warns = self._rules.warns_of_dicts and calls.takes_warnings(body)
+        warns = self._rules.warns_of_dicts and takes_warnings
         try:
             return self._run(state, method, arguments, result_codec, warns=warns)
         except CallAborted as refusal:
@@ -227,9 +230,13 @@ class ObjectMachine:
         plain_dicts = made_dicts(self._book.equal_fields, touched(instance)) if warns else []
         returned = self._returned(result, value, plain_dicts)
         for field, rows, changed in self._changes(method, instance):
+            old_rows = self._changed.get(field)
+            old_term = 0 if old_rows is None else old_rows.digest + 1
             write(rows, changed)
-            self._changed[field] = rows
-            self._initial.pop(field, None)
+            self._fields_sum += weight_of(field) * (rows.digest + 1 - old_term)  # as in `_sum_of`
+            if rows is not old_rows:
+                self._changed[field] = rows
+                self._initial.pop(field, None)
         return returned
 
     def _returned(self, codec: ValueCodec, value: object, plain_dicts: list[str]) -> bytes:
@@ -285,10 +292,11 @@ class ObjectMachine:
         return own_rows(recorded, self._book.exact_fields[name], self._book.equal_fields[name])
 
     def _load(self, name: str) -> object:
-        if name not in self._changed and name in self._recorded and self._recorded[name].is_refused:
+        rows = self._changed.get(name)
+        if rows is None and name in self._recorded and self._recorded[name].is_refused:
             misfit = self._book.fields_at(self._level)[name].misfit
             raise CallAborted(f"read {name}, whose initial value has the wrong type") from misfit
-        return self._rules.fields[name].load(self._rows(name))
+        return self._rules.fields[name].load(rows or self._rows(name))
 
     def _changes(self, method: AnyMethod, instance: object) -> list[tuple[str, Rows, Changes]]:
         """Encode what a method did; Refusal if it must not be written."""
@@ -299,7 +307,7 @@ class ObjectMachine:
                 if name in self._rules.shared and is_same(value, getattr(self.kind, name)):
                     continue
                 raise CallAborted(f"set {name}, which is not a declared field")
-            before = self._rows(name)
+            before = self._changed.get(name) or self._rows(name)
             try:
                 rows, changes = fields[name].changes(before, value)
             except Exception as misfit:
@@ -451,7 +459,7 @@ class ObjectMachine:
 
     def digest(self) -> int:
         """Return the hash of the current state."""
-        return _digest(self.version, self._changed)
+        return (self.version + self._fields_sum) & _MASK
 
     def snapshot(self) -> Iterable[bytes]:
         """Return the current state in chunks; commands may be applied between two of them."""
@@ -482,10 +490,12 @@ class ObjectMachine:
             if name in recorded:
                 self._book.exact_fields[name].prepare(changed[name])
             yield
-        if _digest(header.version, changed) != header.digest:
+        fields_sum = _sum_of(changed)
+        if (header.version + fields_sum) & _MASK != header.digest:
             raise DecodeError("a snapshot's rows do not have the hash of its header")
         old = self.pieces()
         self._changed = changed
+        self._fields_sum = fields_sum
         self._adopt(version, recorded)
         return old
 
@@ -494,11 +504,8 @@ class ObjectMachine:
         return [piece for rows in self._changed.values() for piece in rows.pieces()]
 
 
-def _digest(version: int, fields: dict[str, Rows]) -> int:
-    digest = version
-    for name, rows in fields.items():
-        digest += weight_of(name) * (rows.digest + 1)
-    return digest & _MASK
+def _sum_of(fields: dict[str, Rows]) -> int:
+    return sum(weight_of(name) * (rows.digest + 1) for name, rows in fields.items())
 
 
 def _chunks(name: str, rows: Iterable[tuple[bytes, bytes]]) -> Iterator[bytes]:

@@ -60,10 +60,12 @@ class Rows:
             self._page_of[key] = number
             self.count += 1
             self._note(key)
+            self._writable(number)[key] = value
+            self.digest += crc32(value, seed)
         else:
-            self.digest -= crc32(self._pages[number][key], seed)
-        self._writable(number)[key] = value
-        self.digest += crc32(value, seed)
+            page = self._pages[number] if number in self._unshared else self._writable(number)
+            self.digest += crc32(value, seed) - crc32(page[key], seed)
+            page[key] = value
 
     def delete(self, key: bytes) -> None:
         """Remove a row that exists."""

@@ -21,9 +21,9 @@ from zraft.machine.objects.exact_views import (
 )
 from zraft.machine.objects.keys import KeyFinder
 from zraft.machine.objects.rows import Rows
-from zraft.machine.objects.short import decode
+from zraft.machine.objects.short import ShortCodec, decode
 from zraft.machine.objects.sorted_set import SortedSet
-from zraft.machine.objects.values import MISFITS, ValueCodec
+from zraft.machine.objects.values import MISFITS
 from zraft.machine.objects.views import ABSENT, Changes, Draft
 from zraft.protocol.entries import pack
 
@@ -33,7 +33,9 @@ class ShortDraft(Draft):
 
     __slots__ = ("_before",)
 
-    def __init__(self, rows: Rows, codec: ValueCodec) -> None:
+    _codec: ShortCodec
+
+    def __init__(self, rows: Rows, codec: ShortCodec) -> None:
         self.rows = rows  # as in `Draft`, without a further call
         self._codec = codec
         self._held = {}
@@ -49,9 +51,11 @@ class ShortDraft(Draft):
         if key in self._removed or (data := self.rows.get(key)) is None:
             return self._added.get(key, ABSENT)
         self._before[key] = data
-        value = self._codec.load(data)
-        if not self._codec.is_scalar:
-            self._held[key] = value
+        codec = self._codec
+        if codec.is_scalar:
+            value = decode(data)
+            return value if type(value) in codec.as_is else codec.load(data)
+        value = self._held[key] = codec.load(data)
         return value
 
     def put(self, key: bytes, value: object) -> None:
@@ -70,9 +74,12 @@ class ShortDraft(Draft):
     def changes(self) -> Changes:
         """See `Draft.changes`."""
         codec, before = self._codec, self._before
-        changes: Changes = [*self._removed.items()]
+        changes: Changes = [*self._removed.items()] if self._removed else []
         for key, value in self._held.items():
-            if (data := codec.encode_if_changed(value, before[key])) is not None:
+            if codec.is_scalar and type(value) in codec.as_is:
+                if (packed := pack(value)) != before[key]:
+                    changes.append((key, packed))
+            elif (data := codec.encode_if_changed(value, before[key])) is not None:
                 changes.append((key, data))
         for key, value in self._added.items():
             changes.append((key, codec.encode(value)))
@@ -174,10 +181,33 @@ class _Items(Items):
 
 
 class ShortDictView(_PlainKeys, ExactDictView):
-    """A field that is a dict."""
+    """A field that is a dict. Most commands only read and assign items, so those save a call."""
+
+    def __getitem__(self, key: object) -> Any:
+        try:
+            row = pack(key) if type(key) is self._plain_type else None
+        except MISFITS:
+            row = None
+        value = self.draft.get(row or self._lookup(key))
+        if value is ABSENT:
+            raise KeyError(key)
+        return value
+
+    def __setitem__(self, key: object, value: object) -> None:
+        try:
+            row = pack(key) if type(key) is self._plain_type else None
+        except MISFITS:
+            row = None
+        if row:
+            self._added[key] = row
+        self.draft.put(row or self._row_for(key), value)
 
     def get(self, key: object, default: Any = None) -> Any:
-        value = self.draft.get(self._lookup(key))
+        try:
+            row = pack(key) if type(key) is self._plain_type else None
+        except MISFITS:
+            row = None
+        value = self.draft.get(row or self._lookup(key))
         return default if value is ABSENT else value
 
     def values(self) -> _Values:

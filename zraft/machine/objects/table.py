@@ -28,7 +28,14 @@ from zraft.machine.apply import (
 from zraft.machine.base import CommandError, Ctx, Steps
 from zraft.machine.hashing import weight_of
 from zraft.machine.levels import WITH_OBJECTS, ClassVersion
-from zraft.machine.objects.addressed import FENCED, decode_addressed, no_class
+from zraft.machine.limits import RunStack
+from zraft.machine.objects.addressed import (
+    FENCED,
+    NOT_A_CALL,
+    decode_addressed,
+    no_class,
+    split_addressed,
+)
 from zraft.protocol.entries import pack, read
 
 if TYPE_CHECKING:
@@ -100,7 +107,7 @@ class ObjectTable:
         self.note_change(version.name, ctx.index)
 
     def apply(
-        self, ctx: Ctx, command: bytes, created: Callable[[bytes], int]
+        self, ctx: Ctx, command: bytes, created: Callable[[bytes], int], stack: RunStack
     ) -> tuple[bool, bytes]:
         """Run an addressed command, as `apply_safely` does.
 
@@ -108,14 +115,17 @@ class ObjectTable:
             created: returns the revision that created a key of the store; 0 for a missing key.
         """
         try:
-            name, call, fence = decode_addressed(command)
-            machine = self._in_force(name)
-        except CommandError as refusal:
-            return False, str(refusal).encode()
-        if fence.key and not 0 < fence.token == created(fence.key):
+            _, encoded_name, call, fence_key, fence_token = split_addressed(command)
+            name = encoded_name.decode()
+        except (msgspec.MsgspecError, UnicodeDecodeError):
+            return False, NOT_A_CALL.encode()
+        if name not in self._digests:
+            return False, no_class(name, self._digests).encode()
+        if fence_key and not 0 < fence_token == created(fence_key):
             return False, FENCED.encode()
+        machine = self.loaded[name]
         guarded = name not in self._durable  # a runner guards the call itself
-        outcome = apply_safely(machine, ctx, call, self._on_error, guarded=guarded)
+        outcome = apply_safely(machine, ctx, call, self._on_error, guarded=guarded, stack=stack)
         self.note_change(name, ctx.index)
         return outcome
 
