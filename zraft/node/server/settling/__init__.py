@@ -2,11 +2,13 @@
 
 Only a node with a user's code imports this package.
 
-    settler    `Settler`: decides which applied entries are settled
-    disputes   decides when a node whose digest differs stops
-    reports    exchanges builds and digests with the other members
-    evidence   what those digests say about this node's own
-    recorder   keeps the record on disk at the last settled command
-    replies    holds the replies that rest on unsettled state
-    refusals   the errors with which a node stops
+    settler       `Settler`: decides which applied entries are settled
+    partners      follows the members that a node compares with, and waits for their answers
+    apply_limit   decides how far a node may apply entries while it checks
+    disputes      decides when a node whose digest differs stops
+    reports       exchanges builds and digests with the other members
+    evidence      what those digests say about this node's own
+    recorder      keeps the record on disk at the last settled command
+    replies       holds the replies that rest on unsettled state
+    refusals      the errors with which a node stops
 """

@@ -4,7 +4,8 @@
     from a settled digest   unless a peer confirms its own within a second
     from other votes        after a second without a majority, unless it wins the tie-break
 
-All of this concerns entries that are not settled here, so no client has seen their results.
+All of this concerns entries that are not settled here, so no client has seen their results. A
+node whose *settled* digest differs has diverged, and stops with exit code 70 if it is outvoted.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from typing import NoReturn
 from zraft.core.model import MemberId
 from zraft.core.quorum import holds_quorum
 from zraft.core.state import RaftState
-from zraft.errors import CorruptLogError, MachineError
+from zraft.errors import CorruptLogError, DivergedError, MachineError
+from zraft.events.spec import EventReporter
 from zraft.machine.build import Build
 from zraft.machine.digests import DigestHistory
 from zraft.node.server.settling import refusals
@@ -26,7 +28,7 @@ from zraft.node.server.settling.reports import PATIENCE_POLLS, Reports
 
 
 class Disputes:
-    """Times the present dispute, and ends it. Each `stop` raises ChangedResultError."""
+    """Times the present dispute, and ends it with ChangedResultError or DivergedError."""
 
     def __init__(
         self,
@@ -34,6 +36,7 @@ class Disputes:
         history: DigestHistory,
         reports: Reports,
         recorder: Recorder,
+        report: EventReporter,
         *,
         build: Build,
         name_of: Callable[[MemberId], str],
@@ -44,6 +47,7 @@ class Disputes:
         self._history = history
         self._reports = reports
         self._recorder = recorder
+        self._report = report
         self._build = build
         self._earlier_build = recorder.common_build
         self._name_of = name_of
@@ -62,6 +66,20 @@ class Disputes:
             if self._earlier_build is not None and self.has_new_build:
                 refusals.add_changes(error, self._build, self._earlier_build)
             raise
+
+    def maybe_stop_diverged(self, claims: Mapping[MemberId, range], *, is_stalled: bool) -> None:
+        """Stop if these claims, which differ from entries that are settled here, outvote this node.
+
+        Either this node or those members have diverged. If that leaves no majority to settle
+        anything, the leader is right.
+        """
+        loses_tie = is_stalled and self._st.leader_id in claims
+        if loses_tie or holds_quorum(claims, self._st.configuration):
+            peer, entries = min(claims.items(), key=lambda item: item[1][-1])
+            index = entries[-1]
+            self._report("digest.diverged", peer=peer, index=index, exact=False, compared=index)
+            self._recorder.erase()  # so that a restart can repair this node
+            raise DivergedError(index, index, exact=False)
 
     def maybe_stop(
         self,

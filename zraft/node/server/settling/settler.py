@@ -9,44 +9,39 @@ settled once this node's digest after it equals
     2  a peer's settled digest, or
     3  a majority's, provided that no member has settled further.
 
-So a replay never outvotes a live node. A node that starts first waits a second for all peers:
-their answers show how far they have settled, and that they know its build, and so check too. Below
-level 8 a peer may be unable to answer, so the third rule then needs no majority.
+So a replay never outvotes a live node. A node that starts first waits a second for all peers
+(`partners`). Below level 8 a peer may be unable to answer, so the third rule then needs no
+majority.
 
 A follower that needs a snapshot cannot vote before it has one, and none is taken of unsettled
 state. So after a second without another vote, it counts as agreeing: it will get these results.
 
-While it checks, a node applies a slice of entries and waits until they are settled, unless a member
-has settled further. That costs a round trip, and gives snapshots and commits a moment at which all
-of the state is settled.
-
-A node whose digest differs stops (`zraft.node.server.settling.disputes`).
+While it checks, a node applies only a few entries ahead of the settled ones (`apply_limit`). A node
+whose digest differs stops (`disputes`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from itertools import filterfalse
 from typing import NamedTuple
 
 from zraft.core.messages import DigestReport
-from zraft.core.model import NOBODY, EntryType, MemberId
-from zraft.core.quorum import holds_quorum
+from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
-from zraft.errors import DivergedError
 from zraft.events.spec import EventReporter
 from zraft.machine.build import Build
 from zraft.machine.levels import WITH_SETTLING
 from zraft.machine.replica import Replica
 from zraft.node.server.ports import ReplyPort
+from zraft.node.server.settling.apply_limit import ApplyLimit
 from zraft.node.server.settling.disputes import Disputes
 from zraft.node.server.settling.evidence import Claim, Evidence
+from zraft.node.server.settling.partners import Partners
 from zraft.node.server.settling.recorder import Recorder
 from zraft.node.server.settling.replies import HeldReplies
 from zraft.node.server.settling.reports import (
     PATIENCE_POLLS,
-    WINDOW,
     Position,
     Reports,
     answer_while_loading,
@@ -101,15 +96,19 @@ class Settler:
         """Returns the followers for which this node has yet to take a snapshot."""
         self._raft = raft
         self._replica = replica
-        self._peers = peers
         self._report = report
         self._recorder = Recorder(code.file, code.build, st, report)
         self._reports = Reports(st, peers, replica.history, code.build, code.incarnation)
+        self._partners = Partners(st, peers, self._reports, self._unsettled_index)
+        self._limit = ApplyLimit(
+            replica, self._recorder, is_behind=self._is_behind, has_one_build=self._has_one_build
+        )
         self._disputes = Disputes(
             st,
             replica.history,
             self._reports,
             self._recorder,
+            report,
             build=code.build,
             name_of=code.name_of,
         )
@@ -117,8 +116,6 @@ class Settler:
         self.has_new_build = self._disputes.has_new_build
         self._earlier_index = 0  # how far earlier processes have run the user's code
         self._settled_digest = 0
-        self._limit_index = 0  # the last entry that may be applied while it checks
-        self._goal: Claim | None = None  # the claim that this node applies entries up to
         self._votes = False
         self._is_starting = True
         self._start_index = 0  # the start lasts until this entry is settled
@@ -127,16 +124,8 @@ class Settler:
         self._suspect_index = 0
         self._replaced_index: int | None = None  # during a restore: what was unsettled before it
         self._has_only_durable_code = _has_only_durable_code(replica)
-        self._configuration = st.configuration
-        self._leader_id = st.leader_id
-        self._members = st.peers
-        self._incarnations: list[int] = []
-        self._builds_may_differ = False
         self._is_idle = False  # there is nothing to send, until a report or a member arrives
         self._poll_ms = st.now_ms
-        self._waiting_polls = PATIENCE_POLLS  # that are left to wait for all peers
-        self._silent: set[MemberId] = set()  # not waited for again, until they report
-        self._blocked_polls = 0  # for which a migration has waited
         self._stalled_polls = 0  # for which nothing was settled, with no claim left to reach
 
     def start(self) -> None:
@@ -198,7 +187,7 @@ class Settler:
         if self._is_starting and self._reports.current(report.src) is None:
             self._start_index = max(self._start_index, report.claim_index)
         self._reports.take(report, now_ms)
-        self._silent.discard(report.src)
+        self._partners.on_report(report.src)
         self._review_builds()
 
     def on_suspect(self, index: int) -> None:
@@ -206,9 +195,9 @@ class Settler:
         if self._replica.level.number >= WITH_SETTLING and index > self._replica.applied.index:
             if not self.is_checking:
                 self._settle_applied()  # the replies to this slice's earlier entries are not held
-                self._limit_index = index
+                self._limit.index = index
             self._suspect_index = index
-            self._waiting_polls = PATIENCE_POLLS  # the peers may not be checking
+            self._partners.begin_wait()  # the peers may not be checking
             self._set_checking(is_checking=True)
 
     def on_replaced(self) -> None:
@@ -218,7 +207,7 @@ class Settler:
 
     def on_restored(self) -> None:
         """Continue from a snapshot. Only settled state goes into one."""
-        self.settled_index = self._limit_index = self._replica.applied.index
+        self.settled_index = self._limit.index = self._replica.applied.index
         self._settled_digest = self._replica.running_digest
         self._is_record_wrong = False
         self._replaced_index = None
@@ -236,41 +225,12 @@ class Settler:
 
     def begin_slice(self) -> None:
         """Call this before applying entries: they may have come from a peer that has restarted."""
-        st, members, incarnations = self._st, self._members, self._incarnations
-        has_same_members = self._configuration is st.configuration
-        has_same_members &= self._leader_id == st.leader_id
-        if not has_same_members or incarnations != [*map(self._peers.incarnation, members)]:
+        if self._partners.have_changed():
             self._review_builds()
 
     def admit(self, entries: list[Entry]) -> int:
         """While this node checks, return how many of the next entries it may apply now."""
-        applied_index, durables = self._replica.applied.index, self._replica.durables
-        if self.is_settled():
-            self._limit_index = max(self._limit_index, applied_index + WINDOW)
-        elif durables and durables.has_open_groups and applied_index < self._limit_index:
-            needs_commit = entries[0].type == EntryType.LEVEL or durables.has_open_migration
-            if needs_commit and not self._commit_unsettled():
-                self._limit_index = applied_index
-        return max(0, self._limit_index - applied_index)
-
-    def _commit_unsettled(self) -> bool:
-        """Commit before or after a migration, if the entries can be checked only later.
-
-        A migration is a group of its own, so it waits until the group before it is settled, and
-        the next command waits for it in turn. But the members that have settled further may no
-        longer know their digests here. The rows are then stored unchecked. Nothing is answered from
-        them before a later digest is equal.
-        """
-        ahead = self._gather().claims_ahead
-        has_one_build = not self._is_changed and not self._builds_may_differ
-        if not ahead or not (has_one_build or self._blocked_polls >= PATIENCE_POLLS):
-            self._blocked_polls = self._blocked_polls or 1
-            return False
-        assert self._replica.durables is not None
-        self._recorder.note_unchecked(self._replica.applied.index)
-        self._blocked_polls = 0
-        self._replica.durables.commit()
-        return True
+        return self._limit.admit(entries, is_settled=self.is_settled())
 
     def end_slice(self, now_ms: int) -> None:
         """Settle and record what can be, before the replies leave; ChangedResultError."""
@@ -309,13 +269,14 @@ class Settler:
         is_poll = now_ms >= self._poll_ms
         if self._is_idle and not is_poll:
             return
+        members = self._partners.members
         if is_poll:
             if not self._replica.is_mid_call:  # a long call must not use up the waits
                 self._count_poll()
             self.replies.expire(now_ms)
-            self._reports.forget_strangers(self._members, now_ms)
+            self._reports.forget_strangers(members, now_ms)
         position = self._position()
-        self._reports.send(position, self._members, votes=self._votes, asks=is_poll, now_ms=now_ms)
+        self._reports.send(position, members, votes=self._votes, asks=is_poll, now_ms=now_ms)
         self._is_idle = not self.is_checking and not self._reports.is_wanted(now_ms)
         next_ms = now_ms + self._poll_interval_ms()
         self._poll_ms = min(FAR_MS, next_ms) if is_poll else min(self._poll_ms, next_ms)
@@ -323,18 +284,13 @@ class Settler:
     def _poll_interval_ms(self) -> int:
         if self.is_checking and (self._is_waiting() or not self.is_settled()):
             return POLL_MS
-        lacks_answer = not all(map(self._reports.has_answered, self._members))
+        lacks_answer = not all(map(self._reports.has_answered, self._partners.members))
         return IDLE_POLL_MS if self.is_checking or lacks_answer else FAR_MS
 
     def _count_poll(self) -> None:
-        # A new member runs for a while before the cluster adds it, and only then do peers answer.
-        is_added = self._logged_index > 0 or self._st.leader_id != NOBODY
-        if self._waiting_polls and is_added:
-            self._waiting_polls -= 1
-            if not self._waiting_polls:
-                self._silent = set(filterfalse(self._has_joined_check, self._members))
+        self._partners.count_poll()
         self._disputes.polls += self._disputes.polls > 0
-        self._blocked_polls += self._blocked_polls > 0
+        self._limit.blocked_polls += self._limit.blocked_polls > 0
         self._stalled_polls = 0 if self.is_settled() else self._stalled_polls + 1
 
     def _position(self) -> Position:
@@ -345,7 +301,7 @@ class Settler:
         return Position(
             self.is_checking,
             self._is_changed,
-            self._reports.sees_other_build(self._members),
+            self._reports.sees_other_build(self._partners.members),
             *claim,
             self.settled_index,
             self._replica.applied.index,
@@ -358,17 +314,13 @@ class Settler:
         """Whether this node's build is not known to be the one that all members have run."""
         return self._recorder.common_build != self.build
 
+    def _has_one_build(self) -> bool:
+        return not self._is_changed and not self._partners.builds_may_differ
+
     def _review_builds(self) -> None:
-        st = self._st
-        self._configuration = st.configuration
-        self._leader_id = st.leader_id
-        self._members = st.peers
-        if st.leader_id not in (NOBODY, st.me, *st.peers):
-            self._members = (*st.peers, st.leader_id)  # it was added while this node lagged
-        self._incarnations = [*map(self._peers.incarnation, self._members)]
-        self._builds_may_differ = self._reports.may_differ(self._members)
+        self._partners.review()
         self._is_idle = False
-        if self._builds_may_differ:
+        if self._partners.builds_may_differ:
             self._set_checking(is_checking=True)
 
     def _set_checking(self, *, is_checking: bool) -> None:
@@ -385,8 +337,8 @@ class Settler:
             if self._is_waiting() or not (is_current and is_replayed):
                 return
             self._is_starting = False
-        self._waiting_polls = 0
-        if self._builds_may_differ or self._awaits_replays():
+        self._partners.end_wait()
+        if self._partners.builds_may_differ or self._awaits_replays():
             return
         self._recorder.adopt_build()
         if applied.index >= self._suspect_index:
@@ -400,27 +352,12 @@ class Settler:
         """
         if not self.has_new_build or self._replica.level.number < WITH_SETTLING:
             return False
-        past = {self._st.me}
-        for member in self._members:
-            report = self._reports.current(member)
-            if report is not None and report.settled_index >= self._earlier_index:
-                past.add(member)
-        return not holds_quorum(past, self._st.configuration)
+        return not self._partners.has_quorum_settled(self._earlier_index)
 
     def _is_waiting(self) -> bool:
         """Return whether a peer may yet turn out to have settled further than this node."""
-        is_new_member = self._logged_index == 0
         has_level = self._replica.level.number >= WITH_SETTLING
-        if not self._waiting_polls or not (has_level or is_new_member):
-            return False
-        return not all(map(self._has_joined_check, set(self._members) - self._silent))
-
-    def _has_joined_check(self, member: MemberId) -> bool:
-        """Return whether a member knows of this process, and settles nothing more by itself."""
-        if not self._reports.has_answered(member):
-            return False
-        report = self._reports.by_member[member].report
-        return report.is_checking or report.claim_index >= self._unsettled_index()
+        return (has_level or self._partners.is_new_member) and self._partners.are_awaited()
 
     # Checking
 
@@ -429,8 +366,9 @@ class Settler:
             return
         applied_index = self._replica.applied.index
         self._check_record()
-        if self._goal and self._replica.history.at(self._goal.index) == self._goal.digest:
-            self._settle(self._goal.index)
+        goal = self._limit.goal
+        if goal is not None and self._replica.history.at(goal.index) == goal.digest:
+            self._settle(goal.index)
         if self.is_settled():
             self._settle(applied_index)
         evidence = self._gather()
@@ -443,33 +381,21 @@ class Settler:
             self._settle_by_majority(evidence, now_ms)
         if self.is_settled():
             self._settle(applied_index)
-            self._disputes.polls = self._blocked_polls = 0
+            self._disputes.polls = self._limit.blocked_polls = 0
             if not self._replica.is_mid_call:  # whose rows are in the open group, unchecked
                 if self._replica.durables is not None:
                     self._replica.durables.commit()  # the next entry would put it off again
                 self._maybe_end_check()
-        self._choose_goal(evidence)
+        self._limit.choose_goal(evidence.claims_ahead.values())
         if self.is_checking and not self.is_settled():
             self._disputes.maybe_stop(
                 evidence,
                 objections,
-                self._members,
+                self._partners.members,
                 settled_index=self.settled_index,
                 votes=self._votes,
                 now_ms=now_ms,
             )
-
-    def _choose_goal(self, evidence: Evidence) -> None:
-        """Let this node apply entries up to the nearest claim.
-
-        It keeps that goal while the claims move on. Otherwise a node that stays far behind under
-        load would never reach one, and would neither commit nor take a snapshot.
-        """
-        applied_index, goal = self._replica.applied.index, self._goal
-        nearest = min(evidence.claims_ahead.values(), default=None)
-        if goal is None or nearest is None or not applied_index < goal.index <= nearest.index:
-            goal = self._goal = nearest
-        self._limit_index = applied_index if goal is None else goal.index
 
     def _check_record(self) -> None:
         index, _, digest = self._recorder.record
@@ -494,22 +420,18 @@ class Settler:
             evidence.claims_ahead[self._st.me] = Claim(index, digest)
         return evidence
 
-    def _objections(self, evidence: Evidence) -> dict[MemberId, range]:
-        """Return the claims that differ from entries that are not settled here.
+    def _is_behind(self) -> bool:
+        return bool(self._gather().claims_ahead)
 
-        A claim that differs from a settled entry means that one of the two nodes has diverged.
-        If that leaves no majority to settle anything, the leader is right, as in the periodic vote.
-        """
-        contradictions = evidence.contradictions
-        diverged = {m: at for m, at in contradictions.items() if at[-1] <= self.settled_index}
-        loses_tie = self._stalled_polls > PATIENCE_POLLS and self._st.leader_id in diverged
-        if loses_tie or (diverged and holds_quorum(diverged, self._st.configuration)):
-            peer, entries = min(diverged.items(), key=lambda item: item[1][-1])
-            index = entries[-1]
-            self._report("digest.diverged", peer=peer, index=index, exact=False, compared=index)
-            self.on_diverged()
-            raise DivergedError(index, index, exact=False)
-        objections = {m: at for m, at in contradictions.items() if m not in diverged}
+    def _objections(self, evidence: Evidence) -> dict[MemberId, range]:
+        """Return the claims that differ from entries that are not settled here; DivergedError."""
+        objections: dict[MemberId, range] = {}
+        diverged: dict[MemberId, range] = {}
+        for member, entries in evidence.contradictions.items():
+            (objections if entries[-1] > self.settled_index else diverged)[member] = entries
+        if diverged:
+            is_stalled = self._stalled_polls > PATIENCE_POLLS
+            self._disputes.maybe_stop_diverged(diverged, is_stalled=is_stalled)
         if self._is_record_wrong:
             objections[self._st.me] = range(self.settled_index + 1, self._recorder.record.index + 1)
         return objections
