@@ -26,7 +26,7 @@ from zraft.protocol.entries import Entry, decode_each
 if TYPE_CHECKING:
     from zraft.node.server.settling.settler import Settler
 
-MAX_RUN_ENTRIES = 256  # decoded at once; what a time slice leaves of them is decoded again
+MAX_RUN_ENTRIES = 256  # decoded at once
 MAX_RUN_BYTES = 256 << 10  # the same, plus one entry
 
 
@@ -52,6 +52,7 @@ class Applier:
         """Whether no request needs more entries, and the node wants to take its last snapshot."""
         self.batch: ApplyBatch | None = None
         """What is left to apply, if anything."""
+        self._decoded: list[Entry] = []  # the next entries of `batch`, kept from slice to slice
         self.is_paused = False
         """Whether `batch` waits until the entries before it are settled."""
         self.long_calls: LongCalls | None = None
@@ -65,6 +66,7 @@ class Applier:
     def drop(self) -> None:
         """Forget the entries that are left, because a snapshot covers them."""
         self.batch = None
+        self._decoded.clear()
         self.is_paused = False
 
     def apply_until(self, slice_ends_ns: int) -> None:
@@ -108,6 +110,7 @@ class Applier:
             if crashpoints.armed:
                 crashpoints.reach("apply.entry-applied")
             self._snapshots.on_entries(sum(map(len, payloads[position:end])))
+            del self._decoded[: end - position]
             if end == len(payloads):
                 self.batch = None
                 break
@@ -135,9 +138,9 @@ class Applier:
         """Return the next entries, up to the first one after which something else is due."""
         if crashpoints.armed:
             crashpoints.reach("apply.before-entry")
-            return decode_each(payloads[position : position + 1])
-        following = payloads[position : position + MAX_RUN_ENTRIES]
+        following = payloads[position : position + (1 if crashpoints.armed else MAX_RUN_ENTRIES)]
         if len(following) > 1:
             most_bytes = self._snapshots.bytes_until_due(MAX_RUN_BYTES)
             del following[bisect_left([*accumulate(map(len, following))], most_bytes) + 1 :]
-        return decode_each(following)
+        self._decoded += decode_each(following[len(self._decoded) :])
+        return self._decoded[: len(following)]

@@ -18,9 +18,11 @@ from zraft.machine.kv.commands import (
 )
 from zraft.machine.levels import NEWEST
 from zraft.machine.session_ops import SessionOp, encode_op
+from zraft.node.server import applying
 from zraft.node.server.ports import Limits, RequestBatch, SnapshotLimits
 from zraft.node.server.routing import RequestRouter
 from zraft.protocol.client import Code, Flag
+from zraft.protocol.entries import decode_each
 from zraft.transport.base import PeerDown
 
 
@@ -168,6 +170,24 @@ def test_a_time_slice_ends_inside_a_frame(body, count):
     while leader.flush(now_ms=bench.now_ms):
         pass
     assert codes_of(bench, requests) == [Code.OK] * count
+
+
+def test_an_entry_is_decoded_once_however_many_slices_it_waits_for(monkeypatch):
+    bench = ServerBench(1, Limits(apply_slice_ms=0), settings=Settings(level=NEWEST.number))
+    bench.run_for(1000)
+    decoded = []
+
+    def decode_and_count(payloads):
+        decoded.extend(payloads)
+        return decode_each(payloads)
+
+    monkeypatch.setattr(applying, "decode_each", decode_and_count)
+    requests = [request._replace(body=encode_incr(b"k", 1)) for request in writes(300)]
+    send(bench, 1, requests)
+    while bench.servers[1].flush(now_ms=bench.now_ms):
+        pass
+    assert codes_of(bench, requests) == [Code.OK] * 300
+    assert len(decoded) == 300
 
 
 def test_a_backlog_is_applied_in_shorter_slices_once_the_leader_is_gone():
