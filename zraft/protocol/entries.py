@@ -212,18 +212,26 @@ def decode_entry(payload: bytes) -> Entry:
     try:
         return _decode_entry(payload)
     except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
-        return _decode_longer(payload)
+        return _decode_longer((payload,))[0]
 
 
-def _decode_longer(payload: bytes) -> Entry:
-    longer = astuple(read(_decode_longer_entry, payload, "an entry"))
-    fields, user, stamp_ms = longer[:-2], longer[-2], longer[-1]  # a star would build a list
-    if not (user or stamp_ms):
-        return new_record(Entry, fields)
-    entry = new_record(_ExtendedEntry, fields)
-    entry.user = user if type(user) is int else 0
-    entry.stamp_ms = stamp_ms if type(stamp_ms) is int else 0
-    return entry
+def _decode_longer(payloads: Sequence[bytes]) -> list[Entry]:
+    """Decode entries of any length. Each command of a user's code comes here, for its stamp."""
+    try:
+        rows = [*map(astuple, map(_decode_longer_entry, payloads))]
+    except (msgspec.MsgspecError, RecursionError) as error:
+        raise DecodeError("an entry is malformed", why=str(error)) from None
+    entries: list[Entry] = []
+    for row in rows:
+        user, stamp_ms = row[-2:]
+        if user or stamp_ms:
+            entry = new_record(_ExtendedEntry, row[:-2])
+            entry.user = user if type(user) is int else 0
+            entry.stamp_ms = stamp_ms if type(stamp_ms) is int else 0
+            entries.append(entry)
+        else:
+            entries.append(new_record(Entry, row[:-2]))
+    return entries
 
 
 def decode_each(payloads: Sequence[bytes]) -> list[Entry]:
@@ -231,7 +239,7 @@ def decode_each(payloads: Sequence[bytes]) -> list[Entry]:
     try:
         return [*map(_decode_entry, payloads)]
     except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
-        return [*map(_decode_longer, payloads)]
+        return _decode_longer(payloads)
 
 
 def decode_entries(first_index: int, payloads: list[bytes], limit_term: int) -> Entries:

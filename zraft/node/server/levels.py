@@ -61,6 +61,7 @@ from zraft.protocol.watched_queries import decode_watched_query
 _LEVEL, _VERSION = attrgetter("level"), attrgetter("class_version")
 _BODY = attrgetter("body")
 _TYPE = attrgetter("type")
+_COMMAND = EntryType.COMMAND  # finding a member through its class is slow
 
 
 class _Announcement(NamedTuple):
@@ -213,15 +214,14 @@ class LevelUpgrader:
         if not may_have_stamps:  # the store's own writes pay for no loop in Python
             return commands
         stamp_ms = stamp_of(self._replica.wall_time_ns())
+        head = b"" if self._replica.runs_users_code else CALL_HEAD
         return [
-            command.stamped(stamp_ms) if self._reaches_users_code(command) else command
+            command.stamped(stamp_ms)
+            if (command.type is _COMMAND and command.body.startswith(head))
+            or command.type is EntryType.LEVEL  # its migration may read the clock
+            else command
             for command in commands
         ]
-
-    def _reaches_users_code(self, command: Command) -> bool:
-        if command.type is not EntryType.COMMAND:
-            return command.type is EntryType.LEVEL  # its migration may read the clock
-        return self._replica.runs_users_code or is_addressed(command.body)
 
     def _may_reshape(self) -> bool:
         classes = self._replica.classes.values()
