@@ -32,6 +32,7 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Callable
+from operator import itemgetter
 
 from zraft import clock
 
@@ -75,11 +76,12 @@ class Collector:
         if now_ms < self._next_young_ms or not HAS_GENERATIONS:
             return
         self._next_young_ms = now_ms + YOUNG_EVERY_MS
-        automatic = _collections() - self._counted_collections
+        collections = _collections()
+        automatic = collections - self._counted_collections
         self._made += gc.get_count()[0] + automatic * YOUNG_THRESHOLD
         self._looks += 1
         gc.collect(0 if self._looks % MIDDLE_EVERY else 1)
-        self._counted_collections = _collections()
+        self._counted_collections = collections + 1
 
     def maybe_collect(self, now_ms: int) -> None:
         """Run a full collection if one is due and short enough. Call this when idle."""
@@ -112,4 +114,4 @@ class Collector:
 
 def _collections() -> int:
     """Return how many collections have run. What `gc.get_count` says of them depends on Python."""
-    return sum(generation["collections"] for generation in gc.get_stats())
+    return sum(map(itemgetter("collections"), gc.get_stats()))

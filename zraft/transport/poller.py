@@ -56,6 +56,8 @@ class Poller:
 
     def __init__(self, sweep_ms: int) -> None:
         """`poll` queries every socket if it has not done so for `sweep_ms`."""
+        self.ready: Polled = {}
+        """What the last wait has returned."""
         self._sweep_ms = sweep_ms
         self._next_sweep_ms = 0
         self._poll = select.poll()
@@ -137,4 +139,5 @@ class Poller:
             if has_message(socket):
                 ready[socket] = _POLLIN
                 self._to_ask[socket] = None
+        self.ready = ready
         return ready

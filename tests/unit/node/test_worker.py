@@ -20,6 +20,7 @@ from zraft.machine.limits import QueryTimeout
 from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.classes import newest_methods
 from zraft.node.worker import trial
+from zraft.node.worker.channel import Channel
 from zraft.node.worker.handle import WorkerHandle
 from zraft.transport.poller import Poller
 
@@ -250,3 +251,23 @@ def test_queries_do_not_wait_for_a_worker_whose_import_hangs(tmp_path, monkeypat
             assert poller.wait(60_000)
             handle.receive()
         assert (handle.is_missing, events) == (False, ["worker.missing", "worker.started"])
+
+
+@pytest.mark.slow
+def test_an_idle_worker_is_not_read_and_yet_its_end_is_noticed(monkeypatch):
+    events, poller = {}, Poller(sweep_ms=1000)
+    handle = WorkerHandle(
+        {}, Build({}), poller, lambda event, **fields: events.update({event: fields})
+    )
+    with closing(handle):
+        while not handle.is_idle:
+            assert poller.wait(60_000)
+            handle.receive()
+        with monkeypatch.context() as patch:
+            patch.setattr(Channel, "receive", lambda _: pytest.fail("a turn has read the socket"))
+            assert not poller.wait(0)
+            handle.receive()
+        os.kill(events["worker.started"]["child_pid"], signal.SIGKILL)
+        assert poller.wait(60_000)
+        handle.receive()
+        assert events["worker.ended"]["reason"] == "signal 9"

@@ -113,6 +113,8 @@ class WorkerHandle:
             if not self._is_retired and clock.now_ms() >= self._retry_ms:
                 self._replace()
             return None
+        if self.is_idle and child.channel.socket.fileno() not in self._poller.ready:
+            return None  # an idle worker sends nothing, and its end wakes the poller
         if child.channel.unsent:
             child.channel.flush()
             self._watch(child.channel)
