@@ -837,6 +837,7 @@ NAMES: dict[str, dict[str, str]] = {
         "GATHER_MS": "zraft.node.server.lessor:GATHER_MS",
         "MAX_DEADLINE_MS": "zraft.node.server.tickets:MAX_DEADLINE_MS",
         "MAX_GATHERED": "zraft.node.server.lessor:MAX_GATHERED",
+        "ROUTE_RETRY_MS": "zraft.node.server.dispatch:ROUTE_RETRY_MS",
         "Routing": "RequestRouter",
     },
     "zraft.node.server.snapshot_transfers": {

@@ -12,8 +12,8 @@ from zraft.core import election, replication
 from zraft.core.model import Settings
 from zraft.machine.replica import Replica
 from zraft.node.server.forwards import Forwards
-from zraft.node.server.routing import RequestRouter
-from zraft.protocol.client import Code, Consistency
+from zraft.node.server.read_answers import ReadAnswers
+from zraft.protocol.client import Code
 from zraft.protocol.voters import incarnation_of
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.runner import Simulation
@@ -231,11 +231,9 @@ def test_reads_and_crashes_meet_a_bulk_delete_and_half_of_one_is_found(monkeypat
         return Code.OK, self.machine.query(self.applied, request)
 
     def answer_at_once(self, ticket, now_ms):
-        if ticket.request.consistency != Consistency.STALE:
-            return False
         self._query(ticket, now_ms)
         return True
 
     monkeypatch.setattr(Replica, "query", query_at_any_time)
-    monkeypatch.setattr(RequestRouter, "_answer_locally", answer_at_once)
+    monkeypatch.setattr(ReadAnswers, "answer_stale", answer_at_once)
     assert "half of a bulk delete" in delete_many_under_faults().violations[0]

@@ -12,7 +12,10 @@ The real event loop and the simulator both run this package, and inject all I/O.
     long_calls           inner turns during a long call of the user's code
     backlog              bounds what a follower has not applied yet
     fetching             reads entries from the disk for the core, in time slices
-    routing              where each client request is served
+    routing              admits each client request, and passes it to the part that serves it
+    dispatch             proposes requests, forwards them to the leader, or parks them
+    read_answers         answers reads from the applied state
+    watch_answers        starts watches and watched queries, and answers them
     outcomes             how requests end, and their replies
     admission            limits on pending work
     users                the rights of users in reads, watches and proposals

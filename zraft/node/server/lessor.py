@@ -123,7 +123,7 @@ class Lessor:
 class RenewalBatcher:
     """Holds lease renewals for up to `GATHER_MS` and merges them into one command.
 
-    `RequestRouter` owns their tickets: it proposes the command and sends the replies.
+    `RequestRouter` owns their tickets, and its `Dispatcher` proposes the command.
     """
 
     def __init__(self, replica: Replica) -> None:
