@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -82,9 +83,10 @@ def _show_event(run: Run, event: DeployEvent | RestartEvent, told: set[str]) -> 
             return
         case "waiting":
             run.out.progress(f"waiting: {event.message}")  # only a terminal shows this
-            if event.elapsed_ms < LONG_WAIT_MS or event.message in told:
+            reason = re.sub(r" for \d+ s$", "", event.message)  # a long entry ages every second
+            if event.elapsed_ms < LONG_WAIT_MS or reason in told:
                 return
-            told.add(event.message)
+            told.add(reason)
             text = f"  waiting: {event.message}"
         case "checked":
             text = "  ✓ the installed code fits the cluster's data"

@@ -1,11 +1,17 @@
-"""What `zraft cluster restart` prints while it waits."""
+"""What `zraft cluster restart` and `zraft cluster deploy` print while they wait."""
 
 import io
 from types import SimpleNamespace
 
+from msgspec.structs import replace
+
+from tests.unit.cluster.health.test_conditions import view
+from zraft.cli.commands.cluster.deploy import _show_event
 from zraft.cli.commands.cluster.restart import show_restart_event
 from zraft.cli.output import Output
-from zraft.cluster.control import RestartEvent
+from zraft.cluster.control import DeployEvent, RestartEvent
+from zraft.cluster.health.objects import long_entry_text
+from zraft.protocol.node import RunningEntry
 
 
 def test_a_long_wait_for_a_quorum_is_told_once_also_without_a_terminal():
@@ -15,3 +21,13 @@ def test_a_long_wait_for_a_quorum_is_told_once_also_without_a_terminal():
         event = RestartEvent(kind="waiting", name="n1", elapsed_ms=ms, message=str(ms))
         show_restart_event(run, event, told)
     assert out.stderr.getvalue() == "  waiting: 4000; see zraft cluster status\n"
+
+
+def test_a_deploy_names_a_long_migration_once_although_its_age_changes():
+    out = Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}, mode="table")
+    told = set()
+    for ms in (4_000, 5_000, 6_000):
+        status = replace(view("n1", "n1", 2), running_entry=RunningEntry(7, "a migration", ms))
+        event = DeployEvent(kind="waiting", elapsed_ms=ms, message=f"n1 {long_entry_text(status)}")
+        _show_event(SimpleNamespace(out=out), event, told)
+    assert out.stderr.getvalue() == "  waiting: n1 has run entry 7 (a migration) for 4 s\n"
