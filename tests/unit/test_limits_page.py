@@ -51,6 +51,7 @@ def test_the_named_tests_exist():
 
 
 CONSTANTS = {
+    "zraft.node.worker.variables:MAX_OBJECTS": 10_000,
     "zraft.web.server:MAX_CONNECTIONS": 256,
     "zraft.web.server:FIRST_REQUEST_S": 10,
     "zraft_supervisor.faults:MAX_FAULTS": 100,

@@ -71,7 +71,6 @@ def change(tmp_path, monkeypatch):
         ("NESTED[0]['rates'][0] *= 2", "NESTED"),
         ("SEEN.add(1)", "SEEN"),
         ("RECENT.append(2)", "RECENT"),
-        ("LARGE.append(0)", "LARGE"),
         ("STATE.count += 1", "STATE"),
         ("BY_USER['a'] = 1", "BY_USER"),
         ("LIMITS.most = 2", "LIMITS"),
@@ -93,3 +92,17 @@ def test_what_cannot_change_an_answer_is_no_change(change, statement):
 
 def test_a_cached_function_counts_if_the_code_clears_it(change):
     assert change("double(2)", "def forget(): double.cache_clear()") == "double"
+
+
+@pytest.mark.parametrize(
+    ("statement", "variable"),
+    [
+        ("LARGE.append(0)", "LARGE"),
+        (f"LARGE[{MAX_OBJECTS - 1}] = 0", "LARGE"),
+        (f"LARGE[{MAX_OBJECTS}] = 0", ""),
+    ],
+)
+def test_a_large_collection_is_compared_only_in_its_size_and_first_items(
+    change, statement, variable
+):
+    assert change(statement) == variable
