@@ -227,7 +227,8 @@ def test_a_refusal_names_the_missing_right_and_the_logs_have_the_trail(site):
                 client.kv.put("payroll", "confidential", at=node)
         with pytest.raises(zraft.Unsupported):
             viewer.kv.put("payroll", "confidential")
-    site.owner("key revoke viewer")
+    assert "revoked viewer (reader)" in site.owner("key revoke viewer")
+    assert "revoked i (user:i)" in site.owner("key revoke i")
     site.owner("cluster status")  # the nodes write the lines that they have buffered
     logs = site.owner("logs tail -n 1000")
     assert 'refused put of i, which needs write on the key "payroll"' in logs

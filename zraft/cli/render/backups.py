@@ -117,10 +117,13 @@ def revision_warnings(beginning: Beginning | None) -> list[str]:
     return [text for text, applies in warnings.items() if applies]
 
 
-def print_revived_keys(run: Run, keys: Sequence[KnownKey], cluster: ClusterFile) -> None:
+def print_revived_keys(
+    run: Run, keys: Sequence[KnownKey], roles: Mapping[str, str], cluster: ClusterFile
+) -> None:
     """Print the access keys of a restored cluster, and how their holders get back in.
 
     Credentials of the etcd API are among them: their rows look like those of access files.
+    `roles` says how to show each role.
     """
     from zraft.cluster.provision.keyring import has_key_table
 
@@ -129,8 +132,10 @@ def print_revived_keys(run: Run, keys: Sequence[KnownKey], cluster: ClusterFile)
         return
     out.line(f"{plural(len(keys), 'access key')} valid again, even if revoked after the backup:")
     width = max(len(printable(key.label)) for key in keys)
+    role_width = max(len("client"), *map(len, roles.values()))
     for key in keys:
-        out.line(f"  {printable(key.label).ljust(width)}  {key.role.ljust(6)}  {key.key[:16]}…")
+        label = printable(key.label).ljust(width)
+        out.line(f"  {label}  {roles[key.role].ljust(role_width)}  {key.key[:16]}…")
     if not has_key_table(cluster):
         out.line("Nothing checks them until the cluster has --host, or an etcd API with --etcd-ca.")
         return

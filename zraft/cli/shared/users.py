@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
@@ -19,6 +20,7 @@ from zraft.machine.rights import messages, refusals
 from zraft.machine.rights.ranges import Right
 from zraft.protocol.client import Consistency, Flag
 from zraft.protocol.entries import pack
+from zraft.topology.keys import Role, user_in, user_role
 
 if TYPE_CHECKING:
     from zraft.cluster.health.conditions import Statuses
@@ -40,6 +42,17 @@ def change(run: Run, verb: str, request: messages.Change, done: str) -> int:
 def ask(run: Run, query: messages.Query, kind: type[T]) -> T:
     """Return the answer to a query."""
     return messages.decode_answer(_call(run, query, Consistency.LINEARIZABLE), kind)
+
+
+def named_roles(run: Run, roles: Sequence[str]) -> dict[str, str]:
+    """Return how to show each role of an access key: `user:ID` becomes `user:NAME` if possible."""
+    users: list[messages.User] = []
+    if any(map(user_in, roles)):
+        # Only admins may list the users, and the keys are worth showing without the names.
+        with contextlib.suppress(ZraftError):
+            users = ask(run, messages.ListUsers(), list[messages.User])
+    names = {user_role(user.id): f"{Role.USER}:{printable(user.name)}" for user in users}
+    return {role: names.get(role, role) for role in roles}
 
 
 def _call(run: Run, request: messages.Change | messages.Query, consistency: Consistency) -> bytes:

@@ -367,6 +367,8 @@ def print_restored(
     }
 
     def human() -> None:
+        from zraft.cli.shared.users import named_roles
+
         out, count = run.out, plural(len(result.pids), "node")
         state = f'index {meta.index} of "{backup.note.cluster}"'
         if etcd is not None:
@@ -391,7 +393,7 @@ def print_restored(
             out.line(WITH_SETTINGS)
         if note:
             out.line(note)
-        print_revived_keys(run, keys, cluster)
+        print_revived_keys(run, keys, named_roles(run, [key.role for key in keys]), cluster)
         if invitation:
             out.line("On each further machine, within the hour:")
             out.line(f"  zraft cluster join {quoted(invitation)}{run.suffix}")

@@ -12,9 +12,9 @@ import typer
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Cell
-from zraft.errors import ControlError, ZraftError
+from zraft.errors import ControlError
 from zraft.inputs.text import printable
-from zraft.topology.keys import Role, user_in, user_role
+from zraft.topology.keys import Role, user_role
 
 if TYPE_CHECKING:
     from zraft.cli.commands.key.etcd import EtcdCredential
@@ -194,6 +194,7 @@ def make_stdout_private(run: Run) -> None:
 @command(app, "key list", examples=["zraft key list", "zraft key list --json"])
 def list_(run: Run) -> int:
     """List the keys that have access: hosts, machines, invitations."""
+    from zraft.cli.shared.users import named_roles
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.keyring import known_keys
 
@@ -201,12 +202,11 @@ def list_(run: Run) -> int:
     document = keys_document(known_keys(cluster, run.timeout_ms(TIMEOUT_MS)))
 
     def human() -> None:
-        has_users = any(user_in(key["role"]) for key in document["keys"])
-        named = _named_roles(run) if has_users else {}
+        named = named_roles(run, [key["role"] for key in document["keys"]])
         rows: list[list[Cell]] = [
             [
                 printable(key["label"]),
-                named.get(key["role"], key["role"]),
+                named[key["role"]],
                 key["key"][:16] + "…",
                 " ".join(key["nodes"]) or "–",
             ]
@@ -216,18 +216,6 @@ def list_(run: Run) -> int:
 
     run.out.result(document, human)
     return EXIT_OK
-
-
-def _named_roles(run: Run) -> dict[str, str]:
-    """Return `user:NAME` for each `user:ID`; nothing if the users cannot be listed."""
-    from zraft.cli.shared.users import ask
-    from zraft.machine.rights.messages import ListUsers, User
-
-    try:
-        users = ask(run, ListUsers(), list[User])
-    except ZraftError:  # only admins may, and the keys are worth showing without the names
-        return {}
-    return {user_role(user.id): f"{Role.USER}:{printable(user.name)}" for user in users}
 
 
 def keys_document(known: Known) -> dict[str, Any]:
@@ -255,6 +243,7 @@ def revoke(
     ],
 ) -> int:
     """Refuse a key from now on, on all nodes. It can't be undone, but you can add a new one."""
+    from zraft.cli.shared.users import named_roles
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.keyring import revoke_keys
 
@@ -266,8 +255,11 @@ def revoke(
         "ok": True,
         "revoked": [{"label": one.label, "role": one.role, "key": one.key} for one in gone],
     }
-    roles = ", ".join(sorted({one.role for one in gone}))
-    count = "" if len(gone) == 1 else f", {len(gone)} keys"
-    text = f"revoked {printable(gone[0].label)} ({roles}{count})"
-    run.out.result(document, lambda: run.out.line(text))
+
+    def human() -> None:
+        roles = ", ".join(sorted(named_roles(run, [key.role for key in gone]).values()))
+        count = "" if len(gone) == 1 else f", {len(gone)} keys"
+        run.out.line(f"revoked {printable(gone[0].label)} ({roles}{count})")
+
+    run.out.result(document, human)
     return EXIT_OK
