@@ -96,6 +96,22 @@ def test_a_client_calls_a_class_whose_code_it_lacks(live):
     assert run(client, "call", "Tables.count") == "1\n"
 
 
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [
+        (["call", "Ntoes.add", "text=a"], "did you mean Notes?"),
+        (["call", "notes"], "did you mean Notes?"),
+        (["sql", "Tabels", "SELECT 1"], "did you mean Tables?"),
+        (["call", "Shop"], "to add a class"),
+    ],
+)
+def test_an_unknown_class_is_answered_with_the_known_ones(live, words, advice):
+    said = run(live.environ, *words, "-C", live.cluster.name, expect=2)
+    assert "its classes are Notes, Tables" in said
+    assert advice in said
+    assert ("--object" in said) == (advice == "to add a class")
+
+
 @pytest.mark.parametrize("role", ["client", "reader"])
 def test_only_an_admin_runs_sql_and_a_refusal_is_audited(live, role):
     limited = machine_with(live, role, f"only-{role}")

@@ -6,10 +6,17 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from zraft.errors import ControlError, InvalidCommand, PermissionDenied, Unavailable, Unsupported
+from zraft.errors import (
+    ControlError,
+    InvalidCommand,
+    PermissionDenied,
+    Unavailable,
+    Unsupported,
+    did_you_mean,
+)
 from zraft.machine.kv.commands import encode_level_query
 from zraft.machine.objects import shell
-from zraft.machine.objects.addressed import NOT_A_CALL, encode_addressed
+from zraft.machine.objects.addressed import NO_CLASS, NOT_A_CALL, encode_addressed
 from zraft.protocol.client import Consistency
 
 if TYPE_CHECKING:
@@ -70,6 +77,9 @@ class RemoteClass:
         except InvalidCommand as error:
             if error.why.endswith(NOT_A_CALL):
                 raise self._unknown_request() from None
+            refusal, _, classes = error.why.rpartition("; it holds ")
+            if NO_CLASS in refusal:
+                raise self._unknown_class(classes) from None
             raise
         if isinstance(answer, shell.Mistake):
             raise ControlError(answer.what, why=answer.why, try_=answer.try_)
@@ -81,6 +91,17 @@ class RemoteClass:
         """Tell the node of an interrupted query now. A client does that only with its next send."""
         self._client.submit(encode_level_query(), Consistency.STALE, at=self._at)
         self._client.wait(timeout=0)
+
+    def _unknown_class(self, classes: str) -> InvalidCommand:
+        """Return the error for a name that is not in `classes`, the list in a node's refusal."""
+        known = [] if classes == "none" else classes.split(", ")
+        meant = did_you_mean(self.name, known)
+        add = "to add a class, on each host: zraft cluster up --object MODULE:CLASS"
+        return InvalidCommand(
+            f"the cluster has no class {self.name}",
+            why=f"its classes are {classes}" if known else "it has only the key-value store",
+            try_=f"did you mean {meant}?" if meant else (add, "zraft cluster status"),
+        )
 
     def _unknown_request(self) -> Unsupported:
         return Unsupported(
