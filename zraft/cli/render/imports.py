@@ -23,8 +23,15 @@ def import_document(imported: Imported) -> dict[str, Any]:
 
 def imported_rows(imported: Imported) -> str:
     """Return what was imported, as the object of a sentence."""
-    rows = plural(sum(imported.rows.values()), "row")
-    return f"{rows} in {plural(len(imported.rows), 'table')} of {printable(imported.source.name)}"
+    indexes = imported.full_text_indexes
+    # An index's documents are usually the rows of a table, which must not count twice.
+    counts = [count for name, count in imported.rows.items() if name not in indexes]
+    parts = []
+    if indexes:
+        parts.append(f"{len(indexes)} full-text {'index' if len(indexes) == 1 else 'indexes'}")
+    if counts or not indexes:
+        parts.append(f"{plural(sum(counts), 'row')} in {plural(len(counts), 'table')}")
+    return f"{' and '.join(parts)} of {printable(imported.source.name)}"
 
 
 def import_warnings(imported: Imported) -> list[str]:

@@ -8,6 +8,7 @@ from itertools import count
 
 import pytest
 
+from zraft.cli.render.imports import imported_rows
 from zraft.cluster.backup.backups import verify_backup
 from zraft.cluster.backup.sqlite.importing import import_sqlite
 from zraft.cluster.backup.sqlite.schemas import differences, own_names, read_schema
@@ -102,6 +103,7 @@ def test_rows_rowids_and_counters_arrive_and_no_trigger_fires(importer, pragma):
     imported = importer.run(SHOP)
     assert importer.files() == before
     assert (imported.rows, imported.differences) == ({"order": 2, "notes": 1, "tags": 1}, [])
+    assert imported_rows(imported).startswith("4 rows in 3 tables of ")
     with importer.tables(imported) as tables, closing(sqlite3.connect(importer.path)) as source:
         assert content(tables) == content(source)
         assert differences(read_schema(tables, own_names(tables)), read_schema(source)) == []
@@ -203,6 +205,7 @@ def test_a_full_text_index_arrives(importer, encoding, options):
     """)
     imported = importer.run(schema)
     assert imported.rows == {"search_log": 2, "search": 2}
+    assert imported_rows(imported).startswith("1 full-text index and 2 rows in 1 table of ")
     with importer.tables(imported) as tables:
         assert tables.execute("SELECT rowid FROM search('äpfel')").fetchall() == [(4,)]
         tables.execute("INSERT INTO search (search) VALUES ('integrity-check')")

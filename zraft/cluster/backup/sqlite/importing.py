@@ -49,7 +49,8 @@ class Imported(NamedTuple):
     source: Path
     class_name: str
     backup: Backup
-    rows: dict[str, int]  # by table
+    rows: dict[str, int]  # by table; a full-text index counts its documents
+    full_text_indexes: list[str]
     differences: list[str]  # from the class's schema; none of them has changed a value
 
 
@@ -93,7 +94,7 @@ def import_sqlite(path: Path, machine: Machine, scratch: Path, progress: Progres
         replica.durables.commit()
         database.close()
         directory = directories.prepare(kind.__name__)
-        rows, notes = _fill(directory / FILE_NAME, path, kind.__name__, scratch, progress)
+        rows, indexes, notes = _fill(directory / FILE_NAME, path, kind.__name__, scratch, progress)
         database.open(directory)
         replica.apply(2, entry)
         meta = SnapshotMeta(2, 1, _ANY_MEMBERS, 0, replica.digest())
@@ -103,13 +104,16 @@ def import_sqlite(path: Path, machine: Machine, scratch: Path, progress: Progres
         backup = write_backup(scratch / BACKUP_NAME, 0, meta, note, sections)
     for _ in directories.discard(kind.__name__):  # the nodes need that room now
         pass
-    return Imported(path, kind.__name__, backup, rows, notes)
+    return Imported(path, kind.__name__, backup, rows, indexes, notes)
 
 
 def _fill(
     target: Path, path: Path, class_name: str, scratch: Path, progress: Progress
-) -> tuple[dict[str, int], list[str]]:
-    """Give a class's tables the file's rows; return their numbers, and the harmless differences."""
+) -> tuple[dict[str, int], list[str], list[str]]:
+    """Give a class's tables the file's rows.
+
+    Return the numbers of rows, the names of the full-text indexes, and the harmless differences.
+    """
     progress(f"reading {path.name}")
     with (
         _explained(path, lambda: "reading it"),
@@ -127,15 +131,15 @@ def _fill(
     (scratch / COPY_NAME).unlink(missing_ok=True)
     with _explained(path, lambda: "hashing its rows"):
         _sum_rows(target, progress)
-    return _as_users_see_them(counts, schema), notes
+    indexes = [name for kind, name, _ in schema.definitions.values() if kind == "virtual table"]
+    return _as_users_see_them(counts, indexes), indexes, notes
 
 
-def _as_users_see_them(counts: dict[str, int], schema: Schema) -> dict[str, int]:
+def _as_users_see_them(counts: dict[str, int], indexes: list[str]) -> dict[str, int]:
     """Count the documents of each FTS5 table, instead of the rows of the tables behind it."""
-    for kind, name, _ in schema.definitions.values():
-        if kind == "virtual table":
-            parts = {part: counts.pop(f"{name}_{part}", 0) for part in _FTS5_PARTS}
-            counts[name] = parts["docsize"] or parts["content"]
+    for name in indexes:
+        parts = {part: counts.pop(f"{name}_{part}", 0) for part in _FTS5_PARTS}
+        counts[name] = parts["docsize"] or parts["content"]
     return counts
 
 
