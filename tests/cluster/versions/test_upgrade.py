@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
 import sys
 from collections import Counter
@@ -53,3 +54,25 @@ def test_a_rolling_upgrade_from_the_last_release_fails_no_write(tmp_path: Path) 
         assert {status.level for status in statuses.values()} == {NEWEST.number}
         cluster.down()
         cluster.close()
+
+
+@pytest.mark.thorough
+def test_up_says_once_that_it_has_replaced_an_older_supervisor(tmp_path: Path) -> None:
+    """The nodes run already, so nothing else in the output shows that this step did its work."""
+    last = RELEASES[-1]
+    unpack(last, tmp_path)
+    with home() as place:
+
+        def up(installed: Path) -> str:
+            return subprocess.check_output(
+                [sys.executable, "-P", "-c", COMMAND, "cluster", "up", "-C", NAME, "--nodes", "1"],
+                env={**place.environ, "PYTHONPATH": f"{installed}:{installed}/supervisor"},
+                stdin=subprocess.DEVNULL,
+                text=True,
+            )
+
+        up(tmp_path)
+        assert f"supervisor upgraded from {last.version} to {__version__}" in up(ROOT)
+        assert "supervisor upgraded" not in up(ROOT)
+        with contextlib.closing(Cluster.open(NAME, place.environ)) as cluster:
+            cluster.down()

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from zraft._version import __version__
 from zraft.cli.options import Run
 from zraft.cli.output import Output, join_and, plural
 from zraft.inputs.text import quoted
@@ -83,6 +84,11 @@ def print_up(run: Run, result: UpResult, invitation: str) -> None:
         layout = _layout(result, file, is_joinable=is_joinable)
         out.line(f'{verb} cluster "{result.name}" ({count}{layout})')
         _print_started(out, result, is_joinable=is_joinable)
+    if result.upgraded_from:
+        out.line(
+            f"  {out.paint('✓', 'green')} supervisor upgraded from {result.upgraded_from} to"
+            f" {__version__}; running nodes follow when you restart them"
+        )
     print_etcd_api(out, file, has_auth=False if result.created else None)
     if result.left_paused:
         paused = " ".join(result.left_paused)

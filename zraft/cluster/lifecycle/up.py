@@ -19,6 +19,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from zraft._version import __version__
 from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView
 from zraft.cluster.checks.gateways import gateway_failure, gateway_warnings
 from zraft.cluster.checks.refusals import check_data_dir, check_nodes, check_platform, check_same
@@ -42,6 +43,7 @@ from zraft.cluster.supervisors.launch import (
     reap,
     wait_for_end,
 )
+from zraft.cluster.supervisors.record import supervisor_version
 from zraft.cluster.supervisors.remote import SILENT, Host, HostRequests, ask_hosts, other_hosts
 from zraft.config import without_newest_defaults
 from zraft.core.model import quorum_size
@@ -136,7 +138,7 @@ class UpResult:
     transport: str
     created: bool  # the cluster was new
     started: list[str]  # nodes that this call started
-    already_running: bool  # every node ran before, nothing was done
+    already_running: bool  # every node ran before
     left_paused: list[str]  # still paused: `node resume`
     pids: dict[str, int | None]
     leader: str | None
@@ -146,6 +148,7 @@ class UpResult:
     warnings: list[str] = field(default_factory=list)
     silent: list[str] = field(default_factory=list)  # hosts whose supervisors do not answer
     foreground: Foreground | None = None
+    upgraded_from: str = ""  # the version of an older supervisor that this call has replaced
 
 
 class UpFailed(SupervisorError):
@@ -244,6 +247,7 @@ class UpOperation:
         self._link = cluster_dir(spec.name, environ)
         self._sockets = ControlSockets(Path(os.path.realpath(self._link)))
         self._silent: list[str] = []
+        self._upgraded_from = ""
         self._spawned: subprocess.Popen[bytes] | None = None  # the supervisor, if it is ours
         self._existing: ClusterFile | None = None
         self._others: ClusterFile | None = None  # a cluster that has nodes elsewhere
@@ -282,9 +286,12 @@ class UpOperation:
             directory = Path(os.path.realpath(self._data or self._link))
             if self._owned and greet(self._sockets, directory) is not None:
                 raise self._not_ours()
+            version_before = supervisor_version(directory)
             note = self._existing and move_here(self._link, self._existing, self._environ)
             pending = self._start_remote()
             reply, own = self._start_local()
+            if version_before != __version__ and supervisor_version(directory) == __version__:
+                self._upgraded_from = version_before
             if note:
                 reply.warnings.append(note)
             with _stopped_if_it_fails(own):
@@ -516,6 +523,7 @@ class UpOperation:
             elapsed_ms=self._deadline.elapsed_ms,
             warnings=warnings,
             silent=self._silent,
+            upgraded_from=self._upgraded_from,
         )
 
     def _some_failed(self, result: UpResult, failed: list[NodeRow]) -> UpFailed:

@@ -77,6 +77,13 @@ def find_supervisor(directory: Path) -> Holder | None:
     return Holder(pid, written.endpoint if written is not None and written.pid == pid else "")
 
 
+def supervisor_version(directory: Path) -> str:
+    """Return the version of zraft that the running supervisor has; empty if none runs."""
+    holder = find_supervisor(directory)
+    written = _read_lock_file(directory)
+    return written.version if holder and written and written.pid == holder.pid else ""
+
+
 def recorded_owner(directory: Path) -> Path | None:
     """Return the entry in STATE that owned a directory when its last supervisor started."""
     written = _read_lock_file(directory)
