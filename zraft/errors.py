@@ -279,6 +279,9 @@ class ContradictedError(ZraftError):
 class DivergedError(ZraftError):
     """This replica's state differs from the others. It stops, because its replies would be wrong.
 
+    Its class or state machine was edited without a deploy, or is not deterministic, or memory or
+    disk changed a byte.
+
     `index` is the first entry after which it differs; if `exact` is False, it may have differed
     before.
     """

@@ -270,12 +270,7 @@ class DigestChecker:
         self._report("digest.diverged", peer=peer, index=at, exact=exact, compared=compared)
         if self.on_diverged is not None:
             self.on_diverged()
-        error = DivergedError(at, compared, exact=exact)
-        # Not in the class: a user's command may raise it, so its own text is replicated bytes.
-        error.try_ += (
-            "zraft node replace NAME    if its state is on disk, which no start rebuilds",
-        )
-        return error
+        return diverged_error(at, compared, exact=exact)
 
 
 def _groups(reports: dict[MemberId, int]) -> dict[int, list[MemberId]]:
@@ -302,3 +297,16 @@ def compare_states(
         peers.send(messages)
     if st.leadership is not None and watch.has_diverged:
         raft.step_down(now_ms=now_ms, reason=Reason.DIVERGED)
+
+
+def diverged_error(index: int, compared: int, *, exact: bool) -> DivergedError:
+    """Return the error with which a diverged node stops."""
+    error = DivergedError(index, compared, exact=exact)
+    # Not in the class: a user's command may raise it, so its own text is replicated bytes.
+    error.why += "; or a class, or a file that it reads, was edited without a deploy"
+    error.try_ = (
+        "after such an edit: zraft cluster deploy",
+        *error.try_,
+        "zraft node replace NAME    if its state is on disk, which no start rebuilds",
+    )
+    return error
