@@ -15,9 +15,9 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import islice
-from operator import length_hint
+from operator import call, length_hint
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
-from weakref import WeakKeyDictionary
+from weakref import ref
 
 from zraft.errors import StateFilesError
 from zraft.machine.database.rules import MIGRATION, OWN, QUERY, Rules
@@ -98,7 +98,8 @@ class DatabaseConnection:
         self._rules = rules
         self._unread = unread
         self._row_factory: Any = row_factory
-        self._lazy: WeakKeyDictionary[DatabaseCursor, None] = WeakKeyDictionary()  # an ordered set
+        # An ordered set. A WeakKeyDictionary would run Python code for each statement.
+        self._lazy: dict[ref[DatabaseCursor], None] = {}
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> DatabaseCursor:
         """Run one SQL statement, in the transaction of the running command or query.
@@ -178,7 +179,9 @@ class DatabaseConnection:
         self, run: Callable[[sqlite3.Cursor, str, Any], object], sql: str, parameters: Any
     ) -> DatabaseCursor:
         _need_stack(_STATEMENT_FRAMES)
-        rules, words = self._rules, words_of(sql)
+        # Because of `__getattr__`, each attribute of this class is slow to read.
+        rules, sqlite, unread = self._rules, self._sqlite, self._unread
+        words = words_of(sql)
         if inner_turns.offer():  # SQLite counts the steps of each statement apart
             rules.failure = StateFilesError("the node has abandoned a call")
         if (
@@ -192,29 +195,32 @@ class DatabaseConnection:
             self._refuse(why)
         if self._lazy and words[:1] != ("SELECT",) and not _WRITES.isdisjoint(words):
             self._read_ahead()
-        self._check()
+        if rules.refusal or rules.failure or rules.mode == OWN or not sqlite.in_transaction:
+            self._check()  # otherwise it has nothing to raise
         rules.triggers.writes.clear()
-        handled, cursor = sys.exception(), self._sqlite.cursor()
+        handled, cursor = sys.exception(), sqlite.cursor()
         cursor.row_factory = self._row_factory
-        self._unread.add(cursor)
+        unread.add(cursor)
         try:
             run(cursor, rules.mode + sql, parameters)
             if cursor.description is not None and "RETURNING" not in words:
                 result = DatabaseCursor(cursor, self._rows(cursor))
                 if rules.mode != QUERY or rules.is_local:
-                    self._lazy[result] = None
+                    self._lazy[ref(result, self._lazy.pop)] = None
                 return result
             # A write checks its foreign keys after its last row, which the method may not read.
             rows = cursor.fetchall()
         except (sqlite3.Error, MemoryError) as error:
             self._close(cursor)
             self._on_error(error, handled)
-        self._unread.discard(cursor)
+        unread.discard(cursor)
         return DatabaseCursor(cursor, iter(rows))
 
     def _read_ahead(self) -> None:
-        for cursor in [*self._lazy] if self._lazy else ():  # the list keeps them alive
-            del self._lazy[cursor]
+        if not self._lazy:
+            return
+        for cursor in [*filter(None, map(call, [*self._lazy]))]:  # the list keeps them alive
+            del self._lazy[ref(cursor)]
             cursor._rows = self._buffered(cursor._rows)
 
     def _buffered(self, source: Iterator[Row]) -> Iterator[Row]:

@@ -45,6 +45,7 @@ from zraft.machine.limits import with_full_stack
 from zraft.machine.objects import calls
 from zraft.machine.objects.addressed import SQL_HEAD
 from zraft.machine.objects.classes import AnyMethod, CallState
+from zraft.machine.objects.instances import touched
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.objects.rows import Rows
 from zraft.machine.objects.schema import Node, Part, decode_schema
@@ -141,7 +142,7 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
         self._tables = tables = self._file.tables
         sum_before, self._has_returned = tables.sum, False
         try:
-            return super().apply(ctx, command)
+            return ObjectMachine.apply(self, ctx, command)  # `super` is slow in Python 3.11
         finally:
             if self._has_returned:
                 self._group.append((ctx, command))
@@ -188,44 +189,42 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
         *,
         warns: bool,
     ) -> bytes:
-        tables, self._has_returned = self._tables, False
-        is_firm = self.level >= WITH_FIRM_TABLES
-        if method.writes:
-            (tables.begin_firm_command if is_firm else tables.begin_command)(state.ctx)
-        else:
+        tables = self._tables
+        if not method.writes:
             tables.begin_query(state.ctx)
+            try:
+                return super()._run(state, method, arguments, result, warns=False)
+            finally:
+                tables.end_call()
+        self._has_returned = False
+        rules = tables.rules
+        tables.begin_command(state.ctx)
         # A write reads ahead in all live cursors, which may draw random numbers or be refused. So
         # one in a reference cycle must not be collected on some nodes and live on others.
-        if pauses_gc := method.writes and gc.isenabled():
+        if pauses_gc := gc.isenabled():
             gc.disable()
         try:
-            return super()._run(state, method, arguments, result, warns=False)
+            return ObjectMachine._run(self, state, method, arguments, result, warns=False)
         finally:
             if pauses_gc:
                 gc.enable()
-            if method.writes:
-                self._report_suspect(state.ctx)
-                (tables.end_firm_command if is_firm else tables.end_command)(
-                    keep=self._has_returned
-                )
-            else:
-                tables.end_call()
-
-    def _report_suspect(self, ctx: Ctx) -> None:
-        """Let a majority confirm a full-text index's error, even if the method has caught it."""
-        rules = self._file.tables.rules
-        if rules.is_suspect:
-            rules.is_suspect = False
-            self._report(ctx, SuspectRefusal())
+            if rules.is_suspect:  # a majority must confirm the error, even if the method caught it
+                rules.is_suspect = False
+                self._report(state.ctx, SuspectRefusal())
+            tables.end_command(keep=self._has_returned)
+            if rules.has_failed_statement and self._has_returned and self.level >= WITH_FIRM_TABLES:
+                tables.maybe_recount()
 
     def _changes(self, method: AnyMethod, instance: object) -> list[tuple[str, Rows, Changes]]:
         """Take the last step of a call that has returned."""
         tables = self._tables
-        tables.rules.check()
+        rules = tables.rules
+        rules.check()
         if method.writes and not tables.sqlite.in_transaction:
-            tables.rules.refuse(ROLLED_BACK)
-        super()._changes(method, instance)  # refuses attributes
-        if method.writes and tables.rules.full_text.is_used:
+            rules.refuse(ROLLED_BACK)
+        if touched(instance):
+            super()._changes(method, instance)  # refuses attributes
+        if method.writes and rules.full_text.is_used:
             tables.flush_full_text()
         self._has_returned = True
         return []
@@ -372,7 +371,10 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
 
     def digest(self) -> int:
         """Return the sum of the rows' hashes, plus the version of the tables."""
-        return 0 if self._opened is None else self._opened.tables.digest
+        if self._opened is None:
+            return 0
+        tables = self._opened.tables
+        return tables.sum + tables.version
 
     def snapshot(self) -> Iterable[bytes]:
         """Return the file in chunks; commands may be applied between two of them."""

@@ -40,9 +40,10 @@ class Miscounts:
     def __init__(self, sqlite: sqlite3.Connection, rules: Rules) -> None:
         self._sqlite = sqlite
         self._rules = rules
-        self._deletes: set[None] = set()
+        self.deletes: set[None] = set()
+        """Not empty if the running command has begun to delete a row of a watched table."""
         # A Python function would need a frame, and so change where a command overflows its stack.
-        sqlite.create_function("zraft_note_delete", 1, self._deletes.add)
+        sqlite.create_function("zraft_note_delete", 1, self.deletes.add)
 
     def create_triggers(self) -> None:
         """Watch the deletes in tables that have triggers, if the schema `can_miscount`."""
@@ -59,13 +60,3 @@ class Miscounts:
                 " BEGIN SELECT zraft_note_delete(NULL); END"
             )
             self._rules.own_triggers.add(name)
-
-    def begin_command(self) -> None:
-        """Forget what earlier calls have done."""
-        self._deletes.clear()
-        self._rules.has_failed_statement = False
-
-    @property
-    def is_possible(self) -> bool:
-        """Whether the last command may have changed a row uncounted."""
-        return bool(self._deletes) and self._rules.has_failed_statement

@@ -27,6 +27,8 @@ LAST_COUNTED_ROWID = 2**63 - 2**48
 """An AUTOINCREMENT that ran out would look like a full disk, on every node."""
 ROWID_TOO_LARGE = "used a rowid near 2**63, after which SQLite cannot count on"
 
+_EMPTY_STATE = blake2b(digest_size=7)  # a copy costs less than a new one
+
 
 class Table(NamedTuple):
     """A table of the class."""
@@ -68,10 +70,16 @@ def _hashed(values: list[str]) -> str:
 
 def _hash(*values: object) -> int | None:
     """NULLs at the end do not count, so that ADD COLUMN needs no scan."""
-    end = len(values)
-    while end and values[end - 1] is None:
-        end -= 1
-    return int.from_bytes(blake2b(pack(values[:end]), digest_size=7).digest()) if end else None
+    if not values or values[-1] is None:
+        end = len(values)
+        while end and values[end - 1] is None:
+            end -= 1
+        if not end:
+            return None
+        values = values[:end]
+    state = _EMPTY_STATE.copy()
+    state.update(pack(values))
+    return int.from_bytes(state.digest())
 
 
 class RowSums:

@@ -116,11 +116,6 @@ class Tables:
         finally:
             self.sqlite.set_progress_handler(inner_turns.offer, OFFER_STEPS)
 
-    @property
-    def digest(self) -> int:
-        """A hash of the rows, and of how far the migrations have got."""
-        return self.sum + self.version
-
     def suspend_foreign_keys(self) -> None:
         """Switch them off for the next group. SQLite can do that only between transactions."""
         self.sqlite.executescript("PRAGMA foreign_keys = OFF")
@@ -143,17 +138,14 @@ class Tables:
             execute("SAVEPOINT command")
         except sqlite3.Error as error:
             raise self.rules.as_failure(error) from error
-        self.functions.ctx, self.rules.mode = ctx, COMMAND
+        self.functions.ctx = ctx
+        self.rules.mode = COMMAND
+        self.rules.has_failed_statement = False
+        self.sums.miscounts.deletes.clear()
 
-    def begin_firm_command(self, ctx: Ctx) -> None:
-        """Do what `begin_command` does, by the rules of level 8. `end_firm_command` must follow."""
-        self.begin_command(ctx)
-        self.sums.miscounts.begin_command()
-
-    def end_firm_command(self, *, keep: bool) -> None:
-        """Do what `end_command` does, and correct the sum if the command may have spoiled it."""
-        self.end_command(keep=keep)
-        if keep and self.sums.miscounts.is_possible:
+    def maybe_recount(self) -> None:
+        """Correct the sum, if the last command has gone on after an error that may spoil it."""
+        if self.sums.miscounts.deletes:
             with self.as_failures():
                 self.sums.add(self.sums.scan_all() - self.sum)
                 self.sum = self.sums.read()
@@ -176,9 +168,10 @@ class Tables:
         """End the class's use of `connection`; raise a failure, even one that it has caught."""
         rules = self.rules
         rules.mode, rules.refusal = OWN, ""
-        for cursor in [*self._unread]:
-            cursor.close()
-        self._unread.clear()  # only now: the queries' timer may interrupt the loop
+        if self._unread:
+            for cursor in [*self._unread]:
+                cursor.close()
+            self._unread.clear()  # only now: the queries' timer may interrupt the loop
         if rules.failure is not None:
             raise rules.failure
 

@@ -132,10 +132,11 @@ class DurableRunner:
 
     def apply(self, ctx: Ctx, command: bytes) -> bytes:
         """Run a command, or return what it did before the last start."""
-        if self.is_replaying:
+        if self.last_index < self.stored_index:  # `is_replaying`, without a call for each command
             _, _, ok, result, _ = self._replay(ctx)
+        elif self.failure is not None:
+            raise self.failure
         else:
-            self.check_failure()
             ok, result = apply_safely(self._machine, ctx, command, self._on_raised, guarded=True)
             self._record(ctx, ok, result)
             self._group_bytes += len(command) + len(result)

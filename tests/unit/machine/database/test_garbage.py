@@ -1,7 +1,6 @@
 """Each node collects garbage at other moments. No result may depend on that."""
 
 import gc
-from weakref import WeakKeyDictionary
 
 import pytest
 
@@ -9,7 +8,6 @@ import zraft
 from tests.support.databases import Sql
 from tests.support.durable_logs import OnDisk
 from zraft import CommandError
-from zraft.machine.database import connection
 
 NEVER = 10**9
 
@@ -47,16 +45,16 @@ def test_a_cursor_in_a_cycle_has_the_same_effect_on_every_node(tmp_path, value):
     assert gc.isenabled()
 
 
-def test_a_cursor_may_be_freed_just_before_it_is_read_ahead(monkeypatch):
-    class Collecting(WeakKeyDictionary):
+def test_a_cursor_may_be_freed_just_before_it_is_read_ahead():
+    class Collecting(dict):
         def __bool__(self):
             has_any = len(self) > 0
             del holders[-1:]
             return has_any
 
-    monkeypatch.setattr(connection, "WeakKeyDictionary", Collecting)
     for count in (1, 2, 3):
         holders, local = [], Sql()
+        local.db._lazy = Collecting()
         holders += count * [local.db.execute("SELECT 1")]
         local.db.execute("INSERT INTO t DEFAULT VALUES")
         assert local.count() == 1
