@@ -56,6 +56,7 @@ class Proposals:
         self._batches: deque[ProposalBatch] = deque()
         self._term = 0
         self.uncommitted_bytes = 0
+        self._kept_bytes: int | None = None  # of applied entries; see `keep_applied_bytes`
 
     def __len__(self) -> int:
         """Return the number of entries for which a ticket waits."""
@@ -87,6 +88,7 @@ class Proposals:
         self._by_write_id.clear()
         self._batches.clear()
         self.uncommitted_bytes = 0
+        self._kept_bytes = None
 
     def split(self) -> None:
         """Give each request a ticket of its own."""
@@ -172,12 +174,23 @@ class Proposals:
                     self._link(ticket)
         return taken
 
+    def keep_applied_bytes(self, *, keeps: bool) -> None:
+        """Let the entries that are applied from now on still count, or release all of those."""
+        if keeps:
+            self._kept_bytes = self._kept_bytes or 0
+        else:
+            self.uncommitted_bytes -= self._kept_bytes or 0
+            self._kept_bytes = None
+
     def on_applied(self, applied_index: int) -> None:
         """Release the request ids and bytes of applied entries."""
         batches = self._batches
         while batches and batches[0].last_index <= applied_index:
             batch = batches.popleft()
-            self.uncommitted_bytes -= batch.size_bytes
+            if self._kept_bytes is None:
+                self.uncommitted_bytes -= batch.size_bytes
+            else:
+                self._kept_bytes += batch.size_bytes
             for session, sequences, _, _ in batch.session_runs:
                 runs = self._by_write_id.get(session, {})
                 for sequence in sequences:

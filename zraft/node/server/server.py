@@ -35,6 +35,7 @@ from zraft.machine.base import Ctx, StateMachine
 from zraft.machine.failures import SuspectRefusal, is_suspect
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
+from zraft.node.server.admission import RENEWAL_FACTOR
 from zraft.node.server.applying import Applier
 from zraft.node.server.backlog import Backlog
 from zraft.node.server.cuts import LogCutter
@@ -319,6 +320,7 @@ class Server:
         if type(message) is Pace:  # it promises nothing, and a node that starts needs it most
             self._steady.has_ended = True
             self.pace.on_message(message, now_ms)
+            self._backlog.on_pace(message, now_ms)
             if self.guard is not None:
                 self.guard.expect_answer(message.src)
             return
@@ -493,8 +495,13 @@ class Server:
         return more or is_fetching or can_apply or self.snapshots.is_restoring
 
     def _limit_backlog(self, now_ms: int) -> None:
+        most_bytes = self._limits.max_uncommitted_bytes
+        if self.replica.is_mid_call:
+            most_bytes *= RENEWAL_FACTOR  # the leader counts only bodies, and admits more renewals
         # A start replays up to `limit_bytes`, which should not keep writers waiting.
-        self._backlog.limit(self.snapshots.limit_bytes + self._limits.max_uncommitted_bytes, now_ms)
+        self._backlog.limit(self.snapshots.limit_bytes + most_bytes, now_ms)
+        is_ahead = self._backlog.is_quorum_in_entry(now_ms)
+        self.routing.outcomes.proposals.keep_applied_bytes(keeps=is_ahead)
 
     def _answer_renewals_early(self, now_ms: int) -> None:
         if self.early_renewals is not None:

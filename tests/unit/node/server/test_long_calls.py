@@ -19,7 +19,7 @@ from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.classes import newest_methods
 from zraft.machine.rights import messages
 from zraft.node.server.long_calls import describe_running
-from zraft.node.server.ports import Limits
+from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Code, Consistency, Flag, as_user
 from zraft.protocol.entries import EntryCodec, decode_entry, pack
 
@@ -41,6 +41,7 @@ class Bench(ServerBench):
 
     def __init__(self, limits=None):
         super().__init__(3, limits, settings=Settings(level=NEWEST.number), objects=[Sql])
+        self.inside = {}  # followers that act as if in a long entry, and since when
         self.run_for(700)
         self.me = self.leader()
         self.server = self.servers[self.me]
@@ -58,6 +59,8 @@ class Bench(ServerBench):
             self.work_for(20)
             if self.server.replica.is_mid_call:
                 self.server.begin_inner_turn(now_ms=self.now_ms)
+            for member, began_ms in self.inside.items():
+                self.servers[member].pace.on_long_entry(self.now_ms - began_ms, self.now_ms)
             for server in self.servers.values():
                 server.on_timer(now_ms=self.now_ms, inbox_empty=True)
             self.settle()
@@ -241,6 +244,74 @@ def test_stale_reads_that_wait_do_not_use_up_the_room_for_renewals():
     finally:
         bench.close()
     assert {bench.only_answer(request).code for request in reads} == {Code.OK, Code.BUSY}
+
+
+SMALL_BACKLOG = Limits(max_uncommitted_bytes=2000, snapshots=SnapshotLimits(min_log_bytes=4096))
+
+
+def enter_long_entry(bench, members):
+    """Let followers act as in inner turns. Real ones would have to nest on this one stack."""
+    for member in members:
+        bench.servers[member].replica.is_mid_call = True
+        bench.inside[member] = bench.now_ms
+
+
+def flood_and_renew(bench, size_bytes):
+    """Offer far more writes than any backlog may hold; return their requests."""
+    put, writes = kv.encode_put(b"key", bytes(size_bytes)), []
+    for _ in range(8):
+        writes += [bench.request(bench.me, put) for _ in range(1000 // len(put))]
+        renewal = bench.write(RENEW)
+        bench.pass_time(240)
+        assert not decode_renew_result(bench.only_answer(renewal).body).over
+    return writes
+
+
+def leave_long_entry(bench):
+    for member in bench.inside:
+        bench.servers[member].replica.is_mid_call = False
+    bench.inside.clear()
+
+
+@pytest.fixture
+def tight():
+    made = Bench(SMALL_BACKLOG)
+    made.write(kv.encode_revoke(LEASE))
+    made.write(kv.encode_grant(10 * TTL_MS, LEASE))
+    yield made
+    made.close()
+
+
+def test_writes_cannot_hold_up_renewals_while_all_members_are_in_a_long_entry(tight):
+    def scene():
+        enter_long_entry(tight, set(tight.ids) - {tight.me})
+        flood_and_renew(tight, size_bytes=10)  # in the log, an entry is larger than its body
+        leave_long_entry(tight)
+
+    tight.during_long_command(scene)
+
+
+@pytest.mark.parametrize("is_other_down", [False, True])
+def test_writes_cannot_hold_up_renewals_while_only_the_leader_is_past_a_long_entry(
+    tight, is_other_down
+):
+    first, second = set(tight.ids) - {tight.me}
+    if is_other_down:
+        tight.down.add(second)
+    enter_long_entry(tight, {first, second} - tight.down)
+    tight.pass_time(1300)
+    writes = flood_and_renew(tight, size_bytes=200)
+    assert {tight.only_answer(write).code for write in writes} == {Code.OK, Code.BUSY}
+    leave_long_entry(tight)
+    tight.pass_time(3000)
+    assert tight.only_answer(tight.write(kv.encode_put(b"key", b""))).code == Code.OK
+
+
+def test_a_long_entry_on_a_follower_that_no_quorum_needs_refuses_no_write(tight):
+    enter_long_entry(tight, [tight.follower()])
+    tight.pass_time(1300)
+    writes = flood_and_renew(tight, size_bytes=200)
+    assert {tight.only_answer(write).code for write in writes} == {Code.OK}
 
 
 @pytest.mark.parametrize("consistency", [Consistency.STALE, Consistency.LINEARIZABLE])
