@@ -10,7 +10,7 @@ from zraft import clock
 from zraft.cluster.backup.etcd_backups import EtcdBackup
 from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ForeignDataError, StorageError
-from zraft.machine.replica import (
+from zraft.machine.sections import (
     MARK,
     MOVED,
     MOVED_TO,

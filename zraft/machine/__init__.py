@@ -1,7 +1,9 @@
 """Replicated state machines: the contract, the replica around it, and the two built-in machines.
 
 base          the contract: `StateMachine`, `Ctx`, `CommandError`
-replica       `Replica`: applies entries to a machine, with sessions, digests and snapshots
+replica       `Replica`: applies entries to a machine, and answers queries
+state         what a replica holds: the machine, its tables, its level and its digest
+sections      the parts of a snapshot of that state
 runs          what a machine offers so that many commands are applied at once
 apply         calls into a machine, which turn its exceptions into results
 explanations  what a caller learns about an exception, beyond the replicated result

@@ -9,7 +9,8 @@ from zraft.errors import DecodeError, LevelError, VersionError
 from zraft.machine.holds import Hold, HoldChange, thaw_hold
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
-from zraft.machine.replica import HOLD, Replica, held_for_restore
+from zraft.machine.replica import Replica
+from zraft.machine.sections import HOLD, held_for_restore
 from zraft.protocol.entries import EntryCodec, pack
 
 START = SnapshotMeta(10**12, 1, Configuration((1,)), log_time_ms=5)

@@ -18,7 +18,8 @@ from zraft.machine.access import (
 )
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
-from zraft.machine.replica import ACCESS, MACHINE, SESSIONS, Replica
+from zraft.machine.replica import Replica
+from zraft.machine.sections import ACCESS, MACHINE, SESSIONS
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec
 

@@ -12,7 +12,8 @@ from zraft.machine.kv.commands import encode_incr, encode_put
 from zraft.machine.kv.results import decode_incr_result
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import FIRST, NEWEST, Level, decode_level, encode_level
-from zraft.machine.replica import SESSIONS, Outcome, Replica
+from zraft.machine.replica import Outcome, Replica
+from zraft.machine.sections import SESSIONS
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec, decode_entry, pack, unpack
 

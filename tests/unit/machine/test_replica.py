@@ -11,7 +11,8 @@ from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import encode_delete, encode_get, encode_put
 from zraft.machine.kv.store import KV
-from zraft.machine.replica import FORMAT, MACHINE, SESSIONS, Outcome, Replica
+from zraft.machine.replica import Outcome, Replica
+from zraft.machine.sections import FORMAT, MACHINE, SESSIONS
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec, pack
 

@@ -9,7 +9,8 @@ from zraft.errors import DecodeError
 from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.kv.store import KV
-from zraft.machine.replica import MACHINE, SESSIONS, Outcome, Replica
+from zraft.machine.replica import Outcome, Replica
+from zraft.machine.sections import MACHINE, SESSIONS
 from zraft.machine.session_ops import (
     Resolution,
     SessionLimits,

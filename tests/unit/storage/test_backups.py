@@ -16,7 +16,8 @@ from zraft.errors import ControlError, CorruptLogError, ForeignDataError, Storag
 from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import Range, Txn, encode_txn
 from zraft.machine.kv.store import KV
-from zraft.machine.replica import MARK, Replica
+from zraft.machine.replica import Replica
+from zraft.machine.sections import MARK
 from zraft.protocol.entries import pack
 from zraft.protocol.supervisor import Up
 from zraft.storage.backups import Backup, BackupOrigin, open_backup, read_sections

@@ -43,15 +43,8 @@ from zraft.machine.durable.directories import Directories, TemporaryDirectories
 from zraft.machine.levels import FIRST, NEWEST, WITH_BACKUP_SETTINGS, Level, encode_level
 from zraft.machine.load import load_machine
 from zraft.machine.object_settings import load_objects
-from zraft.machine.replica import (
-    ACCESS,
-    CHECKPOINT,
-    MACHINE,
-    Replica,
-    Section,
-    held_for_restore,
-    level_in,
-)
+from zraft.machine.replica import Replica
+from zraft.machine.sections import ACCESS, CHECKPOINT, MACHINE, Section, held_for_restore, level_in
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.audit import newest_whole_snapshot
 from zraft.storage.backups import (

@@ -20,10 +20,11 @@ from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import MAX_KEY_BYTES, MAX_REVISION, MAX_TTL_MS
 from zraft.machine.kv.streamed import StreamedStore
 from zraft.machine.levels import LEAP, NEWEST, encode_level
-from zraft.machine.replica import MACHINE, Replica, Section
+from zraft.machine.replica import Replica
 from zraft.machine.rights import messages
 from zraft.machine.rights.messages import ROOT, decode_change
 from zraft.machine.rights.ranges import Mode, Right, interval
+from zraft.machine.sections import MACHINE, Section
 from zraft.protocol.entries import EntryCodec, pack
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
 from zraft.storage.backups import Backup, BackupOrigin

@@ -7,7 +7,8 @@ from typing import NamedTuple
 from zraft.core.model import Command, EntryType
 from zraft.errors import Conflict
 from zraft.machine.levels import decode_class_version, decode_level, encode_level
-from zraft.machine.replica import MACHINE, Replica
+from zraft.machine.replica import Replica
+from zraft.machine.sections import MACHINE
 from zraft.protocol.entries import EntryCodec, decode_entry
 
 SCRIPT_CHARACTERS = 120

@@ -21,8 +21,8 @@ from zraft.config import KEYS, Config, to_jsonable
 from zraft.errors import ConfigError, Conflict, CorruptLogError, NotRunning, StorageError
 from zraft.inputs.files import STDIN, packing_of
 from zraft.inputs.text import printable, quoted
-from zraft.machine.replica import MACHINE, USERS
 from zraft.machine.rights.table import UserTable
+from zraft.machine.sections import MACHINE, USERS
 from zraft.protocol.supervisor import Up
 from zraft.storage.backups import Backup, Settings, read_sections
 from zraft.topology.paths import ClusterFile, read_cluster

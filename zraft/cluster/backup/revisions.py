@@ -18,7 +18,7 @@ from zraft.config import BUILT_IN_MACHINE
 from zraft.machine.kv.history import JUST_RESTORED
 from zraft.machine.kv.snapshot import SnapshotDecoder
 from zraft.machine.levels import LEAP, REVISION_NS, WITH_SMALL_LEAP, leap
-from zraft.machine.replica import MACHINE, level_in
+from zraft.machine.sections import MACHINE, level_in
 from zraft.storage.backups import Backup, read_sections
 
 EPOCH_NS = 1_767_225_600 * 10**9  # 2026-01-01, UTC

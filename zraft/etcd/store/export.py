@@ -22,7 +22,8 @@ from typing import IO
 from zraft.errors import DecodeError, StorageError, ZraftError, say_last_words
 from zraft.machine.kv.snapshot import WITHOUT_HISTORY, SnapshotDecoder
 from zraft.machine.levels import LEAP
-from zraft.machine.replica import (
+from zraft.machine.rights.table import UserTable
+from zraft.machine.sections import (
     ACCESS,
     CHECKPOINT,
     HOLD,
@@ -33,7 +34,6 @@ from zraft.machine.replica import (
     SESSIONS,
     USERS,
 )
-from zraft.machine.rights.table import UserTable
 from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, Permission
 from zraft.storage.etcd_snapshots.writer import EtcdSnapshotWriter
 from zraft.storage.files import OS_FILES, DiskStep

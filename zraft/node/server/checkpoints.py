@@ -20,7 +20,8 @@ from typing import Any
 from zraft.core.model import SnapshotMeta
 from zraft.core.state import FAR_MS
 from zraft.errors import MachineError, StorageError
-from zraft.machine.replica import Replica, Section
+from zraft.machine.replica import Replica
+from zraft.machine.sections import Section
 from zraft.node.server.snapshots import EVERY_MS, PendingSnapshot, Snapshotter
 from zraft.system.room import reserve_bytes, used_bytes
 

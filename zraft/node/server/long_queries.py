@@ -29,7 +29,8 @@ from zraft.machine.database.loans import Answer, Loan, RunQuery
 from zraft.machine.durable.versioned import VersionedRunner
 from zraft.machine.explanations import explanations
 from zraft.machine.objects.addressed import decode_addressed
-from zraft.machine.replica import MACHINE, Replica
+from zraft.machine.replica import Replica
+from zraft.machine.sections import MACHINE
 from zraft.node.server.long_calls import LongCalls
 from zraft.node.server.ports import QueryWaiter, WorkerPort
 from zraft.protocol.client import LONG_QUERIES_WAIT, QUERY_GAVE_WAY, Code

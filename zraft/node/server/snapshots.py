@@ -36,7 +36,8 @@ from zraft.events.histogram import DurationHistogram
 from zraft.events.spec import EventReporter
 from zraft.faults import crashpoints
 from zraft.machine.base import Ctx, Steps, run_steps
-from zraft.machine.replica import Replica, Section
+from zraft.machine.replica import Replica
+from zraft.machine.sections import Section
 from zraft.node.server.ports import SnapshotLimits
 from zraft.node.server.snapshot_transfers import SnapshotReceiver, SnapshotSender
 from zraft.storage.base import Storage

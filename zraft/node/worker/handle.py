@@ -34,7 +34,7 @@ from zraft.machine.apply import DEFECT
 from zraft.machine.build import Build, imported_files
 from zraft.machine.database.loans import Answer, Attempt, Job
 from zraft.machine.object_settings import split_names
-from zraft.machine.replica import MACHINE
+from zraft.machine.sections import MACHINE
 from zraft.node.worker.channel import Channel, Hello, Setup
 from zraft.node.worker.trial import Trial
 from zraft.node.worker.variables import ModuleVariables

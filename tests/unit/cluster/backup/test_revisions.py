@@ -12,7 +12,8 @@ from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
 from zraft.machine.kv.commands import Watch, encode_get, encode_put, encode_watch
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import LEAP, encode_level, leap
-from zraft.machine.replica import Replica, moved_to
+from zraft.machine.replica import Replica
+from zraft.machine.sections import moved_to
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.backups import BackupOrigin, write_backup

@@ -18,7 +18,8 @@ from zraft.core.model import Configuration, SnapshotMeta
 from zraft.errors import CorruptLogError, StorageError
 from zraft.etcd.store import export
 from zraft.machine.kv.store import KV
-from zraft.machine.replica import MACHINE, MARK, Replica
+from zraft.machine.replica import Replica
+from zraft.machine.sections import MACHINE, MARK
 from zraft.protocol.entries import pack
 from zraft.storage.base import Identity
 from zraft.storage.etcd_snapshots import bolt_writer, spool

@@ -18,7 +18,8 @@ from zraft.machine.objects.addressed import NO_FENCE, Fence, encode_addressed
 from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.classes import newest_methods
 from zraft.machine.objects.machine import ObjectMachine
-from zraft.machine.replica import OBJECTS, Replica
+from zraft.machine.replica import Replica
+from zraft.machine.sections import OBJECTS
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec, decode_each, pack, unpack
 

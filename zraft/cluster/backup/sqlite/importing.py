@@ -26,7 +26,8 @@ from zraft.machine.durable.directories import TemporaryDirectories
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST, encode_class_version
 from zraft.machine.object_settings import load_objects
-from zraft.machine.replica import Replica, Section
+from zraft.machine.replica import Replica
+from zraft.machine.sections import Section
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.backups import Backup, BackupOrigin, Settings, write_backup
 

@@ -30,7 +30,8 @@ from zraft.machine.failures import SuspectRefusal
 from zraft.machine.load import load_machine
 from zraft.machine.object_settings import load_objects
 from zraft.machine.objects.calls import describe_call
-from zraft.machine.replica import Replica, Section
+from zraft.machine.replica import Replica
+from zraft.machine.sections import Section
 from zraft.protocol.client import Reply
 from zraft.protocol.entries import Entry, decode_entry, pack
 from zraft.testing.sim.checks.history import HistoryChecks, SimOperation
