@@ -586,7 +586,8 @@ class Simulation:
         if not (self.plan.settings.pre_vote and self.plan.settings.check_quorum):
             return  # without them, a node that is cut off raises the term at any time
         before = [(node.raft.term, node.raft.leader_id) for node in healed]
-        self._scheduler.run_until(self._scheduler.now_us + self._timeouts_us(REST_TIMEOUTS))
+        for _ in range(REST_TIMEOUTS):  # one at a time, because grown timeouts shrink meanwhile
+            self._scheduler.run_until(self._scheduler.now_us + self._timeouts_us(1))
         after = [(node.raft.term, node.raft.leader_id) for node in healed]
         if after != before and not self._may_change():
             raise Violation(f"terms do not rest: (term, leader) {before}, then {after}")
