@@ -168,6 +168,8 @@ class AsyncKvClient:
             OutcomeUnknown: an outage; the write may or may not be applied.
         """
         found, data = as_bytes(key), as_bytes(value)
+        if not lease and ttl is None:
+            return await self._write(encode_put(found, data), decode_put_result, timeout, at)
         lease = as_natural(lease, "lease") if lease else 0
         ttl_ms = 0 if ttl is None else to_ttl_ms(ttl)
         if lease and ttl_ms:
@@ -176,10 +178,7 @@ class AsyncKvClient:
                 why="a key has one lease, and a ttl gives it a new one",
                 try_="pass only one of them",
             )
-        if lease or ttl_ms:
-            body = encode_set(Set(found, data, lease, ttl_ms=ttl_ms))
-        else:
-            body = encode_put(found, data)
+        body = encode_set(Set(found, data, lease, ttl_ms=ttl_ms))
         return await self._write(body, decode_put_result, timeout, at)
 
     async def grant(

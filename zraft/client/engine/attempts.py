@@ -22,6 +22,7 @@ REQUEST_OVERHEAD_BYTES = 80  # at most, around a body in a frame
 
 _LINEARIZABLE = int(Consistency.LINEARIZABLE)
 _body_of = attrgetter("body")
+_consistency_of = attrgetter("consistency")
 
 
 def retry_cutoff_ms(pending: Pending) -> int:
@@ -40,6 +41,8 @@ def inquire(
     witnesses: Witnesses, node: Node, requests: list[Pending], now_ms: int
 ) -> Inquiry | None:
     """Return the inquiry of the reads among `requests`: it begins after all of them did."""
+    if _LINEARIZABLE not in map(_consistency_of, requests):
+        return None
     inquiry = None
     for pending in requests:
         if pending.consistency != _LINEARIZABLE:

@@ -364,7 +364,7 @@ class ClientCore:
                 continue
             if len(pending.body) > MAX_LARGE_REQUEST_BYTES:
                 # A node might cut the connection, and with it all other requests in flight.
-                self._finish(pending, outcomes.too_large(len(pending.body)), "")
+                self._fail(pending, outcomes.too_large(len(pending.body)), "")
                 continue
             node = pending.target
             if pending.overdue_at:
@@ -490,7 +490,7 @@ class ClientCore:
             if pending.is_write and (not pending.repeatable or pending.target is node):
                 sent_ms_ago = now_ms - pending.sent_ms
                 error = outcomes.unknown_by_loss(self._case(pending), node.name, sent_ms_ago)
-                self._finish(pending, error, node.name)
+                self._fail(pending, error, node.name)
             elif pending.target is node:
                 self._lose_target(pending, node, "closed the connection")
             else:
@@ -613,9 +613,7 @@ class ClientCore:
             if pending.unsure and not pending.repeatable:
                 name = "a node" if node is None else node.name
                 ago_ms = now_ms - pending.sent_ms
-                self._finish(
-                    pending, outcomes.unknown_by_loss(self._case(pending), name, ago_ms), ""
-                )
+                self._fail(pending, outcomes.unknown_by_loss(self._case(pending), name, ago_ms), "")
             elif pending.name == NO_WRITE_ID:
                 self._begin(pending, now_ms)
             else:
@@ -631,7 +629,7 @@ class ClientCore:
                 self._close(pending)
             elif not pending.done:
                 pending.unsure = pending.unsure or (pending.is_write and pending.node is not None)
-                self._finish(pending, outcomes.client_closed(self._case(pending)), "")
+                self._fail(pending, outcomes.client_closed(self._case(pending)), "")
         self._openings.clear()
 
     # Retries and completion
@@ -653,7 +651,7 @@ class ClientCore:
         try:
             part = decode_part(reply.body)
         except DecodeError as malformed:
-            self._finish(pending, malformed, node.name)
+            self._fail(pending, malformed, node.name)
             return
         if part.number != subscription.received + 1:  # the node dropped one: our socket was full
             self._delay(pending, now_ms)
@@ -712,7 +710,7 @@ class ClientCore:
             return
         if not certain and (is_last or not pending.repeatable):  # UNKNOWN, or a newer node's code
             error = outcomes.unknown_by_reply(self._case(pending), name, reply)
-            self._finish(pending, error, node.name)
+            self._fail(pending, error, node.name)
             return
         least_ms = 0 if is_full else reply.delay_ms  # another node may have room
         self._retry(pending, node, reply, now_ms, least_ms)
@@ -742,7 +740,7 @@ class ClientCore:
 
     def _refuse(self, pending: Pending, node: Node, reply: Reply) -> None:
         error = outcomes.refused(self._case(pending), self._responder(node, reply), reply)
-        self._finish(pending, error, node.name)
+        self._fail(pending, error, node.name)
 
     def _responder(self, node: Node, reply: Reply) -> str:
         """Return the node that produced a reply: this one, or the one that it forwarded to."""
@@ -808,17 +806,19 @@ class ClientCore:
         error = timed_out(pending, self.nodes, now_ms, None if opening is None else opening.request)
         if node is not None:
             self.nodes.on_unanswered(node, pending.sent_ms, now_ms)
-        self._finish(pending, error, "" if node is None else node.name)
+        self._fail(pending, error, "" if node is None else node.name)
 
     def _lose_target(self, pending: Pending, node: Node, state: str) -> None:
-        self._finish(pending, outcomes.target_lost(self._case(pending), node.name, state), "")
+        self._fail(pending, outcomes.target_lost(self._case(pending), node.name, state), "")
 
     def _case(self, pending: Pending) -> outcomes.RequestContext:
         return context_of(pending, self.nodes)
 
+    def _fail(self, pending: Pending, error: ZraftError, via: str) -> None:
+        self.complete_advice(error)
+        self._finish(pending, error, via)
+
     def _finish(self, pending: Pending, outcome: Reply | ZraftError, via: str) -> None:
-        if type(outcome) is not Reply and isinstance(outcome, ZraftError):  # the first is faster
-            self.complete_advice(outcome)
         if pending.subscription is not None:
             pending.subscription.fail(FinishedRequest(pending.request_id, outcome, via))
             self._close(pending)
@@ -864,7 +864,7 @@ class ClientCore:
                 self._queue.extend(writes)
                 return
         for write in writes:
-            self._finish(write, outcomes.no_session(self._case(write), outcome.why), via)
+            self._fail(write, outcomes.no_session(self._case(write), outcome.why), via)
 
     def _close(self, pending: Pending) -> None:
         """Remove a request from the table and from its node; queues skip requests that are done."""

@@ -169,6 +169,8 @@ class KvClient:
             OutcomeUnknown: an outage; the write may or may not be applied.
         """
         found, data = as_bytes(key), as_bytes(value)
+        if not lease and ttl is None:
+            return self._write(encode_put(found, data), decode_put_result, timeout, at)
         lease = as_natural(lease, "lease") if lease else 0
         ttl_ms = 0 if ttl is None else to_ttl_ms(ttl)
         if lease and ttl_ms:
@@ -177,10 +179,7 @@ class KvClient:
                 why="a key has one lease, and a ttl gives it a new one",
                 try_="pass only one of them",
             )
-        if lease or ttl_ms:
-            body = encode_set(Set(found, data, lease, ttl_ms=ttl_ms))
-        else:
-            body = encode_put(found, data)
+        body = encode_set(Set(found, data, lease, ttl_ms=ttl_ms))
         return self._write(body, decode_put_result, timeout, at)
 
     def grant(

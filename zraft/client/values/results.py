@@ -16,7 +16,7 @@ from zraft.errors import Busy, DecodeError, NotFound, OutcomeUnknown, Unavailabl
 from zraft.machine.session_ops import WriteOutcome, decode_resolution
 from zraft.machine.tuples import TupleResult, true_with_warning
 from zraft.protocol.client import STALENESS_UNKNOWN_MS, Answer, Code, Reply
-from zraft.protocol.request_ids import display_id
+from zraft.protocol.request_ids import format_request_id, format_write_id
 
 Result = TypeVar("Result", bound=Answer)
 
@@ -65,7 +65,7 @@ class ResolveResult(TupleResult, frozen=True):
 
 def call_result(core: ClientCore, finished: FinishedRequest) -> CallResult:
     """Return the result of a request; raise the error with which it ended instead."""
-    reply, via = finished.outcome, finished.via
+    _, reply, via, name = finished
     if isinstance(reply, ZraftError):
         if isinstance(reply, Unavailable | OutcomeUnknown | Busy):
             core.unanswered += 1
@@ -81,14 +81,25 @@ def call_result(core: ClientCore, finished: FinishedRequest) -> CallResult:
         term=reply.term,
         index=reply.index,
         staleness_ms=age_ms if age_ms < STALENESS_UNKNOWN_MS else None,
-        request_id=display_id(finished.name, reply.request_id),
+        request_id=format_write_id(name) if name[0] else format_request_id(reply.request_id),
     )
 
 
 def resolve_result(answer: CallResult) -> ResolveResult:
     """Decode the outcome of a write; DecodeError if the reply is malformed."""
     fate, index, code, result = decode_resolution(answer.body)
-    return _with_origin(ResolveResult(fate, index, code, result), answer)
+    return ResolveResult(
+        fate,
+        index,
+        code,
+        result,
+        node=answer.node,
+        via=answer.via,
+        term=answer.term,
+        index=answer.index,
+        staleness_ms=answer.staleness_ms,
+        request_id=answer.request_id,
+    )
 
 
 def store_result(decode: Callable[[bytes], Result], answer: CallResult) -> Result:
@@ -101,10 +112,6 @@ def store_result(decode: Callable[[bytes], Result], answer: CallResult) -> Resul
             why=error.what,
             try_="zraft cluster status    # does it run the built-in state machine?",
         ) from error
-    return _with_origin(result, answer)
-
-
-def _with_origin(result: Result, answer: Answer) -> Result:
     return replace(
         result,
         node=answer.node,
