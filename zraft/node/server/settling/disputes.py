@@ -17,10 +17,11 @@ from typing import NoReturn
 from zraft.core.model import MemberId
 from zraft.core.quorum import holds_quorum
 from zraft.core.state import RaftState
-from zraft.errors import CorruptLogError, DivergedError, MachineError
+from zraft.errors import CorruptLogError, MachineError
 from zraft.events.spec import EventReporter
 from zraft.machine.build import Build
 from zraft.machine.digests import DigestHistory
+from zraft.node.server.digests import diverged_error
 from zraft.node.server.settling import refusals
 from zraft.node.server.settling.evidence import Evidence, winners
 from zraft.node.server.settling.recorder import Recorder
@@ -79,7 +80,7 @@ class Disputes:
             index = entries[-1]
             self._report("digest.diverged", peer=peer, index=index, exact=False, compared=index)
             self._recorder.erase()  # so that a restart can repair this node
-            raise DivergedError(index, index, exact=False)
+            raise diverged_error(index, index, exact=False)
 
     def maybe_stop(
         self,
