@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import sys
 from collections.abc import Callable
-from functools import cache
+from functools import cache, cached_property
 from types import FrameType
 from typing import TypeVar
 
@@ -42,6 +42,11 @@ class RunStack:
 
     def __init__(self) -> None:
         self._own_frames = 0
+
+    @cached_property
+    def nested(self) -> RunStack:
+        """The stack for those of the run that begin deeper, in a durable machine's runner."""
+        return RunStack()
 
     def with_full_stack(self, function: Callable[..., T], *arguments: object) -> T:
         """Do what the function of that name does. Each call must come by the same path."""

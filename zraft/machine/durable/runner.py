@@ -48,6 +48,7 @@ from zraft.machine.durable.directories import Directories
 from zraft.machine.durable.notes import Note, Record, decode_note, encode_note
 from zraft.machine.hashing import MASK
 from zraft.machine.levels import ClassVersion
+from zraft.machine.limits import RunStack
 from zraft.protocol.entries import pack, read
 
 FORMAT = 1
@@ -91,6 +92,8 @@ class DurableRunner:
         """The size of the notes that were written since the owner reset this."""
         self.with_files = True
         """Whether `snapshot` includes the machine's own chunks."""
+        self.stack: RunStack | None = None
+        """That of the present run, if the owner sets it before each command."""
         self.failure: StateFilesError | None = None
         self._durable, self._machine = machine, cast(StateMachine, machine)
         self._directories = directories
@@ -137,7 +140,9 @@ class DurableRunner:
         elif self.failure is not None:
             raise self.failure
         else:
-            ok, result = apply_safely(self._machine, ctx, command, self._on_raised, guarded=True)
+            ok, result = apply_safely(
+                self._machine, ctx, command, self._on_raised, guarded=True, stack=self.stack
+            )
             self._record(ctx, ok, result)
             self._group_bytes += len(command) + len(result)
         if not ok:

@@ -125,6 +125,8 @@ class ObjectTable:
             return False, FENCED.encode()
         machine = self.loaded[name]
         guarded = name not in self._durable  # a runner guards the call itself
+        if not guarded:
+            self._durable[name].stack = stack.nested
         outcome = apply_safely(machine, ctx, call, self._on_error, guarded=guarded, stack=stack)
         self.note_change(name, ctx.index)
         return outcome
