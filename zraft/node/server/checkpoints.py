@@ -25,7 +25,8 @@ from zraft.machine.sections import Section
 from zraft.node.server.snapshots import EVERY_MS, PendingSnapshot, Snapshotter
 from zraft.system.room import reserve_bytes, used_bytes
 
-COMMIT_MS = 10  # the longest that a group stays open
+COMMIT_MS = 50
+"""The longest that a group stays open. No reply waits for a commit, which costs a full turn."""
 
 FREQUENCY = 8
 """How many checkpoints are taken in `min_log_bytes`. They are cheap, and keep a start short."""
