@@ -21,6 +21,8 @@ from zraft.machine.session_ops import SessionLimits, SessionOp, decode_op, encod
 from zraft.node.server.tickets import BODY, PROPOSED, SEQUENCE, Deadlines, Ticket
 from zraft.protocol.client import Flag, Request
 
+ENTRY_OVERHEAD_BYTES = 40  # roughly what an entry has in the log besides its body
+
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
 _NOT_A_COMMAND = _BARRIER | _SESSION | int(Flag.USERS)
@@ -38,8 +40,9 @@ class SessionRun(NamedTuple):
 
 
 class ProposalBatch(NamedTuple):
-    """One proposal: entries up to `last_index`, their size and request ids, and its start time."""
+    """One proposal: its entries, the size of their bodies, their request ids, and its start."""
 
+    first_index: int
     last_index: int
     taken_ms: int
     size_bytes: int
@@ -56,7 +59,8 @@ class Proposals:
         self._batches: deque[ProposalBatch] = deque()
         self._term = 0
         self.uncommitted_bytes = 0
-        self._kept_bytes: int | None = None  # of applied entries; see `keep_applied_bytes`
+        self._kept_bytes = 0  # the part of those that is applied; see `keep_applied_bytes`
+        self._most_kept_bytes = 0
 
     def __len__(self) -> int:
         """Return the number of entries for which a ticket waits."""
@@ -88,7 +92,7 @@ class Proposals:
         self._by_write_id.clear()
         self._batches.clear()
         self.uncommitted_bytes = 0
-        self._kept_bytes = None
+        self._kept_bytes = 0
 
     def split(self) -> None:
         """Give each request a ticket of its own."""
@@ -141,7 +145,7 @@ class Proposals:
                 session_runs.append(run)
             index = end
         self.uncommitted_bytes += size_bytes
-        batch = index - 1, tickets[0].taken_ms, size_bytes, session_runs
+        batch = first_index, index - 1, tickets[0].taken_ms, size_bytes, session_runs
         self._batches.append(new_record(ProposalBatch, batch))
         return replaced
 
@@ -174,23 +178,30 @@ class Proposals:
                     self._link(ticket)
         return taken
 
-    def keep_applied_bytes(self, *, keeps: bool) -> None:
-        """Let the entries that are applied from now on still count, or release all of those."""
-        if keeps:
-            self._kept_bytes = self._kept_bytes or 0
-        else:
-            self.uncommitted_bytes -= self._kept_bytes or 0
-            self._kept_bytes = None
+    def keep_applied_bytes(self, most_bytes: int) -> None:
+        """Let up to this much of the entries that are applied from now on still count.
+
+        The limit leaves renewals their reserve. 0 releases all that was kept.
+        """
+        self._most_kept_bytes = most_bytes
+        if self._kept_bytes > most_bytes:
+            self._keep(most_bytes)
+
+    def _keep(self, size_bytes: int) -> None:
+        self.uncommitted_bytes += size_bytes - self._kept_bytes
+        self._kept_bytes = size_bytes
 
     def on_applied(self, applied_index: int) -> None:
         """Release the request ids and bytes of applied entries."""
         batches = self._batches
         while batches and batches[0].last_index <= applied_index:
             batch = batches.popleft()
-            if self._kept_bytes is None:
-                self.uncommitted_bytes -= batch.size_bytes
-            else:
-                self._kept_bytes += batch.size_bytes
+            self.uncommitted_bytes -= batch.size_bytes
+            if self._most_kept_bytes:
+                # A follower counts whole entries, which may be several times their bodies.
+                count = batch.last_index - batch.first_index + 1
+                size_bytes = batch.size_bytes + count * ENTRY_OVERHEAD_BYTES
+                self._keep(min(self._kept_bytes + size_bytes, self._most_kept_bytes))
             for session, sequences, _, _ in batch.session_runs:
                 runs = self._by_write_id.get(session, {})
                 for sequence in sequences:

@@ -501,7 +501,8 @@ class Server:
         # A start replays up to `limit_bytes`, which should not keep writers waiting.
         self._backlog.limit(self.snapshots.limit_bytes + most_bytes, now_ms)
         is_ahead = self._backlog.is_quorum_in_entry(now_ms)
-        self.routing.outcomes.proposals.keep_applied_bytes(keeps=is_ahead)
+        kept_bytes = self._limits.max_uncommitted_bytes if is_ahead else 0
+        self.routing.outcomes.proposals.keep_applied_bytes(kept_bytes)
 
     def _answer_renewals_early(self, now_ms: int) -> None:
         if self.early_renewals is not None:

@@ -258,7 +258,7 @@ def enter_long_entry(bench, members):
 
 def flood_and_renew(bench, size_bytes):
     """Offer far more writes than any backlog may hold; return their requests."""
-    put, writes = kv.encode_put(b"key", bytes(size_bytes)), []
+    put, writes = kv.encode_put(b"k", bytes(size_bytes)), []
     for _ in range(8):
         writes += [bench.request(bench.me, put) for _ in range(1000 // len(put))]
         renewal = bench.write(RENEW)
@@ -291,16 +291,16 @@ def test_writes_cannot_hold_up_renewals_while_all_members_are_in_a_long_entry(ti
     tight.during_long_command(scene)
 
 
-@pytest.mark.parametrize("is_other_down", [False, True])
+@pytest.mark.parametrize(("is_other_down", "size_bytes"), [(False, 200), (True, 200), (False, 0)])
 def test_writes_cannot_hold_up_renewals_while_only_the_leader_is_past_a_long_entry(
-    tight, is_other_down
+    tight, is_other_down, size_bytes
 ):
     first, second = set(tight.ids) - {tight.me}
     if is_other_down:
         tight.down.add(second)
     enter_long_entry(tight, {first, second} - tight.down)
     tight.pass_time(1300)
-    writes = flood_and_renew(tight, size_bytes=200)
+    writes = flood_and_renew(tight, size_bytes)
     assert {tight.only_answer(write).code for write in writes} == {Code.OK, Code.BUSY}
     leave_long_entry(tight)
     tight.pass_time(3000)
