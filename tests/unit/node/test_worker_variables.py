@@ -8,7 +8,7 @@ import pytest
 from zraft.node.worker.variables import MAX_OBJECTS, ModuleVariables
 
 SOURCE = f"""
-import collections, dataclasses, functools, logging, re, types
+import collections, dataclasses, enum, functools, logging, re, types
 
 NUMBER = 1
 NESTED = ({{"rates": [1.5]}},)
@@ -25,6 +25,16 @@ class Limits:
     most: int = 1
 
 LIMITS = Limits()
+
+class Right(enum.Flag):
+    READ = 1
+
+DEFAULT_RIGHT = Right.READ
+
+class Logger(logging.Logger): ...
+
+OWN_LOG = Logger("own")
+json = None
 
 class Shop:
     opened = False
@@ -46,7 +56,7 @@ def double(number):
 
 @pytest.fixture
 def change(tmp_path, monkeypatch):
-    def change(statement, more_source=""):
+    def change(statement, more_source="", earlier=""):
         (tmp_path / "changing.py").write_text(SOURCE + more_source)
         monkeypatch.syspath_prepend(tmp_path)
         module = importlib.import_module("changing")
@@ -55,6 +65,9 @@ def change(tmp_path, monkeypatch):
             "zraft.node.worker.variables.own_modules", lambda _: {"changing": module}
         )
         variables = ModuleVariables(["changing"])
+        if earlier:
+            exec(earlier, vars(module))
+            assert variables.find_change()
         exec(statement, vars(module))
         return variables.find_change().removeprefix("changing.")
 
@@ -76,6 +89,8 @@ def change(tmp_path, monkeypatch):
         ("LIMITS.most = 2", "LIMITS"),
         ("Shop.opened = True", "Shop"),
         ("remember(1)", "remember"),
+        ("remembering.calls = 1", "remembering"),
+        ("NESTED[0]['prices'] = NESTED[0].pop('rates')", "NESTED"),
     ],
 )
 def test_a_change_is_found_at_any_depth(change, statement, variable):
@@ -84,7 +99,13 @@ def test_a_change_is_found_at_any_depth(change, statement, variable):
 
 @pytest.mark.parametrize(
     "statement",
-    ["double(2)", "LOG.debug('a'); WORD.match('a')", "import json", "SEEN.add(1); SEEN.clear()"],
+    [
+        "double(2)",
+        "LOG.debug('a'); WORD.match('a'); OWN_LOG.debug('a')",
+        "import csv, json",
+        "SEEN.add(1); SEEN.clear()",
+        "~Right.READ",
+    ],
 )
 def test_what_cannot_change_an_answer_is_no_change(change, statement):
     assert change(statement) == ""
@@ -106,3 +127,30 @@ def test_a_large_collection_is_compared_only_in_its_size_and_first_items(
     change, statement, variable
 ):
     assert change(statement) == variable
+
+
+@pytest.mark.parametrize(("statement", "variable"), [("pass", ""), ("NEW[0][1] = 2", "NEW")])
+def test_each_look_compares_with_the_one_before(change, statement, variable):
+    assert change(statement, earlier="NEW = [{}]; SEEN.add(1); del NUMBER") == variable
+
+
+@pytest.mark.parametrize(("row", "variable"), [(0, "ROWS"), (99, "")])
+def test_the_items_below_one_variable_are_limited_together(change, row, variable):
+    assert change(f"ROWS[{row}][0] = 1", "ROWS = [[0] * 1000 for _ in range(100)]") == variable
+
+
+def test_variables_after_many_objects_are_still_watched_near_their_top(change, monkeypatch):
+    monkeypatch.setattr("zraft.node.worker.variables.MAX_TOTAL_OBJECTS", 0)
+    assert change("NESTED[0]['rates'].append(1)") == "NESTED"
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "class Meta(type): __hash__ = None\nclass Odd(metaclass=Meta): ...",
+        "class Odd: __dict__ = property(lambda _: 1 / 0)",
+    ],
+    ids=["an unhashable class", "a lazy proxy"],
+)
+def test_an_odd_object_does_not_keep_its_node_from_starting(change, source):
+    assert change("pass", f"{source}\nODD = Odd()") == ""
