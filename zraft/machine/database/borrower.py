@@ -70,14 +70,15 @@ class Borrower(DatabaseMachine):
             return query_safely(self, self._ctx, job.call, self._note_error)
 
     def _limit_sorts(self, tables: Tables) -> None:
-        """Interrupt the query before its temporary files take the room that the log needs."""
-        least_bytes = min(0, spare_bytes(tables.directory) - LEEWAY_BYTES)
+        """Interrupt the query before its temporary files take the reserve of their disk."""
+        directory = Path(os.environ.get("SQLITE_TMPDIR") or tables.directory)
+        least_bytes = min(0, spare_bytes(directory) - LEEWAY_BYTES)
         due_ns = 0
 
         def lacks_room() -> bool:
             nonlocal due_ns
             if clock.monotonic_ns() >= due_ns:
-                self._lacked_room = spare_bytes(tables.directory) < least_bytes
+                self._lacked_room = spare_bytes(directory) < least_bytes
                 due_ns = clock.monotonic_ns() + ROOM_NS
             return self._lacked_room
 

@@ -32,3 +32,14 @@ def test_a_query_fails_once_it_takes_the_reserve(
     monkeypatch.setattr(borrower, "spare_bytes", lambda _: next(spare))
     answer = borrower.Borrower(Sql).run(job)
     assert (answer.code, answer.result == borrower.NO_ROOM.encode()) == (code, code != Code.OK)
+
+
+def test_a_query_leaves_the_reserve_of_the_disk_that_has_its_files(monkeypatch, tmp_path):
+    disk = OnDisk(Sql, tmp_path)
+    call = encode_call(Sql, newest_methods(Sql)["ask"], SORT)
+    job, _ = disk.runner.lend(disk.replica.query_ctx(), call)
+    other = tmp_path / "other"
+    spare = {other: chain([MIB], repeat(-MIB))}
+    monkeypatch.setenv("SQLITE_TMPDIR", str(other))
+    monkeypatch.setattr(borrower, "spare_bytes", lambda path: next(spare.get(path, repeat(MIB))))
+    assert borrower.Borrower(Sql).run(job).result == borrower.NO_ROOM.encode()
