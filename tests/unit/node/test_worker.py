@@ -271,3 +271,35 @@ def test_an_idle_worker_is_not_read_and_yet_its_end_is_noticed(monkeypatch):
         assert poller.wait(60_000)
         handle.receive()
         assert events["worker.ended"]["reason"] == "signal 9"
+
+
+@pytest.mark.parametrize("is_known", [False, True], ids=["first change", "later change"])
+@pytest.mark.parametrize(
+    ("changing_ticks", "is_interrupted"),
+    [([0], True), (range(50), False), ([0, 5, 15], False)],
+    ids=["counts its calls", "fills a cache", "fills it in steps"],
+)
+def test_a_query_is_not_interrupted_while_it_changes_a_variable(
+    monkeypatch, is_known, changing_ticks, is_interrupted
+):
+    changes = []
+
+    def query(_ctx, changing_ticks):
+        for number in range(50):
+            if number in changing_ticks:
+                changes.append(number)
+            tick()
+
+    def find_change():
+        has_changed = bool(changes)
+        changes.clear()
+        return has_changed
+
+    monkeypatch.setattr(trial, "TICK_S", 1000)
+    monkeypatch.setattr(trial, "MAX_NS", 10**18)
+    run = trial.Trial(find_change=find_change).run
+    if is_known:
+        with pytest.raises(CommandError, match=LONG_QUERY):
+            run(query, None, [0])
+    with pytest.raises(CommandError, match=LONG_QUERY) if is_interrupted else nullcontext():
+        run(query, None, changing_ticks)

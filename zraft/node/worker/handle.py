@@ -65,14 +65,16 @@ class WorkerHandle:
         self, classes: Mapping[str, str], build: Build, poller: Poller, report: EventReporter
     ) -> None:
         """Start the worker. `classes` are those of `Setup`, and `build` is what they gave here."""
-        self.attempt: Attempt = Trial(partial(self._retire, "your code uses SIGALRM")).run
+        trial = Trial(partial(self._retire, "your code uses SIGALRM"), self._find_change)
+        self.attempt: Attempt = trial.run
+        self.problem = ""
+        """Why there is no worker, as it was last reported; empty if there is one."""
         self._setup = Setup([*map(os.fsencode, sys.path)], {**classes})
         self._build = build
         self._poller = poller
         self._report = report
         self._child: _Child | None = None
         self._retry_ms = 0
-        self._problem = ""  # the last one that was reported
         self._is_retired = False
         self._spawn()
         self._variables = ModuleVariables(self._setup.modules)
@@ -91,7 +93,7 @@ class WorkerHandle:
 
     def check_variables(self) -> None:
         """Retire the worker if the node's copy of the user's variables has changed."""
-        self._retire_for(self._variables.find_change())
+        self._find_change()
 
     def begin(self, job: Job) -> None:
         """Send a job."""
@@ -192,7 +194,7 @@ class WorkerHandle:
             self._do_without(problem)
             return
         child.has_greeted = True
-        self._problem = ""
+        self.problem = ""
         self._report("worker.started", child_pid=child.process.pid)
 
     def _problem_with(self, message: bytes) -> str:
@@ -233,6 +235,11 @@ class WorkerHandle:
         else:
             self._do_without(f"{changed} has changed since the node started")
 
+    def _find_change(self) -> bool:
+        changed_variable = self._variables.find_change()
+        self._retire_for(changed_variable)
+        return bool(changed_variable)
+
     def _retire_for(self, changed_variable: str) -> None:
         if changed_variable:
             self._retire(f"your code changes {changed_variable}, which a worker would not share")
@@ -248,8 +255,8 @@ class WorkerHandle:
 
     def _do_without(self, problem: str) -> None:
         self._retry_ms = clock.now_ms() + RETRY_MS
-        if problem != self._problem:
-            self._problem = problem
+        if problem != self.problem:
+            self.problem = problem
             self._report("worker.missing", reason=problem)
 
 

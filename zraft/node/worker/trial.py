@@ -8,6 +8,9 @@ at the wall clock if the query has blocked.
 
 A process has only one such timer. If the user's code uses it or its signal, trials end, and queries
 run uninterrupted from then on.
+
+A query may be filling a cache in a global variable, and its next run would take the half for the
+whole. So a query that changes a variable between two of its ticks runs to its end.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ from zraft.system.memory import resident_bytes
 
 TICK_S = 0.005
 MAX_TICKS = 10
+LOOK_TICK = 2  # of the first look at the variables, once the code is known to change them
 MAX_NS = 50_000_000
 MAX_GROWTH_BYTES = 16 << 20  # counted from the first tick
 MAX_INTERRUPTS = 20  # a query that tries again after each one would otherwise never end
@@ -46,8 +50,16 @@ class _Reading(NamedTuple):
 class Trial:
     """Owns SIGALRM, unless the user's code does. There is one per process, in the main thread."""
 
-    def __init__(self, on_signal_taken: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self,
+        on_signal_taken: Callable[[], None] = lambda: None,
+        find_change: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """`find_change` returns whether a variable of the user's has changed since it last ran."""
         self._on_signal_taken = on_signal_taken
+        self._find_change = find_change
+        self._expects_changes = False
+        self._has_looked = False  # during this query
         self._handler = self._on_tick  # each lookup of a method would give another object
         self._has_timer = True
         self._is_running = False
@@ -63,6 +75,7 @@ class Trial:
         if not self._has_timer or getsignal(SIGALRM) is not self._handler:
             self._on_signal_taken()
             return query(ctx, call)
+        self._has_looked = False
         self._start_counting()
         try:
             self._is_running = True
@@ -85,7 +98,19 @@ class Trial:
         if not self._is_running:
             return
         self._is_running = False  # the next tick may come while this one is handled
-        if not (self._count_tick() and _may_interrupt(frame)):
+        is_long = self._count_tick()
+        wants_look = is_long or (self._expects_changes and self._ticks == LOOK_TICK)
+        if not (wants_look and _may_interrupt(frame)):
+            self._is_running = True
+            return
+        has_changed = not self._interrupts and self._find_change()
+        if has_changed and self._has_looked:
+            return  # the change is this query's own, so its trial is over
+        self._has_looked = True
+        self._expects_changes |= has_changed
+        if has_changed and is_long:
+            self._start_counting()  # only a second look can tell which call made the change
+        if has_changed or not is_long:
             self._is_running = True
             return
         query_timer.has_expired = self._interrupts < MAX_INTERRUPTS
