@@ -188,6 +188,7 @@ class NodeProcess:
         self._stack = contextlib.ExitStack()
         self._sockets = contextlib.ExitStack()
         self._server: Server
+        self._worker: WorkerHandle | None = None
         known = None if plan.keys is None else read_known(directory.parent)
         if known is not None and known.cluster_id != plan.cluster.cluster_id:
             known = None
@@ -277,7 +278,7 @@ class NodeProcess:
 
     def _start(self, signals: Signals, collector: Collector) -> tuple[Loop, Marker]:
         """Do steps 5 to 8. Loading may take minutes, so a signal to stop ends it between steps."""
-        worker = self._start_worker()  # first: the installed code must still be the node's own
+        self._worker = self._start_worker()  # first: the installed code must still be the node's
         side = self._connect()
         marks = WatermarkFile(self.directory, files=self._files).load()
         early = EarlyAnswers(side.peers, side.gate, [m for m in marks if m.member != self.plan.me])
@@ -295,8 +296,8 @@ class NodeProcess:
         self._progress.on_step = on_step
         durable = self._recover(early)
         loop = self._assemble(durable, side, signals, collector)
-        if worker is not None:
-            self._server.use_worker(worker)
+        if self._worker is not None:
+            self._server.use_worker(self._worker)
         early.finish(self._book)
         collector.freeze()
         self._progress.on_step = None
@@ -567,6 +568,7 @@ class NodeProcess:
             damaged_file=lambda: (
                 durable.storage.damaged_segment() or durable.store.damaged_snapshot()
             ),
+            worker_problem=lambda: "" if self._worker is None else self._worker.problem,
             counters=(clients, garbage, loop, bulk, server.snapshots, server.routing, listeners),
             dropped_lines=lambda: telemetry.dropped_lines,
             name_of=plan.name_of,

@@ -570,6 +570,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     grown_timeouts: GrownTimeouts | None = None
     returned: list[str] = []  # removed members whose hosts keep trying to connect
     running_entry: RunningEntry | None = None
+    worker_problem: str = ""  # why a node with a database has no worker
 
     @property
     def all_faults(self) -> list[FaultStatus]:

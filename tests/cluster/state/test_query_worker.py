@@ -57,6 +57,14 @@ class Sales(zraft.Database):
             (CACHE["count"],) = self.db.execute("SELECT count(*) FROM sales").fetchone()
         return CACHE["count"]
 
+    @zraft.query
+    def count_cached_rows(self, rows: int) -> int:
+        numbers = "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n LIMIT ?)"
+        if not CACHE:
+            for (number,) in self.db.execute(f"{numbers} SELECT i FROM n", (rows,)):
+                CACHE[number] = number
+        return len(CACHE)
+
     @zraft.command
     def rename(self, edition: str) -> None:
         global EDITION
@@ -176,6 +184,7 @@ def test_a_long_query_sees_a_global_variable_that_a_command_has_set(site):
     assert site.sales.report("open") == (0, site.node_pid, "renamed")
     (event,) = wait_until("the event", lambda: site.cluster.events("worker.missing") or None)
     assert "reported.EDITION" in event["reason"]
+    assert site.cluster.up().statuses(timeout_ms=30_000)["n1"].worker_problem == event["reason"]
     wait_for_end(pid)
 
 
@@ -183,6 +192,9 @@ def test_a_cache_that_commands_clear_is_never_stale(site):
     for count in (1, 2, 3):
         site.sales.sell_and_clear()
         assert site.sales.cached_count() == count
+    for _ in range(2):  # nor is it left half filled by an interruption
+        site.sales.sell_and_clear()
+        assert site.sales.count_cached_rows(200_000) == 200_000
 
 
 @pytest.mark.needs("linux")

@@ -38,12 +38,15 @@ class ObjectState(NamedTuple):
 
 
 def database_warnings(answers: Sequence[NodeStatus]) -> list[str]:
-    """Return a sentence for each migration that has failed, and for mixed versions of SQLite."""
+    """Return sentences about failed migrations, mixed versions of SQLite and missing workers."""
     warnings = sorted({text for status in answers for text in status.failed_migrations})
     versions = {status.name: status.sqlite_version for status in answers if status.sqlite_version}
     if len({*versions.values()}) > 1:
         listed = ", ".join(f"{name} has {version}" for name, version in versions.items())
         warnings.append(f"the versions of SQLite differ, and so may results: {listed}")
+    for problem in sorted({status.worker_problem for status in answers} - {""}):
+        names = ", ".join(status.name for status in answers if status.worker_problem == problem)
+        warnings.append(f"no worker on {names}, so writes wait for long queries: {problem}")
     return warnings
 
 

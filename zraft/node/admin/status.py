@@ -56,6 +56,7 @@ class StatusSources(NamedTuple):
     storage_stats: Callable[[], StorageStats]
     deleted_file: Callable[[], Path | None]
     damaged_file: Callable[[], Path | None]
+    worker_problem: Callable[[], str]
     counters: Sequence[CounterSource]
     dropped_lines: Callable[[], int]
     name_of: Callable[[MemberId], str]
@@ -165,6 +166,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         settled_index=server.settled_index,
         hold=_hold_status(server, now_ms),
         running_entry=server.running_entry(),
+        worker_problem=sources.worker_problem(),
     )
 
 

@@ -15,13 +15,23 @@ def texts(**statuses):
     return [state.text for state in object_states(statuses)]
 
 
+def database_node(name, version="3.40.1", worker_problem=""):
+    return SimpleNamespace(
+        name=name, sqlite_version=version, failed_migrations=[], worker_problem=worker_problem
+    )
+
+
+def test_nodes_without_a_worker_are_named_with_the_reason():
+    answers = [database_node(name, worker_problem="why") for name in ("n1", "n3")]
+    assert database_warnings([*answers, database_node("n2")]) == [
+        "no worker on n1, n3, so writes wait for long queries: why"
+    ]
+
+
 def test_mixed_versions_of_sqlite_are_named():
     def warnings(**versions):
         return database_warnings(
-            [
-                SimpleNamespace(name=name, sqlite_version=version, failed_migrations=[])
-                for name, version in versions.items()
-            ]
+            [database_node(name, version) for name, version in versions.items()]
         )
 
     assert warnings(n1="3.40.1", n2="3.40.1", n3="") == []
