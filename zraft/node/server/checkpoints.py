@@ -40,7 +40,7 @@ DROP_BELOW_BYTES = -(8 << 20)
 
 BACKUP_SHARE = 0.75
 WRITE_FACTOR = 8
-"""A backup may borrow this share of the reserve, less so many times the log's growth meanwhile."""
+"""A backup may borrow this share of the reserve, less so many times what is written meanwhile."""
 
 
 class Checkpointer(Snapshotter):
@@ -52,6 +52,7 @@ class Checkpointer(Snapshotter):
         self._durables = replica.durables
         self._spares_room = False  # the snapshot that is being written leaves that reserve
         self._frozen_bytes = 0  # of the log that it would cut
+        self._frozen_tables_bytes = 0  # on the disk, when the last full one began
         self._checkpoint: SnapshotMeta | None = None  # by identity: a full one may have its index
         self._takes_checkpoint = False  # of the snapshot that is being written
         self._wants_full = False  # of the next one
@@ -145,7 +146,8 @@ class Checkpointer(Snapshotter):
             self._keep(full, now_ms)
         if self._is_awaited:
             self._is_awaited, self._all_full_ms = False, self._keep_ms
-        if self._room_bytes() < DROP_BELOW_BYTES:
+        spare_bytes = self.spare_bytes()
+        if spare_bytes < DROP_BELOW_BYTES and spare_bytes + self._borrowed_bytes() < 0:
             self._keep_ms = self._all_full_ms = 0
         has_failed = bool(self.failure) and self._takes_checkpoint
         is_time = now_ms >= self._keep_ms and not (has_failed or self._to_compact)
@@ -212,7 +214,8 @@ class Checkpointer(Snapshotter):
         self._spares_room = self._has_files() and is_full and not is_lost
         self._frozen_bytes, self._log_bytes = self._log_bytes, 0
         if self._spares_room:
-            self._need_room(sum(used_bytes(runner.directory) for runner in self._durables))
+            self._frozen_tables_bytes = self._tables_bytes()
+            self._need_room(self._frozen_tables_bytes)
         self._frozen_at = {runner.name: runner.last_index for runner in self._durables}
         return self._replica.checkpoint() if self._takes_checkpoint else self._replica.snapshot()
 
@@ -221,16 +224,22 @@ class Checkpointer(Snapshotter):
             self._need_room(0)
         super()._write(taking, ends_ns)
 
-    def _room_bytes(self) -> int:
-        """Return how much more of the disk a full snapshot may take, which may be negative."""
+    def _tables_bytes(self) -> int:
+        return sum(used_bytes(runner.directory) for runner in self._durables)
+
+    def _borrowed_bytes(self) -> int:
+        """Return how much of the reserve a full snapshot may take."""
         if not (self._is_awaited or self._now_ms < self._all_full_ms):
-            return self.spare_bytes()
+            return 0
         reserve = min(reserve_bytes(runner.directory) for runner in self._durables)
-        borrowed_bytes = int(reserve * BACKUP_SHARE) - WRITE_FACTOR * self._log_bytes
-        return self.spare_bytes() + max(0, borrowed_bytes)
+        # A short command may write many rows, so the log alone does not tell.
+        written_bytes = max(self._log_bytes, self._tables_bytes() - self._frozen_tables_bytes)
+        return max(0, int(reserve * BACKUP_SHARE) - WRITE_FACTOR * written_bytes)
 
     def _need_room(self, size_bytes: int) -> None:
-        lacking_bytes = size_bytes - self._room_bytes()
+        lacking_bytes = size_bytes - self.spare_bytes()
+        if lacking_bytes > 0:
+            lacking_bytes -= self._borrowed_bytes()
         if lacking_bytes > 0:
             raise StorageError(
                 "the disk has no room for a full snapshot",

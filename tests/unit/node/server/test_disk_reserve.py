@@ -88,6 +88,21 @@ def test_a_backup_gives_the_reserve_back_to_writes(bench, monkeypatch):
     assert not is_full(bench)
 
 
+@pytest.mark.parametrize(("free_mib", "tables_mib"), [(6, 10), (15, 12)])
+def test_a_backup_on_a_small_disk_gives_way_although_the_log_hardly_grows(
+    bench, monkeypatch, free_mib, tables_mib
+):
+    monkeypatch.setattr(checkpoints, "reserve_bytes", lambda _: 25 * MIB)
+    bench.spare_bytes = (17 - 25) * MIB
+    bench.snapshots.request()
+    bench.run_for(300)
+    assert is_full(bench)
+    monkeypatch.setattr(checkpoints, "used_bytes", lambda _: tables_mib * MIB)
+    bench.spare_bytes = (free_mib - 25) * MIB
+    bench.run_for(300)
+    assert not is_full(bench)
+
+
 def test_checkpoints_go_on_while_a_follower_waits_for_room(bench, monkeypatch):
     monkeypatch.setattr(snapshots, "RETAKE_MS", 50)
     behind = bench.follower()
