@@ -5,7 +5,7 @@ import enum
 import operator
 import random
 import sys
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Annotated, Any, Generic, TypeVar
 
@@ -286,6 +286,13 @@ def test_any_map_is_loaded_or_refused_as_by_the_general_codec(hint):
                 assert outcome(short.load, data) == outcome(general.load, data)
 
 
+@pytest.mark.parametrize("name", ["__cents", "__slots__", "_cents", "größe"])
+def test_the_field_of_a_record_may_have_any_name(name):
+    kind = make_dataclass("Generated", [(name, int)])
+    codec = short_codec(Codec(kind))
+    assert codec.load(codec.encode(kind(1))) == kind(1)
+
+
 @dataclass
 class Chain:
     numbers: list[int]
@@ -454,6 +461,17 @@ def test_a_plain_call_runs_as_any_other_even_if_it_is_damaged(level, monkeypatch
     short = outcomes()
     monkeypatch.setattr(PlainCalls, "decode", lambda _self, _body: None)
     assert short == outcomes()
+
+
+def test_an_empty_name_does_not_stand_for_a_parameter_whose_name_is_not_ascii():
+    class Shoes(zraft.Replicated):
+        @zraft.command
+        def order(self, schuhgröße: int) -> int:  # noqa: PLC2401  # no other test encodes it
+            return schuhgröße
+
+    machine, body = machine_at(Shoes, NEWEST.number), calls.call_head(Shoes.order, 1, 1) + b"\xa0\1"
+    results = {machine.apply(Ctx(1, 1, 1), body) for _ in range(2)}  # the first prepares the plan
+    assert results == {pack((calls.UNSUPPORTED, 1))}
 
 
 def test_a_scalar_result_is_decoded_as_any_other():

@@ -43,8 +43,11 @@ class PlainCalls:
         kinds = [parameter.kind for parameter in signature.python.parameters.values()]
         self._max_positional = kinds.count(Parameter.POSITIONAL_OR_KEYWORD)
         may_grow = any(codec.may_grow for codec in signature.parameters.values())
-        has_plain_calls = all(self._types.values()) and len(kinds) <= _MAX_PARAMETERS
-        self.head = call_head(method, 1, len(kinds)) if has_plain_calls and not may_grow else b""
+        takes_scalars = all(self._types.values()) and not may_grow
+        # In a TypedDict, msgspec reads "" as a key that is not ASCII, unless it has cached that.
+        has_ascii_names = all(map(str.isascii, self._types))
+        has_plain_calls = takes_scalars and has_ascii_names and len(kinds) <= _MAX_PARAMETERS
+        self.head = call_head(method, 1, len(kinds)) if has_plain_calls else b""
         """Empty if the method has no plain calls."""
         hints = {name: exact_hint(types) for name, types in self._types.items()}
         self._unchecked = [name for name, hint in hints.items() if hint is Any]

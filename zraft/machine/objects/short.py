@@ -217,6 +217,8 @@ def _is_plain(info: _Record) -> bool:
         return False
     if any(field.encode_name != field.name for field in info.fields):
         return False
+    if any(name.startswith("__") for name in names):  # the Struct of `_decoder_of` may refuse it
+        return False
     return cls.__getattribute__ is object.__getattribute__ and not any(
         _has_descriptor(cls, name) for name in names
     )
