@@ -140,6 +140,9 @@ _ZLIB = b"\x78"  # the first byte of a compressed schema; a plain one is a Messa
 WITH_SHORT_PATHS = 8
 """The level from which a class's commands take short paths, and so overflow at other depths."""
 
+WITH_ONE_GUARD = 8
+"""The level from which the node's own depth does not add to the stack of a durable machine."""
+
 WITH_FULL_TEXT = 8
 """The level at which a database may have tables of FTS5."""
 

@@ -36,7 +36,7 @@ from zraft.machine.base import Ctx, StateMachine, Steps, stamp_of
 from zraft.machine.hashing import MASK, MULTIPLIER
 from zraft.machine.kv.commands import CALL_HEAD
 from zraft.machine.kv.store import KV
-from zraft.machine.levels import WITH_CLOCK, WITH_HIDDEN_ADDRESSES
+from zraft.machine.levels import WITH_CLOCK, WITH_HIDDEN_ADDRESSES, WITH_ONE_GUARD
 from zraft.machine.limits import RunStack
 from zraft.machine.objects.addressed import is_addressed
 from zraft.machine.runs import AppliesRuns, Plan, Write
@@ -242,7 +242,9 @@ class Replica(ReplicaState):
     ) -> RunOutcome:
         """Run commands, each with a request id only once, until one is refused or is a retry."""
         machine, sessions, is_guarded = self._machine, self.sessions, self._is_guarded
-        stack = RunStack() if is_guarded else None
+        # A runner guards the call itself. A second guard adds this caller's depth to the stack.
+        needs_guard = is_guarded and (self.durables is None or self.level.number < WITH_ONE_GUARD)
+        stack = RunStack() if needs_guard else None
         results = self._run_results = []
         for index, entry in enumerate(run, first_index):
             _, term, log_time_ms, session, sequence, ack_below, body = entry
@@ -260,7 +262,7 @@ class Replica(ReplicaState):
                     ok, result = False, refusal
                 else:
                     ok, result = apply_safely(
-                        machine, ctx, body, self._on_error, guarded=is_guarded, stack=stack
+                        machine, ctx, body, self._on_error, guarded=needs_guard, stack=stack
                     )
                     self._machine_index = index  # an inner turn of the next entry asks for it
                     if not ok and is_guarded and self.level.number >= WITH_HIDDEN_ADDRESSES:

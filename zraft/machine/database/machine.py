@@ -12,6 +12,7 @@ import gc
 import os
 import sqlite3
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -41,7 +42,6 @@ from zraft.machine.levels import (
     WITH_OBJECTS,
     ClassVersion,
 )
-from zraft.machine.limits import with_full_stack
 from zraft.machine.objects import calls
 from zraft.machine.objects.addressed import SQL_HEAD
 from zraft.machine.objects.classes import AnyMethod, CallState
@@ -54,6 +54,7 @@ from zraft.machine.objects.views import Changes
 
 OLDEST_SQLITE = (3, 34)
 _SCRIPTS = "scripts"  # the kind of the schema's node that has the exact statements
+_OTHER_ROWS = "commands that were repeated after a rollback wrote other rows than before"
 
 
 def tables_in_memory(kind: Any, level: int = NEWEST.number) -> Tables:
@@ -146,8 +147,14 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
         finally:
             if self._has_returned:
                 self._group.append((ctx, command))
-            elif tables.rules.failure is None:
-                self._maybe_redo(sum_before)
+            elif tables.rules.failure is None and not tables.sqlite.in_transaction:
+                # SQLite has undone the whole group, for OR ROLLBACK or RAISE(ROLLBACK). Repeating
+                # it from this frame gives each command the stack that it had, and the same draws.
+                for its_ctx, earlier in self._group:
+                    with suppress(CommandError):  # the sum shows whether rows are missing then
+                        ObjectMachine.apply(self, stamped(its_ctx, its_ctx.stamp_ms), earlier)
+                if tables.sum != sum_before:
+                    raise StateFilesError.of(tables.directory, _OTHER_ROWS)
 
     def query(self, ctx: Ctx, request: bytes) -> bytes:
         """Run a query."""
@@ -168,17 +175,6 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
         if request.startswith(SQL_HEAD):
             return answer_sql(self._tables, ctx, request, kind=self.kind, level=self.level)
         return super().query(ctx, request)
-
-    def _maybe_redo(self, expected_sum: int) -> None:
-        """Repeat the group if SQLite has undone all of it, for OR ROLLBACK or RAISE(ROLLBACK)."""
-        tables = self._tables
-        if tables.sqlite.in_transaction:
-            return
-        for ctx, command in self._group:
-            with_full_stack(super().apply, stamped(ctx, ctx.stamp_ms), command)  # draws as before
-        if tables.sum != expected_sum:
-            why = "commands that were repeated after a rollback wrote other rows than before"
-            raise StateFilesError.of(tables.directory, why)
 
     def _run(
         self,

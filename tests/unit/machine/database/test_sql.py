@@ -12,6 +12,7 @@ from examples.orders import Orders, OutOfStock
 from tests.support.databases import Sql, with_schema
 from tests.support.durable_logs import OnDisk
 from zraft import CommandError
+from zraft.errors import StateFilesError
 from zraft.machine import apply
 from zraft.machine.limits import QueryTimer
 
@@ -82,6 +83,22 @@ def test_a_rollback_by_sqlite_spares_the_earlier_commands_of_its_group(tmp_path,
     assert node.proxy.ask("SELECT * FROM t") == rows
     node.restart()
     node.check()
+
+
+def test_a_command_that_is_refused_only_when_it_is_repeated_stops_the_node(tmp_path):
+    results = [1, "no int"]
+
+    class Fickle(Sql):
+        @zraft.command
+        def add_once(self) -> int:
+            self.add("a")
+            return results.pop(0)
+
+    node = OnDisk(Fickle, tmp_path)
+    node.proxy.add_once()
+    with pytest.raises(StateFilesError) as stop:
+        node.proxy.run("INSERT OR ROLLBACK INTO t (name) VALUES ('a')")
+    assert "wrote other rows" in stop.value.why
 
 
 def test_an_endless_query_is_interrupted_and_the_open_group_stays(node, monkeypatch):
