@@ -10,12 +10,13 @@ from zraft.cli.main import main
 from zraft.testing.sim.campaign import run_campaign
 from zraft.testing.sim.campaign_results import CampaignProgress, Totals
 from zraft.testing.sim.features import FEATURES
-from zraft.testing.sim.marks import missing
+from zraft.testing.sim.marks import OF_FEATURES, RARE_WITH_EDITS, missing
 from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.runner import run_seed
 
 TIME_S = 15.0
 MAX_SEEDS = 400
+STEP = 4  # seeds between two looks at what is missing
 
 
 def run_seeds(seeds: Sequence[int], progress: CampaignProgress) -> Totals:
@@ -25,6 +26,16 @@ def run_seeds(seeds: Sequence[int], progress: CampaignProgress) -> Totals:
     assert not totals.failed, "\n".join([*totals.lines(), trace])
     assert progress.done >= {*seeds}
     return totals
+
+
+def run_until_reached(reached: set[str], progress: CampaignProgress) -> None:
+    """Run seeds of a world until `reached` has every situation that this world requires."""
+    totals, end = progress.totals, 0
+    while lacking := missing(dict.fromkeys(reached, 1), totals.world):
+        assert end < MAX_SEEDS, lacking
+        end += STEP
+        reached.update(run_seeds(range(end), progress).marks)
+    assert totals.undecided_keys == 0, "\n".join(totals.lines())
 
 
 @pytest.mark.slow
@@ -48,12 +59,11 @@ def test_many_seeds_hold_and_reach_every_situation() -> None:
     under_faults_s = totals.seeds * TIME_S
     assert totals.operations >= 100 * under_faults_s, report
     assert sum(totals.faults.values()) >= 2 * under_faults_s, report
-    for end in range(20, MAX_SEEDS + 1, 20):
-        if missing(totals.marks):
-            totals = run_seeds(range(end), progress)
-    report = "\n".join(totals.lines())
-    assert missing(totals.marks) == [], report
     assert totals.undecided_keys == 0, report
+    reached = {*totals.marks, *RARE_WITH_EDITS}  # those take a campaign of their own
+    for feature in OF_FEATURES:
+        run_until_reached(reached, CampaignProgress(None, TIME_S, f"+{feature}"))
+    run_until_reached(reached, progress)
 
 
 @pytest.mark.slow
