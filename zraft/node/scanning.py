@@ -8,24 +8,30 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 
 from zraft.machine.base import Steps
 from zraft.machine.database.scans import Finding, scan_copy
+from zraft.system.processes import cpu_ticks
 from zraft.system.signals import end_with_parent, reset_inherited
 
 NICENESS = 10  # the node's turns come first
 
 
-def scan_in_child(directory: Path) -> Steps[Finding]:
-    """Implement `Scanner`."""
+def scan_in_child(directory: Path, on_progress: Callable[[], None]) -> Steps[Finding]:
+    """Implement `Scanner`. The scan advances for as long as the child uses the CPU."""
     words = [sys.executable, "-P", "-m", "zraft.node.scanning", str(directory), str(os.getpid())]
     # The child prints less than a pipe holds, so it never waits for this process.
     with subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as child:
         try:
+            seen_ticks = 0
             while child.poll() is None:
+                if (ticks := cpu_ticks(child.pid)) > seen_ticks:
+                    seen_ticks = ticks
+                    on_progress()
                 yield
         finally:
             child.kill()

@@ -478,6 +478,13 @@ class RunningEntry(msgspec.Struct, frozen=True):
     elapsed_ms: int
 
 
+class Preparation(msgspec.Struct, frozen=True):
+    """What a node does before a snapshot can be sent."""
+
+    what: str  # such as "scanning its tables"
+    mark: int = 0  # grows as the work advances, and starts from 0 with each attempt
+
+
 class GrownTimeouts(msgspec.Struct, frozen=True):
     """Election timeouts that exceed the settings, and the delays of the member that causes it."""
 
@@ -571,6 +578,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     returned: list[str] = []  # removed members whose hosts keep trying to connect
     running_entry: RunningEntry | None = None
     worker_problem: str = ""  # why a node with a database has no worker
+    preparation: Preparation | None = None
 
     @property
     def all_faults(self) -> list[FaultStatus]:

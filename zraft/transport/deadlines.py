@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from zraft.protocol.supervisor import NodeRow
 
 SAMPLES = 4  # per timeout: asking the supervisors takes a second if a host is silent
+TRANSFER = "transfer"
 
 
 class IdleTimeout(int):
@@ -73,12 +74,17 @@ class _Work(NamedTuple):
     attempt: int | None
     mark: int
 
+    def is_beyond(self, best: _Work | None) -> bool:
+        """A job that has begun counts too: each of several short ones may be seen only once."""
+        return best is None or (self.attempt == best.attempt and self.mark > best.mark)
+
 
 class ProgressMeter:
     """Renews a deadline while successive views of a cluster show that work on its data advances.
 
     Only the first attempt at each job counts, and only a new best mark. So neither a crash loop nor
-    the writes of clients keep a command waiting forever.
+    the writes of clients keep a command waiting forever. Only a transfer that gets further than
+    before gives the other jobs a new start: its leader may have to prepare it again.
     """
 
     def __init__(self, deadline: Deadline, rows: Callable[[], Mapping[str, NodeRow]]) -> None:
@@ -86,6 +92,7 @@ class ProgressMeter:
         self._deadline = deadline
         self._rows = rows
         self._best: dict[tuple[str, str], _Work] = {}
+        self._has_sampled = False
         self._due_ms = clock.now_ms() + deadline.timeout_ms // SAMPLES
 
     def observe(self, statuses: Mapping[str, NodeStatus | None]) -> None:
@@ -95,11 +102,15 @@ class ProgressMeter:
             return
         self._due_ms = clock.now_ms() + deadline.timeout_ms // SAMPLES
         answers = [status for status in statuses.values() if status is not None]
-        for work in _work_of(answers, self._rows().values()):
-            best = self._best.setdefault((work.node, work.kind), work)
-            if work.attempt == best.attempt and work.mark > best.mark:
-                self._best[work.node, work.kind] = work
-                deadline.on_progress()
+        jobs = {(work.node, work.kind): work for work in _work_of(answers, self._rows().values())}
+        advanced = {key: work for key, work in jobs.items() if work.is_beyond(self._best.get(key))}
+        if advanced and self._has_sampled:
+            deadline.on_progress()
+        self._has_sampled = True
+        self._best |= advanced
+        if any(work.kind == TRANSFER for work in advanced.values()):
+            transfers = {key: work for key, work in self._best.items() if work.kind == TRANSFER}
+            self._best = jobs | transfers
 
 
 def _work_of(statuses: list[NodeStatus], rows: Iterable[NodeRow]) -> Iterator[_Work]:
@@ -113,6 +124,8 @@ def _work_of(statuses: list[NodeStatus], rows: Iterable[NodeRow]) -> Iterator[_W
         if status.snapshot_taking:
             slices = status.counters.get("snapshot.slices", 0)
             yield _Work(status.name, "snapshot", status.snapshot_index, slices)
+        if status.preparation is not None:
+            yield _Work(status.name, status.preparation.what, status.pid, status.preparation.mark)
         for peer in status.peers:
             if peer.snapshot_offset is not None:
-                yield _Work(peer.name, "transfer", None, peer.snapshot_offset)
+                yield _Work(peer.name, TRANSFER, None, peer.snapshot_offset)

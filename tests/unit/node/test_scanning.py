@@ -7,6 +7,7 @@ from tests.support.databases import Sql
 from tests.support.durable_logs import OnDisk, close_replicas  # noqa: F401
 from zraft.machine.base import run_steps
 from zraft.machine.database.scans import MALFORMED, copy_directory, write_copy
+from zraft.node import scanning
 from zraft.node.scanning import scan_in_child
 
 pytestmark = pytest.mark.slow
@@ -20,9 +21,9 @@ def directory(tmp_path):
     return node.runner.directory
 
 
-def start(directory):
+def start(directory, on_progress=lambda: None):
     before = set(psutil.Process().children())
-    steps = scan_in_child(directory)
+    steps = scan_in_child(directory, on_progress)
     next(steps)
     (child,) = set(psutil.Process().children()) - before
     return steps, child
@@ -46,6 +47,17 @@ def test_a_child_that_dies_has_found_nothing(directory):
     child.kill()
     with pytest.raises(OSError, match="exit code -9"):
         run_steps(steps)
+
+
+def test_only_a_child_that_uses_the_cpu_makes_progress(directory, monkeypatch):
+    ticks, reports = [0, 1, 1, 1, 3, 0], []
+    monkeypatch.setattr(scanning, "cpu_ticks", lambda pid: ticks.pop(0))
+    steps, child = start(directory, lambda: reports.append(len(ticks)))
+    child.suspend()
+    while ticks:
+        next(steps)
+    steps.close()
+    assert reports == [4, 1]
 
 
 def test_closing_the_steps_ends_the_child(directory):

@@ -11,7 +11,7 @@ from zraft import clock
 from zraft.cli.commands import snapshot
 from zraft.cluster.access.view import ClusterView
 from zraft.errors import Unavailable
-from zraft.protocol.node import PeerStatus
+from zraft.protocol.node import PeerStatus, Preparation
 from zraft.protocol.supervisor import NodeRow
 from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
 
@@ -24,6 +24,14 @@ def loading(pid, mark):
     return NodeRow(
         name="n1", desired="up", state="starting", pid=pid, progress="x", progress_mark=mark
     )
+
+
+def scanning(mark):
+    return status(preparation=Preparation("scanning its tables", mark))
+
+
+def sending(offset):
+    return status(peers=[PeerStatus("n2", True, snapshot_offset=offset)])
 
 
 def lasts(monkeypatch, timeout_ms, seen_at):
@@ -46,10 +54,21 @@ ADVANCES = {
     "load": lambda step: loading(7, step),
     "replay": lambda step: status(commit=1000, applied=step),
     "snapshot": lambda step: status(snapshot_taking=True, counters={"snapshot.slices": step}),
-    "transfer": lambda step: status(peers=[PeerStatus("n2", True, snapshot_offset=step)]),
+    "transfer": sending,
+    "scan": scanning,
+    "a second scan for a transfer that broke off": lambda step: (
+        sending(step) if 50 <= step < 60 else scanning(step % 60)
+    ),
+    "jobs that are each seen once": lambda step: status(preparation=Preparation(f"{step // 3}")),
 }
 GOES_NOWHERE = {
     "stuck load": lambda _: loading(7, 1),
+    "hung scan": lambda step: scanning(min(step, 20)),
+    "hung transfer": lambda step: sending(min(step, 20)),
+    "one scan after another": lambda step: scanning(step % 8),
+    "scans and transfers that fail": lambda step: (sending if step // 6 % 2 else scanning)(
+        step % 6
+    ),
     "crash loop": lambda step: loading(step // 8, step),
     "clients write": lambda step: status(commit=step * 10 + 3, applied=step * 10),
     "one snapshot after another": lambda step: status(

@@ -21,6 +21,7 @@ from zraft.cli.output import plural, printable
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, check_runs, connected
 from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
 from zraft.system.interrupts import exit_on_signals
+from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.bench.generator import Histogram, Load, Tally
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 CONSISTENCIES = ("linearizable", "lease", "stale")
 PERCENTILES = {"p50": 50, "p90": 90, "p95": 95, "p99": 99, "p99.9": 99.9, "max": 100}
 ROWS = 10  # of the plot in the terminal
-ROUND_TIMEOUT_MS = 30_000
+ROUND_TIMEOUT_MS = IdleTimeout(30_000)
 
 SvgFile = Annotated[
     Path | None, typer.Option("--svg", metavar="FILE", help="Also draw the result into this file.")

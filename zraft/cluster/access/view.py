@@ -32,6 +32,7 @@ from zraft.cluster.health.conditions import (
     leader_status,
     lost_quorum,
     may_recover,
+    preparation_text,
     unmet,
 )
 from zraft.cluster.health.failures import revival_advice, with_reason
@@ -405,13 +406,14 @@ class ClusterView:
             if not isinstance(found, NotYet):
                 return found
             meter.observe(statuses)
+            why = "; ".join(filter(None, [found.why, preparation_text(statuses)]))
             if deadline.over:
                 own_rows = rows_without_supervisor(self.directory, self.file)  # asks no process
                 raise Unavailable(
                     f"{failure} within {deadline.timeout_ms} ms",
-                    why=with_reason(found.why, own_rows.values()),
+                    why=with_reason(why, own_rows.values()),
                     try_=(*try_,) or f"zraft cluster status -C {self.name}",
                 )
             if waiting is not None:
-                waiting(found.why)
+                waiting(why)
             clock.pause(min(POLL_MS, deadline.left_ms))

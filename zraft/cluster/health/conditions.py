@@ -33,6 +33,7 @@ __all__ = [
     "majority",
     "may_recover",
     "members",
+    "preparation_text",
     "settled_index",
     "unmet",
 ]
@@ -119,6 +120,15 @@ def backlog(status: NodeStatus) -> int:
     is_replaying = status.applied < (status.restored_index or 0)
     is_recent = status.staleness_ms is not None and status.staleness_ms <= MAX_BEHIND_MS
     return behind if behind > MAX_BEHIND and (is_replaying or not is_recent) else 0
+
+
+def preparation_text(statuses: Statuses) -> str:
+    """Say what the nodes do before a snapshot can be sent; empty if none is being prepared."""
+    return "; ".join(
+        f"{name} is {status.preparation.what}"
+        for name, status in _answering(statuses).items()
+        if status.preparation is not None
+    )
 
 
 def may_recover(row: NodeRow, within_ms: int) -> bool:

@@ -28,6 +28,7 @@ from zraft.cluster.health.conditions import (
     leadership,
     majority,
     may_recover,
+    preparation_text,
     settled_index,
     unmet,
 )
@@ -239,6 +240,8 @@ class RollingRestart:
                     self._deadline.on_progress()
                 return NotYet(why)
             if status.leader != leader.name or status.applied < goal:
+                if preparing := preparation_text(statuses):
+                    self._report_waiting(name, began_ms, preparing)
                 return NotYet(f"{name} has applied {status.applied} of {goal} entries")
             if settled_index(status) < goal:
                 return NotYet(f"{name} is comparing its results with those of the others")

@@ -29,6 +29,7 @@ from zraft.cluster.health.conditions import (
     majority,
     may_recover,
     members,
+    preparation_text,
     settled_index,
     unmet,
 )
@@ -63,7 +64,7 @@ class MemberEvent(msgspec.Struct, frozen=True, kw_only=True):
 
     kind: Literal[
         "started",  # the node's process is ready
-        "waiting",  # for another change, or a leader; `message` says which
+        "waiting",  # for another change, a leader or its snapshot; `message` says which
         "joined",  # it is in the configuration, without a vote
         "catching-up",  # it holds `match` of `last`, or so many bytes of a snapshot
         "promoted",
@@ -417,7 +418,9 @@ class MembershipOperation:
                 self._report(MemberEvent(kind="promoted", name=name))
                 return self._deadline.elapsed_ms - began_ms
             event = _catching_up(name, peer, leader)
-            if event != shown:
+            if event.snapshot_bytes is None and (preparing := preparation_text(statuses)):
+                self._report_waiting(name, preparing)
+            elif event != shown:
                 self._report(event)
                 shown = event
             return NotYet(f"{name} {progress_text(event)}")

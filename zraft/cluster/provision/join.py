@@ -27,7 +27,7 @@ from zraft.cluster.access.ports import address_towards, can_bind, free_block
 from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.checks.gateways import settings_for_host
 from zraft.cluster.control import Cluster
-from zraft.cluster.health.conditions import Statuses, leader_status, unmet
+from zraft.cluster.health.conditions import Statuses, leader_status, preparation_text, unmet
 from zraft.cluster.health.quorum import failed_voters
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.provision.join_listener import JoinListener
@@ -80,7 +80,7 @@ from zraft.topology.paths import (
 )
 from zraft.topology.resolver import FIRST_MS, look_up
 from zraft.transport.control import ControlSockets, error_of
-from zraft.transport.deadlines import Deadline
+from zraft.transport.deadlines import Deadline, IdleTimeout
 
 ASK_MS = 5_000
 RETRY_MS = 100  # the interval between retries while the leader cannot accept the join
@@ -102,7 +102,7 @@ class JoinSpec(NamedTuple):
     port: int = 0
     replace: str = ""
     listen: str = ""
-    timeout_ms: int = 120_000
+    timeout_ms: int = IdleTimeout(120_000)
 
 
 class JoinEvent(NamedTuple):
@@ -191,7 +191,8 @@ class JoinOperation:
                     f"the same command without --replace    starts {node.name}",
                 ),
             )
-        (started,) = cluster.act("start", [node.name], timeout_ms=self._deadline.left_ms)
+        (started,) = cluster.act("start", [node.name], timeout_ms=self._deadline.step_ms)
+        self._deadline.on_progress()
         if started.failure is not None:
             raise error_of(started.failure)
         return self._wait_until_voter(cluster, node, changed=changed)
@@ -544,9 +545,8 @@ class JoinOperation:
             if node.name in leader.voters and node.name not in leader.joining:
                 return leader
             holds = peers[0].match_index if peers else None
-            self._report(
-                JoinEvent("catching-up", f"{node.name} has reached index {holds or 0} of {goal}")
-            )
+            reached = f"{node.name} has reached index {holds or 0} of {goal}"
+            self._report(JoinEvent("catching-up", preparation_text(statuses) or reached))
             return NotYet(f"{node.name} does not vote yet")
 
         leader = cluster.watch(

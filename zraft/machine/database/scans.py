@@ -9,7 +9,7 @@ import errno
 import re
 import shutil
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -114,12 +114,15 @@ def scan_copy(directory: Path) -> Finding:
 class Scanner(Protocol):
     """Runs `scan_copy`, in a node without blocking it."""
 
-    def __call__(self, directory: Path, /) -> Steps[Finding]:
-        """Yield until there is a finding; OSError. Closing the generator ends the scan."""
+    def __call__(self, directory: Path, on_progress: Callable[[], None], /) -> Steps[Finding]:
+        """Yield until there is a finding; OSError. Closing the generator ends the scan.
+
+        It calls `on_progress` in each step that finds the scan further on.
+        """
         ...
 
 
-def scan_in_one_step(directory: Path) -> Steps[Finding]:
+def scan_in_one_step(directory: Path, _on_progress: Callable[[], None]) -> Steps[Finding]:
     """Implement `Scanner` without another process, as the simulator needs it."""
     yield
     return scan_copy(directory)

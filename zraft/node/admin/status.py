@@ -27,6 +27,7 @@ from zraft.protocol.node import (
     HoldStatus,
     NodeStatus,
     PeerStatus,
+    Preparation,
     WhoamiReply,
 )
 from zraft.storage.base import StorageStats
@@ -167,7 +168,24 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         hold=_hold_status(server, now_ms),
         running_entry=server.running_entry(),
         worker_problem=sources.worker_problem(),
+        preparation=preparation(server, now_ms),
     )
+
+
+def preparation(server: Server, now_ms: int) -> Preparation | None:
+    """Return what this node does before it, or a leader that has asked it, can send a snapshot."""
+    scans, snapshots = server.scans, server.snapshots
+    if scans is not None and scans.mark is not None:
+        return Preparation("scanning its tables", scans.mark)
+    if not snapshots.waiting_followers():
+        return None
+    if scans is not None and scans.lacks_room(now_ms):
+        return Preparation("waiting for disk space to scan its tables")
+    if scans is not None and scans.is_undecided:
+        return Preparation("waiting for other members to scan their tables")
+    if (written_bytes := snapshots.sendable_bytes_written()) is not None:
+        return Preparation("writing a snapshot", written_bytes)
+    return None
 
 
 def _hold_status(server: Server, now_ms: int) -> HoldStatus | None:

@@ -82,6 +82,10 @@ class Checkpointer(Snapshotter):
         """The newest snapshot, unless it is a checkpoint."""
         return None if self._store.newest is self._checkpoint else self._store.newest
 
+    def sendable_bytes_written(self) -> int | None:
+        """Return the size so far of a full snapshot; None if none is being written."""
+        return None if self._takes_checkpoint else super().sendable_bytes_written()
+
     def counters(self) -> dict[str, int]:
         """Return the counters for `status`."""
         return super().counters() | {"snapshot.lacks_files": int(self._full is None)}

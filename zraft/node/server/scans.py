@@ -89,6 +89,7 @@ class TableScans:
         self._is_settled = is_settled
         self._refuse_clients = refuse_clients
         self._steps: Generator[bool | None, None, Scan | None] | None = None
+        self._mark = 0
         self._own: Scan | None = None
         self._recounts = 0  # of all databases, when `work` last ran
         self._answers: dict[MemberId, Answer] = {}
@@ -101,6 +102,25 @@ class TableScans:
         """When to call `work`."""
         for runner in self._runners:
             remove_copy(runner.directory)
+
+    # State
+
+    @property
+    def mark(self) -> int | None:
+        """A number that grows while a scan advances; None if no scan runs."""
+        return None if self._steps is None else self._mark
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether this node has found a mismatch, and needs the findings of other members."""
+        own = self._own
+        return own is not None and any(
+            self._judge(own, name) is Verdict.UNDECIDED for name in own.findings
+        )
+
+    def lacks_room(self, now_ms: int) -> bool:
+        """Return whether the last scan found no room for its copy, and the next is not due yet."""
+        return now_ms < self._retry_ms
 
     # Input
 
@@ -118,7 +138,7 @@ class TableScans:
 
         It may unless they prove it damaged: replicas that differ must not both keep running.
         """
-        if self._replica.level.number < WITH_SCANS or now_ms < self._retry_ms:
+        if self._replica.level.number < WITH_SCANS or self.lacks_room(now_ms):
             return True
         self._begin_inquiry(now_ms)
         own = self._own
@@ -190,9 +210,10 @@ class TableScans:
 
     def _continue_scan(self, now_ms: int) -> None:
         if self._steps is None:
-            if now_ms < self._retry_ms or not (self._replica.is_readable and self._is_settled()):
+            if self.lacks_room(now_ms) or not (self._replica.is_readable and self._is_settled()):
                 return
             self._steps = self._scan()
+            self._mark = 0
         ends_ns = self._clock_ns() + SLICE_NS
         try:
             while next(self._steps) and self._clock_ns() < ends_ns:
@@ -210,8 +231,9 @@ class TableScans:
         for runner, chunks in frozen.items():
             try:
                 for _ in write_copy(runner.directory, chunks):
+                    self._on_progress()
                     yield True
-                finding = yield from self.scanner(runner.directory)
+                finding = yield from self.scanner(runner.directory, self._on_progress)
             except OSError as error:
                 self._report("tables.not_scanned", name=runner.name, reason=str(error))
                 if error.errno == errno.ENOSPC:
@@ -223,6 +245,9 @@ class TableScans:
             if finding.code:
                 self._report("tables.mismatch", name=runner.name, reason=finding.why)
         return scan
+
+    def _on_progress(self) -> None:
+        self._mark += 1
 
     # Comparing
 

@@ -191,6 +191,10 @@ class Snapshotter:
         """Return the followers whose transfer cannot begin before a new snapshot is taken."""
         return self._to_send
 
+    def sendable_bytes_written(self) -> int | None:
+        """Return the size so far of a snapshot that can be sent; None if none is being written."""
+        return None if self._taking is None else self._taking.writer.size_bytes
+
     def counters(self) -> dict[str, int]:
         """Return the counters for `status`."""
         return {

@@ -1,11 +1,14 @@
 """A leader sends no damaged tables, and a sum that is wrong on all nodes stops none."""
 
+from itertools import groupby
+
 import pytest
 
 from tests.support import server_bench
 from tests.support.deploys import FORMS, Tills
 from zraft.errors import DivergedError, UnusableStateError
 from zraft.machine.database import scans
+from zraft.node.admin.status import preparation
 from zraft.node.server.scans import KEEP_MS
 from zraft.protocol.client import Code, Consistency
 
@@ -72,6 +75,9 @@ class Nodes(Tills):
         self.cut.discard(3)
         self.run_for(2000)
 
+    def preparation(self):
+        return preparation(self.first, self.now_ms)
+
     def copies(self):
         return [path for found in self._directories.values() for path in found.root.glob("*.tmp")]
 
@@ -136,6 +142,7 @@ def test_the_snapshot_waits_while_the_only_other_copy_cannot_be_asked(nodes):
     nodes.down.add(2)
     nodes.reconnect()
     assert (nodes.exits, nodes.total_on(3)) == ({}, 11)
+    assert nodes.preparation().what == "waiting for other members to scan their tables"
     nodes.down.clear()
     nodes.run_for(2000)
     assert (nodes.exits.keys(), nodes.total_on(3)) == ({1}, 32)
@@ -153,12 +160,13 @@ def test_a_leader_without_room_for_the_copy_waits_for_it(nodes, monkeypatch):
         patch.setattr(scans, "spare_bytes", lambda directory: 0)
         nodes.reconnect()
     assert nodes.total_on(3) == 11
+    assert nodes.preparation().what == "waiting for disk space to scan its tables"
     nodes.run_for(KEEP_MS)
     assert nodes.total_on(3) == 32
 
 
 def test_a_leader_that_cannot_scan_says_so_and_sends(nodes, events):
-    def failing(directory):
+    def failing(directory, on_progress):
         raise OSError("the scan ended with exit code -9")
 
     nodes.first.scans.scanner = failing
@@ -168,7 +176,7 @@ def test_a_leader_that_cannot_scan_says_so_and_sends(nodes, events):
 
 
 def test_a_scan_ends_and_leaves_no_copy_when_it_is_no_longer_wanted(nodes):
-    def endless(directory):
+    def endless(directory, on_progress):
         while True:
             yield
 
@@ -180,6 +188,33 @@ def test_a_scan_ends_and_leaves_no_copy_when_it_is_no_longer_wanted(nodes):
     nodes.run_for(KEEP_MS + 1000)
     assert not nodes.copies()
     assert nodes.total_on(3) == 33
+
+
+def test_the_status_names_each_step_before_the_transfer(nodes):
+    nodes.cut.clear()
+    seen = [nodes.preparation()]
+    for _ in range(400):
+        nodes.run_for(5)
+        seen.append(nodes.preparation())
+    steps = [what for what, _ in groupby(found and found.what for found in seen)]
+    assert [*filter(None, steps)] == ["scanning its tables", "writing a snapshot"]
+    assert (steps[0], steps[-1], nodes.total_on(3)) == (None, None, 32)
+
+
+@pytest.mark.parametrize("advances", [True, False])
+def test_the_mark_of_a_scan_grows_only_while_it_advances(nodes, advances):
+    def endless(directory, on_progress):
+        while True:
+            if advances:
+                on_progress()
+            yield
+
+    nodes.first.scans.scanner = endless
+    nodes.reconnect()
+    before = nodes.preparation().mark
+    nodes.run_for(100)
+    assert before > 0, "the copy counts too"
+    assert (nodes.preparation().mark > before) == advances
 
 
 @pytest.mark.parametrize("damaged", [1, 2])

@@ -23,12 +23,13 @@ from zraft.errors import ControlError
 from zraft.inputs.files import STDIN, name_of, read_text
 from zraft.inputs.text import printable, quoted
 from zraft.topology.addresses import NodeAddress
+from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cluster.provision.join import JoinResult
 
 INVITE_TIMEOUT_MS = 10_000
-JOIN_TIMEOUT_MS = 120_000
+JOIN_TIMEOUT_MS = IdleTimeout(120_000)
 MAX_USES = 64
 
 

@@ -55,11 +55,15 @@ def one(goal: ResolvedTargets) -> str:
 
 
 class ProgressPrinter:
-    """Shows the progress of a change: on the last line of a terminal, elsewhere once a second."""
+    """Shows the progress of a change: on the last line of a terminal, elsewhere as lines.
+
+    A step that lasts gets at most one line a second, and only if there is news.
+    """
 
     def __init__(self, run: Run) -> None:
         self._out = run.out
         self._printed_ms = clock.monotonic_ms()
+        self._printed: tuple[object, ...] = ()
 
     def __call__(self, event: MemberEvent) -> None:
         """Show one progress event."""
@@ -69,8 +73,11 @@ class ProgressPrinter:
             return
         now_ms = clock.monotonic_ms()
         lasting = event.kind in {"waiting", "catching-up"}
-        if lasting and now_ms - self._printed_ms < PRINT_EVERY_MS:
+        # The leader's last index is no news: it grows with each write of a client.
+        news = event.kind, event.match, event.snapshot_offset, event.message
+        if lasting and (news == self._printed or now_ms - self._printed_ms < PRINT_EVERY_MS):
             return
+        self._printed = news
         self._printed_ms = now_ms
         self._out.message(text)
 
