@@ -109,7 +109,11 @@ def judge_progress(cluster: str, statuses: Statuses) -> Iterator[Check]:
         yield _check(cluster, "warn", says, "zraft cluster deploy")
     stuck = {name: stuck_ms(status, leader) for name, status in answers.items()}
     for name, elapsed_ms in stuck.items():
-        if elapsed_ms:
+        if elapsed_ms and leader is not None and leader.preparation is not None:
+            # A restart would not help, and the wait for a large database is no error.
+            says = f"{name} is {stuck_text(elapsed_ms)}; {leader.name} is {leader.preparation.what}"
+            yield _check(cluster, "warn", says, "zraft cluster status")
+        elif elapsed_ms:
             says, try_ = f"{name} is {stuck_text(elapsed_ms)}", f"zraft node restart {name}"
             yield _check(cluster, "error", says, try_)
         elif elapsed_ms is None:

@@ -14,7 +14,7 @@ from zraft.cluster.health.conditions import unmet
 from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.health.quorum import failure_tolerance
 from zraft.cluster.health.stuck import stuck_ms
-from zraft.protocol.node import PeerStatus, RunningEntry
+from zraft.protocol.node import PeerStatus, Preparation, RunningEntry
 from zraft.testing.zoo.catalog import planted
 from zraft.web import health
 from zraft.web.metrics import HostCollector
@@ -66,6 +66,14 @@ def metrics(sample):
 )
 def test_the_limit_is_ten_election_timeouts_and_at_least_10_s(timeout_ms, elapsed_ms, expected):
     assert stuck_ms(answer("n1", election_max_ms=timeout_ms, stuck_ms=elapsed_ms), None) == expected
+
+
+def test_doctor_advises_no_restart_of_a_member_that_waits_for_a_scan():
+    statuses = cluster(seen=["n1"])
+    statuses["n5"] = replace(statuses["n5"], preparation=Preparation("scanning its tables"))
+    check, _ = judge_progress("c", statuses)
+    assert (check.verdict, check.says) == ("warn", f"n1 is {STUCK}; n5 is scanning its tables")
+    assert "restart" not in str(check)
 
 
 def test_a_sound_cluster_says_how_many_may_fail():
