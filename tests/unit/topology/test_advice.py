@@ -27,7 +27,7 @@ PASSED_ON = {
     "zraft/errors.py:UnusableStateError",
     "zraft/machine/objects/calls.py:decode_result",
     "zraft/node/admin/members.py:_describe",
-    "zraft/node/server/digests.py:_diverged",
+    "zraft/node/server/digests.py:diverged_error",
     "zraft/node/server/settling/refusals.py",
 }
 """Where advice is made that its callers complete, or give as the `try_` of an error."""
