@@ -1,7 +1,8 @@
 """What must hold while a user's class is edited (docs/adr/0039).
 
     results   each answer agrees with all others, and a digest that has been settled stands
-    stops     a node stops only if other code than its own has run a command that it has to run
+    stops     a node stops only if other code than its own has run a command that it has to run,
+              or if a release has recorded a version that it lacks
     holds     no command of the class enters the log during a hold
 
 The guide names two limits within which a result may change. A run that meets one ends there, with
@@ -18,7 +19,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zraft.core.model import EntryType, MemberId
 from zraft.core.quorum import holds_quorum
-from zraft.errors import ChangedResultError
+from zraft.errors import ChangedResultError, LevelError
 from zraft.machine.holds import decode_hold_change
 from zraft.machine.levels import decode_level
 from zraft.machine.objects.addressed import is_addressed
@@ -173,6 +174,9 @@ class EditInvariants(Invariants):
 
     def on_stopped(self, node: SimNode, error: Exception) -> None:
         """Check that a node which stops for its code has met a result of other code."""
+        is_held = node.server is not None and node.server.replica.hold is not None
+        if isinstance(error, LevelError) and is_held and not node.code.is_versioned:
+            return  # only a release records a version without waiting for silent members
         if not isinstance(error, ChangedResultError):
             super().on_stopped(node, error)
             return

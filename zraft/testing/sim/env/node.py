@@ -36,6 +36,7 @@ from zraft.errors import (
     CorruptLogError,
     DivergedError,
     ForeignDataError,
+    LevelError,
     OutdatedDataError,
     StorageError,
     UnusableStateError,
@@ -339,7 +340,7 @@ class SimNode:
         """End the process as one that exits with 65 to 78; Violation if it has no reason to."""
         self.checks.on_stopped(self, error)
         self._outside.rollbacks.on_stopped(self)
-        is_changed = isinstance(error, ChangedResultError)
+        is_changed = isinstance(error, ChangedResultError | LevelError)
         self.has_failed = self.plan.restores or is_changed  # elsewhere it gets its real disk back
         self._die(power=False, how="changed result" if is_changed else "outdated")
 
@@ -522,7 +523,7 @@ class SimNode:
         except StorageError as error:
             self._on_storage_error(error)
             return
-        except ChangedResultError as error:
+        except (ChangedResultError, LevelError) as error:
             self.fail(error)
             return
         except (AssertionError, ContradictedError, DivergedError) as error:

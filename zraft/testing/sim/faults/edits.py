@@ -252,7 +252,8 @@ class Edits:
         node, standing_index = outdated[0], self._checks.standing_index
         yield from self._restart(node)
         # The leader may have released by itself, while members with the old code were running.
-        if node.has_failed and self._checks.last_index_without(code.fee) <= standing_index:
+        has_failed_anew = node.has_failed and node.code == code
+        if has_failed_anew and self._checks.last_index_without(code.fee) <= standing_index:
             raise Violation(f"{node.member_id} has stopped, although it was ready for the deploy")
         if self._draws.chance(KILLED_DEPLOY_SHARE):
             self._scene.reach("deploy_killed")
