@@ -228,17 +228,6 @@ OF_FEATURES = {
 }
 """The situations that a world can reach only with a feature, by the name of that feature."""
 
-_ONLY_IF_NAMED = {
-    *RARE_WITH_EDITS,
-    "boot_count_refused",
-    "refused_by_mark",
-    "term_led_twice",
-    "dead_forwarding_replaced",
-    "stopped_in_long_entry",
-    "timeouts_grown",
-}
-"""Few worlds draw the features for these, so a default campaign would often fail by chance."""
-
 _KNOWN = REQUIRED | {mark: text for group in OF_FEATURES.values() for mark, text in group.items()}
 
 
@@ -260,7 +249,7 @@ class Marks:
 def required(world: str = "") -> dict[str, str]:
     """Return the situations that a campaign in this world has to reach, and what they mean."""
     if not world:
-        return {mark: text for mark, text in _KNOWN.items() if mark not in _ONLY_IF_NAMED}
+        return {mark: text for mark, text in _KNOWN.items() if mark not in RARE_WITH_EDITS}
     groups = [OF_FEATURES.get(feature.name, {}) for feature in named_features(world)]
     return {mark: meaning for group in groups for mark, meaning in group.items()}
 
