@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 TIERS = ("quick", "slow", "thorough")
-PARTS = 8  # CI runs one such part of the thorough tests
+PARTS = 16  # CI runs one such part of the thorough tests
 ROOT = Path(__file__).parents[2]
 
 
