@@ -135,7 +135,7 @@ class Etcd:
         response = self._connection.getresponse()
         answer: Answer = json.loads(response.read())
         if response.status != 200:
-            raise Refused(answer.get("error"))
+            raise Refused(answer.get("message"))  # not every etcd repeats it as "error"
         return answer
 
     def txn(self, txn: Txn) -> TxnResult:
