@@ -35,7 +35,8 @@ pytestmark = pytest.mark.cluster
 
 ROOT = Path(__file__).parents[3]
 CUTS = int(os.environ.get("ZRAFT_TEST_CUTS") or 4)
-SHORT_LOG = {"min_log_bytes": 16_384, "trailing_entries": 0, "trailing_bytes": 0, "held_bytes": 0}
+KEPT_LOG = {"min_log_bytes": 16_384}  # frequent snapshots, but none for a follower that lags
+SHORT_LOG = {**KEPT_LOG, "trailing_entries": 0, "trailing_bytes": 0, "held_bytes": 0}
 MARKED = "INSERT INTO t (name, data) VALUES ('marked', 'a text ' || 'to damage')"
 
 wait_until = partial(harness.wait_until, timeout_ms=60_000)
@@ -240,19 +241,42 @@ def test_each_accident_ends_in_a_clear_error_and_one_command_repairs_it(tmp_path
 
 @pytest.mark.thorough
 def test_a_command_that_touches_a_damaged_row_names_the_node_that_diverges():
-    with site_of(3, **STEADY) as site, site.cluster.client(timeout=60) as client:
+    def pass_a_comparison():
+        for _ in range(1100):
+            client.noop()
+
+    # With a short log, n3 might lag and get a snapshot, which replaces the damaged row.
+    with site_of(3, snapshot=KEPT_LOG, **STEADY) as site, site.cluster.client(timeout=60) as client:
         site.sql.run(MARKED)
         site.fill()
         site.run("node", "stop", "n3")
         site.damage("n3")
         site.cluster.restart("n3")
+        # A node that differs during its start gets a snapshot too, so the command comes after it.
+        pass_a_comparison()
+        site.cluster.wait("up=3", "converged")
+        assert site.cluster.events("digest.differed") == []
         site.sql.run("DELETE FROM t WHERE name = 'marked'")
-        for _ in range(1100):
-            client.noop()
+        pass_a_comparison()
         (failed, *_) = wait_until("n3 stops", lambda: site.cluster.events("node.failed") or None)
         assert (failed["node"], "differs" in failed["error"]) == ("n3", True), failed
         err = site.state("n3").with_name("err")
         wait_until("its advice", lambda: " node replace" in err.read_text() or None)
+
+
+@pytest.mark.thorough
+def test_a_snapshot_repairs_a_node_that_meets_a_damaged_row_during_its_start():
+    with site_of(3, snapshot=KEPT_LOG, **STEADY) as site:
+        site.sql.run(MARKED)
+        site.fill()
+        site.run("node", "stop", "n3")
+        site.damage("n3")
+        site.sql.run("DELETE FROM t WHERE name = 'marked'")
+        site.cluster.restart("n3")
+        (ended,) = wait_until("a repair", lambda: site.cluster.events("repair.ended") or None)
+        assert ended["node"] == "n3"
+        site.check_equal()
+        assert site.cluster.events("node.failed") == []
 
 
 @pytest.mark.thorough
