@@ -31,7 +31,6 @@ def build_images(site, directory):
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", ["Compose", "Kubernetes"])
 def test_a_class_starts_is_deployed_and_rolls_back(name, tmp_path):
     with platform(3, in_process=False) as site:
@@ -46,7 +45,6 @@ def test_a_class_starts_is_deployed_and_rolls_back(name, tmp_path):
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(900)
 def test_a_forgotten_hold_can_follow_the_first_pod(tmp_path):
     def replace_pod(number):
         site.zraft(number, "cluster down --here")

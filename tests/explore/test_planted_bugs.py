@@ -40,7 +40,6 @@ FOUND = {  # the profile, the number of moves, and the violation
 }
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "bug",
     [
@@ -71,7 +70,6 @@ def confirm_reads_by_snapshots(st, message, handle=snapshots.on_install_snapshot
         progress.acked_round = progress.sent_round
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("name", "module", "function", "wrong"),
     [

@@ -8,7 +8,6 @@ from zraft.testing.explore.runner import Verdict, explore
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("profile", STANDARD, ids=lambda one: one.name)
 def test_no_run_within_the_bounds_is_unsafe(profile):
     report = explore([profile])

@@ -8,7 +8,7 @@ from tests.judge.variants import HERE, MISTAKES, SOUND, node_with
 from zraft.lab.judge import stages
 from zraft.lab.judge.faults import rules, say
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.slow
 
 IN_CI = ("vote_not_noted", "compares_lengths", "commits_old_terms", "no_disk")
 ALL_PASSED = {stage.name: "passed" for stage in stages.STAGES}

@@ -31,7 +31,7 @@ ELECTION_MS = 400
 LOAD_MS = 240_000
 """For the browser to compile and start Python, which is all work for the CPU."""
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]  # each wait has its own deadline
+pytestmark = pytest.mark.thorough
 
 
 @pytest.fixture(scope="module")

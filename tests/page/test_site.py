@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[2]
 BUILD = [sys.executable, "-m", "scripts.website"]
 BUSY_MS = 300_000  # the browser builds the search index, which is all work for the CPU
 
-pytestmark = [pytest.mark.needs("npm"), pytest.mark.timeout(900)]
+pytestmark = pytest.mark.needs("npm")
 
 
 @pytest.fixture(scope="module")

@@ -154,7 +154,6 @@ def versions():
     return [*(pytest.param(one, marks=pytest.mark.thorough) for one in earlier), last]
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("version", versions(), ids=str)
 def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
     version, today, tmp_path

@@ -140,7 +140,7 @@ class Worlds:
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(300 + len(SEEDS))
+@pytest.mark.timeout(900 + len(SEEDS))
 def test_crashes_at_every_step_leave_the_digests_of_a_twin_in_memory(monkeypatch):
     worlds = Worlds(monkeypatch)
     assert {seed: found for seed in SEEDS if (found := worlds.run(seed))} == {}

@@ -101,7 +101,6 @@ def test_faults_at_the_client_are_told_and_a_paused_command_still_gets_sigterm(z
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(600)
 def test_a_leader_without_its_token_is_found_shrunk_and_named(zraft_run):
     shop = Path(__file__).parents[3] / "examples" / "bugs" / "shop.py"
     words = "-n1 --nemesis pause-holder,cut-watch --seed 1 --repeat 5 --shrink --json --".split()

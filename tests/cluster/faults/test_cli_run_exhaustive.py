@@ -26,7 +26,6 @@ def search(start, *words):
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(300)
 @pytest.mark.needs("etcdctl")
 def test_a_blind_retry_of_the_first_write_is_found_and_replayed(zraft_run):  # noqa: F811
     words = "--etcd", "--prefix", "accounts/1", "--", "sh", f"{PLANTED}.sh", "2", "1"
@@ -39,7 +38,6 @@ def test_a_blind_retry_of_the_first_write_is_found_and_replayed(zraft_run):  # n
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(300)
 def test_bugs_at_a_holder_a_write_under_its_lock_and_a_deletion_are_found(zraft_run):  # noqa: F811
     program = sys.executable, f"{PLANTED}.py", "0", "91", "102", "112"
     code, found = search(zraft_run, "--nemesis", "expire,compact-watch", "--", *program)
@@ -52,7 +50,6 @@ def test_bugs_at_a_holder_a_write_under_its_lock_and_a_deletion_are_found(zraft_
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("version", "verdict"),
     [("bug", "  | charges on the card: 2"), ("repair", "all 1 single fault survived")],

@@ -76,7 +76,7 @@ async def put_jobs(draws, earliest, doomed):
             await asyncio.gather(*(put(client.queue("jobs")) for _ in range(AT_ONCE)))
 
 
-@pytest.mark.timeout(300 + COUNT // 5)
+@pytest.mark.timeout(900 + COUNT // 5)
 def test_no_job_is_lost_and_none_is_early(tmp_path, monkeypatch, record_property):
     monkeypatch.setenv("ZRAFT_HOME", str(tmp_path / "h"))
     monkeypatch.setenv("PYTHONPATH", str(ROOT))

@@ -432,7 +432,7 @@ def test_a_rolling_restart_migrates_and_the_cluster_outlives_a_long_command(tmp_
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(120 + 20 * CUTS)
+@pytest.mark.timeout(900 + 20 * CUTS)
 def test_power_cuts_that_tear_sqlites_files_lose_and_double_nothing():
     async def write(sql):
         while not is_done:

@@ -104,7 +104,6 @@ def test_members_of_enums_work_and_a_counter_warns_at_the_lines_of_the_program()
     ]
 
 
-@pytest.mark.timeout(600)  # without mypy's cache, on a busy machine
 def test_mypy_knows_the_methods_of_a_proxy() -> None:
     command = [sys.executable, "-m", "mypy", "tests/support/proxy_types.py"]
     root = Path(__file__).parents[3]

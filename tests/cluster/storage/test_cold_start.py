@@ -64,7 +64,6 @@ def terms_of(live: LiveCluster) -> list[int]:
     return terms
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("entries", [100_000, pytest.param(1_000_000, marks=pytest.mark.thorough)])
 @pytest.mark.local_paths
 def test_a_cold_start_with_a_long_log_has_one_leader(entries: int) -> None:

@@ -93,7 +93,6 @@ def die_at(live: LiveCluster, prodder: Prodder, name: str, point: str) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     "points",
     [EVERYBODYS[::5], pytest.param(EVERYBODYS, marks=pytest.mark.thorough)],

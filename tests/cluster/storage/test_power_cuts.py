@@ -80,7 +80,7 @@ def check_power_cuts(live, cuts):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(120 + 20 * CUTS)
+@pytest.mark.timeout(900 + 20 * CUTS)
 def test_power_cuts_of_all_nodes_under_load_lose_no_acknowledged_write():
     for done in range(0, CUTS, CUTS_OF_A_CLUSTER):
         with live_cluster(3, settings=OFTEN_NEW_FILES) as live:

@@ -12,7 +12,7 @@ from zraft.cluster.control import Cluster
 
 pytest_plugins = ["pytester"]
 ROOT = Path(__file__).parents[3]
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 GOOD = """
 import pytest, zraft

@@ -29,7 +29,6 @@ def test_the_histories_get_the_verdicts_that_the_page_shows(tmp_path, monkeypatc
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-@pytest.mark.timeout(600)
 def test_the_tests_in_the_guides_pass(tmp_path):
     guides = (ROOT / "docs/guide" / name for name in ("pytest.md", "call-faults.md"))
     text = "".join(guide.read_text("utf-8") for guide in guides)

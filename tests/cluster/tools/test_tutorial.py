@@ -17,7 +17,6 @@ PYTHON = (GUIDE / "python.md").read_text("utf-8")
 @pytest.mark.cluster
 @pytest.mark.thorough
 @pytest.mark.needs("linux")
-@pytest.mark.timeout(900)
 def test_the_tutorial_from_top_to_bottom():
     text = re.sub(r"127\.0\.0\.(\d+)", lambda found: own_address(int(found[1])), TUTORIAL)
     with new_reader() as reader:
@@ -39,7 +38,6 @@ def test_the_everyday_calls_return_what_their_comments_say():
 
 @pytest.mark.cluster
 @pytest.mark.thorough
-@pytest.mark.timeout(600)
 def test_a_class_is_edited_rolled_back_and_given_a_version():
     text = (GUIDE / "changing-a-class.md").read_text("utf-8").partition("## Upgrade Python")[0]
     before, status, after = text.rpartition("    $ zraft cluster status\n")

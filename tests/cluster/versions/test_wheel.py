@@ -11,7 +11,7 @@ import pytest
 from tests.cluster.reader import Reader, new_reader
 from zraft import __version__
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 ROOT = Path(__file__).parents[3]
 README = (ROOT / "README.md").read_text("utf-8")

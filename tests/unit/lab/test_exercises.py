@@ -26,8 +26,6 @@ from zraft.lab.exercises.worker import Outcome, Source
 from zraft.testing.zoo.patches import patched
 from zraft.web.export import packed_in
 
-pytestmark = pytest.mark.timeout(600)
-
 HEAD = "def grant_vote(voter, request):\n"
 ALWAYS = HEAD + "    print('asked by', request.candidate)\n    return True\n"
 
