@@ -350,3 +350,14 @@ def test_a_member_that_is_added_again_runs_the_installed_code(monkeypatch):
     assert node.code == before
     change(ChangeKind.ADD)
     assert node.code == shop.user.installed != before
+
+
+def test_a_process_that_ends_after_the_last_edit_is_started_again():
+    """As a supervisor would do. A member that lags may end that late, for a missed deploy."""
+    shop = Shop()
+    shop.world.restarts = False  # as after the faults
+    shop.user.end()
+    shop.do(shop.user.recover())
+    shop.kill(shop.follower)
+    assert shop.follower.server is None
+    shop.wait("its start", lambda: shop.follower.server is not None)

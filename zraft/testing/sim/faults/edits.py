@@ -97,12 +97,18 @@ class Edits:
         self._run_one_spare()
         if self._script is not None:
             self._start_awaited_voter()
-            for node in self._nodes.values():
-                if not self._world.restarts and node.server is None:
-                    self._start(node)  # the supervisors, which the end of the faults has stopped
+            self._supervise()
             if next(self._script, StopIteration) is StopIteration:
                 self._script = None
+        elif self._is_ending:
+            self._supervise()  # a member that lags learns only now that it has missed a deploy
         self._scene.scheduler.after(POLL_US, self._poll)
+
+    def _supervise(self) -> None:
+        """Stand in for the supervisors, which the end of the faults has stopped."""
+        for node in self._nodes.values():
+            if not self._world.restarts and node.server is None:
+                self._start(node)
 
     def _start_awaited_voter(self) -> None:
         """Follow the advice of `cluster status`, also for a voter that has stopped itself."""
