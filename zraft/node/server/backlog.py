@@ -6,9 +6,9 @@ its backlog is too large, it acknowledges no further entries. It still answers, 
 CheckQuorum and confirms reads. The leader's window fills, and the leader sends no more: it goes on
 with the other followers, or its writers wait for this one.
 
-Only committed entries count. They can be applied without any help, so the wait always ends. The
-exception is a follower that waits for a repair: a new leader can take that snapshot only once it
-knows what is committed, which takes a commit of its own term.
+Only committed entries count. To apply them, the follower may need its leader's digests, or a
+snapshot. A new leader can give those only once it knows what is committed, which takes a commit of
+its own term. So nothing is withheld before that commit, and the wait always ends.
 """
 
 from __future__ import annotations
@@ -52,8 +52,7 @@ class Backlog:
 
     def _may_withhold(self) -> bool:
         st = self._raft.state
-        blocks_repair = st.wanted_snapshot_index and st.log.term(st.commit_index) != st.term
-        return st.leadership is None and not blocks_repair
+        return st.leadership is None and st.log.term(st.commit_index) == st.term
 
     def _count(self) -> None:
         st = self._raft.state

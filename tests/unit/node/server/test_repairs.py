@@ -391,6 +391,36 @@ def test_a_full_backlog_does_not_keep_a_new_leader_from_repairing_it(nodes):
     assert nodes.totals() == {2: 13, 3: 13}
 
 
+def test_a_full_backlog_does_not_keep_a_new_leader_from_voting_on_it(nodes):
+    limits = Limits(max_uncommitted_bytes=4000, snapshots=SnapshotLimits(min_log_bytes=4000))
+    for node, edits in {1: (), 2: (), 3: (COMMENT,)}.items():
+        nodes.stop(node)
+        nodes.install(*edits)
+        nodes.start(node, limits=limits)
+        nodes.run_for(2000)
+    nodes.lead(1)
+    nodes.install()
+    nodes.down.add(2)
+    nodes.servers[3]._applier.apply_until = lambda ends_ns: None  # it still appends
+    nodes.slow.add(3)
+    for _ in range(3):  # in one term, the leader admits too little to fill the backlog
+        for _ in range(7):
+            for _ in range(20):
+                nodes.send("pay", 1, node=1)
+            tick(nodes)
+        nodes.run_for(100)
+        nodes.start(1, limits=limits)
+        nodes.servers[1].campaign(now_ms=nodes.now_ms)
+        nodes.run_for(1500)
+    assert nodes.servers[3].raft.state.ack_limit is not None
+
+    del nodes.servers[3]._applier.apply_until
+    nodes.slow.clear()
+    nodes.run_for(5000)
+    total = nodes.call("read")
+    assert nodes.call("pay", 1) == total + 2
+
+
 @both_kinds
 def test_a_node_that_is_repaired_again_and_again_frees_its_disk(nodes):
     nodes.stop(2)
