@@ -346,6 +346,22 @@ def test_calls_that_each_need_a_repair_are_answered_within_the_default_timeout(n
         assert nodes.result("pay", request) == total
 
 
+@both_kinds
+def test_replies_leave_while_a_steady_load_keeps_a_follower_in_repair(nodes):
+    for node, edit in {1: HIGHER_FEE, 2: OTHER_FEE, 3: ("amount + 1", "amount + 13")}.items():
+        nodes.stop(node)
+        nodes.install(edit)
+        nodes.start(node)
+        nodes.run_for(2000)
+    nodes.lead(1)
+    requests = []
+    for _ in range(300):
+        requests.append(nodes.send("pay", 1, node=1))
+        tick(nodes, 20)
+    # The first half is at least three seconds old.
+    assert all(map(nodes.results_of, requests[:150]))
+
+
 def test_a_peer_that_has_settled_another_result_releases_no_reply(nodes):
     run_two_nodes_with_different_fees(nodes)
     leader, request = nodes.first, nodes.send("pay", 1)

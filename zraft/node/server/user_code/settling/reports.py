@@ -48,6 +48,7 @@ class Position(NamedTuple):
     settled_index: int
     applied_index: int
     wanted_index: int
+    settled_digest: int
 
 
 @dataclass(slots=True)
@@ -211,7 +212,13 @@ class Reports:
     ) -> DigestReport:
         st, offset = self._st, self._history.first_index
         self._number += 1
-        digests = self._history.values[page.start - offset : page.stop - offset] if page else ()
+        digests: Sequence[int] = ()
+        if page:
+            digests = self._history.values[page.start - offset : page.stop - offset]
+        elif position.wanted_index and position.settled_index:
+            # The claim may be another member's, so only a page shows what this node has itself.
+            page = range(position.settled_index, position.settled_index + 1)
+            digests = (position.settled_digest,)
         tail = ReportTail(st.settings.level >= WITH_REPAIRS, position.wanted_index, *self.start_id)
         return DigestReport(
             st.me,
@@ -222,7 +229,7 @@ class Reports:
             heard,
             asks,
             self.fingerprint,
-            *position[:-1],
+            *position[:-2],
             page.start,
             DigestsAndTail(digests, tail),
             b"" if self.has_answered(member) else self._parts,

@@ -360,6 +360,7 @@ class Settler:
             self.settled_index,
             self._replica.applied.index,
             self._st.wanted_snapshot_index,
+            self._settled_digest,
         )
 
     # When to check
