@@ -158,6 +158,7 @@ class Server(Part):
     """Notes what the turn tells it."""
 
     handover_term = 6
+    group_commit = SimpleNamespace(is_slow=False, waiting=())
 
     @property
     def raft(self) -> SimpleNamespace:

@@ -324,6 +324,12 @@ class Raft:
         """
         self.state.clients_until_ms = now_ms + self.state.settings.election_max_ms
 
+    def end_stream(self) -> None:
+        """Let a leader announce its commit now, because a reply waits until others apply it."""
+        if self.state.leadership is not None:
+            self.state.leadership.burst.streamed = 0
+            self.has_work = True
+
     def withhold_acks(self, withholds: bool) -> None:
         """Acknowledge no entries beyond those that the log has now, or acknowledge all again.
 

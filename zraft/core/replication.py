@@ -53,10 +53,12 @@ def replicate(st: RaftState, leadership: Leadership) -> None:
     if thrift.is_release_due(st, leadership):
         thrift.release(leadership)
     leadership.heartbeat_due = False
+    sent = 0
     for progress in peers:
         if progress.is_deferred:
             continue  # the quorum does not need it now, so it gets one batch later
         if progress.next_index <= st.log.last_index and _send_entries(st, leadership, progress):
+            sent += 1
             continue  # that append is a heartbeat too, and has the commit index and the round
         if beat or (reads and progress.sent_round < reads[-1].round):
             # A peer that waits for a snapshot is asked about index 0, where all logs match.
@@ -66,6 +68,8 @@ def replicate(st: RaftState, leadership: Leadership) -> None:
             if thrift.defers_commit(st, leadership, progress):
                 continue
             _send_commit(st, progress)
+    if sent and sent == len(leadership.progress):
+        thrift.on_sent_to_all(st, leadership)
 
 
 def _send_entries(st: RaftState, leadership: Leadership, progress: Progress) -> bool:

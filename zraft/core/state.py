@@ -112,6 +112,8 @@ class Burst:
     room_bytes: int = 0  # or when it has grown by this much
     due_ms: int = FAR_MS  # when it ends unless a proposal or a commit comes first
 
+    streamed: int = 0  # proposals in a row outside a burst, without a long pause
+
     def interrupt(self) -> None:
         """Stop deferring with the next Ready."""
         if self.is_deferring:

@@ -14,6 +14,9 @@ Deferring ends, and the next commit chooses the prompt peers anew,
 - when a commit is late: a prompt peer is paused, slow or cut off;
 - when a peer dies or refuses an append, the members change, or a deferred peer gets clients.
 
+A *stream* is a longer series of writes that are too far apart for a burst. All peers get its
+entries at once. Each append also serves as a heartbeat, and carries the commit of the one before.
+
 This module only delays messages, as a network may. So it cannot affect safety (docs/adr/0019).
 """
 
@@ -28,11 +31,14 @@ LATE_MS = 5  # a commit is late after this, plus twice the time that the last on
 MAX_DEFER_MS = 50
 MAX_DEFERRED_ENTRIES = 512  # after a failover, a peer must store them before the next commit
 RECOUNT_MS = 1000  # how often a long burst counts as a new one
+STREAM_PROPOSALS = 16  # so many in a row begin a stream
+STREAM_PAUSE_MS = 100  # and a pause of this length ends it
 
 
 def on_proposed(st: RaftState, burst: Burst, size_bytes: int) -> None:
     """Record that the leader has appended entries of this size."""
     now_ms = st.now_ms
+    burst.streamed = burst.streamed + 1 if now_ms - burst.proposed_ms < STREAM_PAUSE_MS else 1
     if now_ms > burst.ends_ms:  # a new burst may begin here
         burst.commits, burst.recount_ms = 0, now_ms + RECOUNT_MS
         burst.interrupt()
@@ -40,6 +46,7 @@ def on_proposed(st: RaftState, burst: Burst, size_bytes: int) -> None:
     if burst.timed_index <= st.commit_index:  # no commit is being timed
         burst.timed_index, burst.timed_ms = st.log.last_index, now_ms
     if burst.is_deferring:
+        burst.streamed = 0
         burst.room_bytes -= size_bytes
         if burst.room_bytes <= 0 or st.log.last_index >= burst.full_index:
             burst.interrupt()
@@ -67,17 +74,20 @@ def on_quorum(st: RaftState, leadership: Leadership, index: int) -> None:
 
 def _may_defer(st: RaftState, leadership: Leadership) -> bool:
     """Return whether there is a burst, and no change of leader or members is in progress."""
-    burst, settings, configuration = leadership.burst, st.settings, st.configuration
+    burst, settings = leadership.burst, st.settings
     if not settings.thrifty or not leadership.progress:
         return False
     if st.now_ms >= burst.recount_ms:
         # A deferred peer starts each race with a batch to store, so a slower peer could stay prompt
         # forever. During the first commits of a burst, all peers compete on equal terms.
         burst.commits, burst.recount_ms = 0, st.now_ms + RECOUNT_MS
-    is_stable = max(configuration.index, leadership.noop_index) <= st.commit_index
+    return burst.commits >= settings.burst_commits and _is_stable(st, leadership)
+
+
+def _is_stable(st: RaftState, leadership: Leadership) -> bool:
+    configuration = st.configuration
     return (
-        burst.commits >= settings.burst_commits
-        and is_stable
+        max(configuration.index, leadership.noop_index) <= st.commit_index
         and not configuration.is_joint
         and not leadership.leaving
         and leadership.transfer is None
@@ -108,7 +118,31 @@ def is_release_due(st: RaftState, leadership: Leadership) -> bool:
 
 def defers_commit(st: RaftState, leadership: Leadership, progress: Progress) -> bool:
     """Return whether a new commit index can wait for the next append to this prompt peer."""
-    return leadership.burst.is_deferring and st.now_ms >= progress.clients_until_ms
+    if st.now_ms < progress.clients_until_ms:
+        return False
+    if leadership.burst.is_deferring:
+        return True
+    return _is_stream(st, leadership) and progress.sent_commit >= st.configuration.index
+
+
+def _is_stream(st: RaftState, leadership: Leadership) -> bool:
+    burst, settings = leadership.burst, st.settings
+    return (
+        burst.commits < settings.burst_commits  # the end of a burst is announced at once
+        and burst.streamed >= STREAM_PROPOSALS
+        and settings.thrifty
+        and settings.heartbeat_ms <= MAX_DEFER_MS  # a heartbeat announces the last commit
+        and _is_stable(st, leadership)
+    )
+
+
+def on_sent_to_all(st: RaftState, leadership: Leadership) -> None:
+    """Record that every peer has just been sent entries. In a stream, that is their heartbeat.
+
+    A lease is renewed only by the rounds that heartbeats open, so with leases they stay.
+    """
+    if _is_stream(st, leadership) and not st.settings.lease:
+        leadership.heartbeat_ms = st.now_ms + st.settings.heartbeat_ms
 
 
 def release(leadership: Leadership) -> None:

@@ -8,7 +8,15 @@ import pytest
 
 from zraft.core.messages import AppendEntries
 from zraft.core.model import ChangeKind, Settings
-from zraft.core.thrift import GAP_MS, LATE_MS, MAX_DEFER_MS, MAX_DEFERRED_ENTRIES, RECOUNT_MS
+from zraft.core.thrift import (
+    GAP_MS,
+    LATE_MS,
+    MAX_DEFER_MS,
+    MAX_DEFERRED_ENTRIES,
+    RECOUNT_MS,
+    STREAM_PAUSE_MS,
+    STREAM_PROPOSALS,
+)
 from zraft.testing.bare.core_cluster import CoreCluster
 
 
@@ -94,7 +102,8 @@ def test_a_write_in_a_burst_costs_one_append_for_each_peer_of_a_quorum(members, 
 @pytest.mark.parametrize(("thrifty", "gap_ms"), [(False, 1), (True, GAP_MS + 1)])
 def test_without_thrift_or_burst_every_node_gets_every_write_and_commit_at_once(thrifty, gap_ms):
     cluster = Timed(thrifty=thrifty)
-    for _ in range(30):
+    cluster.wait(STREAM_PAUSE_MS)
+    for _ in range(STREAM_PROPOSALS - 1 if thrifty else 30):
         cluster.write(gap_ms=gap_ms)
         assert cluster.is_current(2)
         assert cluster.is_current(3)

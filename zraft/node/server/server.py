@@ -30,6 +30,7 @@ from zraft.core.messages import (
 from zraft.core.model import NOBODY, Command, EntryType, MemberId, Reason, SnapshotMeta
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
+from zraft.core.thrift import GAP_MS
 from zraft.core.transfer import TransferRefusal
 from zraft.faults import crashpoints
 from zraft.machine.replica import Replica
@@ -46,6 +47,7 @@ from zraft.node.server.ports import RequestBatch
 from zraft.node.server.routing import RequestRouter
 from zraft.node.server.snapshots.snapshotter import Snapshotter
 from zraft.node.server.steady import SteadyState
+from zraft.node.server.writes.group_commit import GroupCommit
 from zraft.node.server.writes.lessor import Lessor
 from zraft.protocol.client import Reply, Request
 from zraft.transport.base import PeerDown
@@ -96,6 +98,7 @@ class Server:
         self.lessor = Lessor(raft, replica, env.limits.store_bounds, env.wall_time_ns)
         self.backlog = Backlog(raft, snapshots, env.report, env.limits.max_uncommitted_bytes)
         self.steady = SteadyState(raft.state, replica)
+        self.group_commit = GroupCommit(raft.state)
         self._applier = applier
         self._fetcher = Fetcher(raft, env.reader, snapshots, env.report)
         self._adopt_hold = adopt_hold
@@ -107,6 +110,7 @@ class Server:
         self._open_ready: Ready | None = None  # whose last steps follow the entries being applied
         self.handover_term = 0  # the last term whose election a leader has asked for
         self._commit_notifications: list[Message] = []
+        self._burst_ends_ms = 0  # a quick turn after that is not part of a burst
         self._inner_turn_ms = 0  # when the user's code last let a turn run, in the middle of a call
 
     # Input
@@ -290,6 +294,8 @@ class Server:
             env = self._env
             sync_ms = persist(ready, self.storage, self._clock_ns, env.limits, env.report)
             self.timeouts.on_sync(sync_ms)
+            if (sync_ms or self.group_commit.is_slow) and ready.entries is not None:
+                self.group_commit.on_synced(ready.entries, sync_ms)
         if ready.messages_after_persist:
             if crashpoints.armed:
                 crashpoints.reach("flush.before-answers")
@@ -371,7 +377,7 @@ class Server:
     def flush_quickly(self, *, now_ms: int) -> None:
         """Do only the part of `flush` that others wait for; see also `full_turn_due_ms`.
 
-        While further commits are to come, a follower without clients lets its entries wait,
+        While further commits follow closely, a follower without clients lets its entries wait,
         and applies them together. This raises what `flush` raises, and `send_commits` must follow.
         """
         routing, steady, st = self.routing, self.steady, self.raft.state
@@ -383,9 +389,11 @@ class Server:
             applies = (
                 st.leadership is not None
                 or st.commit_index == st.log.last_index
+                or now_ms > self._burst_ends_ms  # waiting would only cost a further turn
                 or routing.outcomes.watches > 0
                 or routing.pending.admission.waiting > 0
             )
+            self._burst_ends_ms = now_ms + GAP_MS
             self._process(now_ms, self._clock_ns() + self._slice_ns, applies=applies)
             if self._inner_turn_ms > now_ms or (applies and self._applier.committed is not None):
                 steady.has_ended = True

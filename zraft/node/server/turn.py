@@ -5,7 +5,7 @@ A *full* turn has these steps, in this order:
     1  stall guard   `notice_stall`: report a late wake-up before any deadline is checked
     2  operators     the caller handles admin requests: a stop, an election, a fault
     3  peers         part of the inbox; peers whose process is gone
-    4  clients       part of their requests; replies to forwarded requests
+    4  clients       part of their requests, through group commit; replies to forwarded requests
     5  bulk          a few chunks of a snapshot, which are never urgent
     6  timers        heartbeats whenever due; the rest once the inbox is empty (the core decides)
     7  flush         persist, send, apply for a few milliseconds; then the replies leave, and last
@@ -95,6 +95,7 @@ class Turn:
         self._busy_count = 0  # the inputs and entries at which that becomes `BUSY_MS`
         self._position = self._moved_ms = 0  # of the log, and when it last changed
         self._server = server
+        self._group_commit = server.group_commit
         self._peers = peers
         self._bulk = bulk
         self._clients = clients
@@ -176,7 +177,7 @@ class Turn:
         is_timer_due = now_ms >= self._leader_timer_ms  # by the time that the stall guard has seen
         if has_messages:
             now_ms = self._take_messages(now_ms)
-        if has_requests:
+        if has_requests or self._group_commit.waiting:
             now_ms = self._take_requests(now_ms)
         if is_timer_due:
             inbox_empty = not has_messages or self._peers.inbox_empty
@@ -205,10 +206,13 @@ class Turn:
     def next_deadline_ms(self) -> int:
         """Return when the next turn is due even if nothing arrives."""
         if self.quick_until_ms:
-            return self._wake_ms
-        deadline_ms = self._server.next_deadline_ms()
-        if self._stop is not None and self._stop.deadline_ms < deadline_ms:
-            return self._stop.deadline_ms
+            deadline_ms = self._wake_ms
+        else:
+            deadline_ms = self._server.next_deadline_ms()
+            if self._stop is not None:
+                deadline_ms = min(deadline_ms, self._stop.deadline_ms)
+        if self._group_commit.waiting:
+            return min(deadline_ms, self._group_commit.due_ms)
         return deadline_ms
 
     def _take_messages(self, now_ms: int) -> int:
@@ -223,7 +227,10 @@ class Turn:
 
     def _take_requests(self, now_ms: int) -> int:
         """Handle the clients' requests; return the time, which is read again if there are any."""
-        batches = self._clients.receive()
+        batches, group = self._clients.receive(), self._group_commit
+        if group.is_slow or group.waiting:
+            may_wait = self._stop is None and not self._server.replica.is_mid_call
+            batches = group.take(batches, now_ms, may_wait=may_wait)
         if batches:
             now_ms = self._now_ms()  # after receiving, or an expired lease could look valid
             self._server.on_frames(batches, now_ms=now_ms)
@@ -231,6 +238,8 @@ class Turn:
                 self.inputs += len(batch.requests)
             if self._stop is not None:
                 self._stop.on_requests(now_ms)
+            if group.is_slow:
+                self._clients.flush_replies()  # to reads, which need not wait for a sync
         return now_ms
 
     def _take_forwarded(self) -> None:

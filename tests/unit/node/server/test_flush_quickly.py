@@ -69,6 +69,9 @@ def test_a_follower_lets_entries_wait_only_while_more_arrive(bench):
     assert server.full_turn_due_ms(bench.now_ms) == bench.now_ms + 1 + APPLY_MS
     append(0, bench.now_ms + 3)
     assert server.applied_index == first + 3
+    append(1, bench.now_ms + 30)
+    append(1, bench.now_ms + 60)  # a stream, and no burst
+    assert server.applied_index == first + 4
 
 
 def test_a_new_term_gets_a_full_turn_at_once(bench):

@@ -4,6 +4,7 @@ import pytest
 
 from tests.support import server_bench
 from tests.support.deploys import COMMENT, FAILS_TO_READ, FORMS, HIGHER_FEE, Nodes, migration
+from zraft.core.thrift import STREAM_PROPOSALS
 from zraft.errors import CorruptLogError, DivergedError
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.objects.machine import ObjectMachine
@@ -342,6 +343,22 @@ def test_an_oserror_on_all_hosts_is_a_result(nodes):
         nodes.call("idle")
     assert not nodes.exits
     assert not any(server.user_code.settler.is_checking for server in nodes.live)
+
+
+def test_a_suspect_result_in_a_stream_does_not_wait_for_a_heartbeat(nodes):
+    nodes.install(FAILS_TO_READ)
+    nodes.kill_and_start(1, 2, 3)
+    nodes.run_for(1000)
+    leader = nodes.servers[nodes.leader()].raft
+    leader.state.settings = leader.state.settings._replace(thrifty=True)
+    for _ in range(STREAM_PROPOSALS):
+        nodes.run_for(20)
+        nodes.send("pay", 1)
+    nodes.run_for(20)
+    assert nodes.servers[nodes.follower()].applied_index < leader.commit_index
+    request = nodes.send("idle")
+    nodes.settle()
+    assert nodes.answers[request]
 
 
 def _search_in_idle(nodes, statement):

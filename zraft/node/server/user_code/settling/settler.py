@@ -227,6 +227,7 @@ class Settler:
                 self._limit.index = index
             self._suspects = [*(at for at in self._suspects if at > self.settled_index), index]
             self._partners.begin_wait()  # the peers may not be checking
+            self._raft.end_stream()
             self._set_checking(is_checking=True)
 
     def on_replaced(self) -> None:
