@@ -85,7 +85,7 @@ class Door:
             node_faults=cast("NodeFaults", None),
             member_id=lambda _name: 0,
             garbage=self.garbage,
-            watch=lambda _mode, _for_ms: None,
+            watch=lambda _mode, _for_ms, _folds: None,
             trust=trust,
         )
         self.clients.bind(net.endpoints[1])

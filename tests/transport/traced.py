@@ -9,9 +9,9 @@ from zraft.transport.reports import Direction, FrameInfo
 class Traced(list[tuple[Direction, FrameInfo]]):
     """What was told; ask for it with `sockets.trace = traced`."""
 
-    def takes(self, direction: Direction) -> bool:
+    def takes(self, direction: Direction, message: object = None) -> bool:
         """Want everything."""
-        del direction
+        del direction, message
         return True
 
     def __call__(self, direction: Direction, message: Message | None, frame: FrameInfo) -> None:

@@ -35,6 +35,13 @@ from zraft import clock
 from zraft.events.catalog import EVENTS, render_events_markdown
 from zraft.events.files import BUFFER_LINES, ErrFile, LineFile, Locate
 from zraft.events.repeats import TRACE_EVERY_NS, Describe, LogRuns, TraceRuns
+from zraft.events.sampling import (
+    LOAD_EVENTS,
+    ROUTINE_FACTS,
+    SAMPLE_EVENTS_PER_S,
+    STEADY_NS,
+    SteadyLoad,
+)
 from zraft.events.spec import EventSpec
 
 __all__ = ["EVENTS", "EventSpec", "Fact", "Telemetry", "TraceMode", "render_events_markdown"]
@@ -45,6 +52,8 @@ LINE_VERSION = 1
 BUFFER_MS = 100
 RESTORE_EVERY_MS = 2000
 TRACE_WINDOW_NS = 1_000_000_000
+DEFAULT_EVENTS_PER_S = 300
+"""With any other limit, the user has chosen a rate, and a steady load is not sampled."""
 FLOOD_FACTOR = 3
 """A window of the trace is flooded if it has more than this many times the events of its limit."""
 FLOOD_DIVISOR = 10
@@ -164,7 +173,7 @@ class Telemetry:
         cluster: str,
         incarnation: int = 0,
         trace: TraceMode = "auto",
-        trace_events_per_s: int = 300,
+        trace_events_per_s: int = DEFAULT_EVENTS_PER_S,
         rotate_bytes: int = 16 << 20,
         rotate_files: int = 5,
         monotonic_ns: Callable[[], int] = clock.monotonic_ns,
@@ -192,6 +201,8 @@ class Telemetry:
         self._log_lines = self._make_logger().bind(**self._identity)
         self._limits = {"off": 0, "auto": trace_events_per_s, "full": sys.maxsize}
         self._trace_limit = self._limits[trace]
+        self._samples = trace == "auto" and trace_events_per_s == DEFAULT_EVENTS_PER_S
+        self._load = SteadyLoad()
         self._watched_until_ns = 0
         self._window_start_ns = 0
         self._window_count = 0
@@ -242,6 +253,7 @@ class Telemetry:
             fields["skipped"] = skipped
         if not event.startswith(_NO_CHANGES):
             self._end_repeats()
+            self._load.postpone(self._monotonic_ns() + STEADY_NS)
         getattr(self._log_lines, spec.level)(event, _moment=self._now(), **fields)
         if spec.level in {"warning", "error"}:
             self._log.flush()
@@ -277,10 +289,11 @@ class Telemetry:
         if not self._runs.add(subject, says, (event, describe, moment)):
             self._end_repeats()
 
-    def takes(self, event: str, count: int = 1) -> bool:
+    def takes(self, event: str, count: int = 1, *, is_routine: bool = False) -> bool:
         """Return whether an event of the trace would be written now.
 
         If the trace is over its limit, count `count` events as suppressed: the rest of a batch.
+        The routine of a steady load has a lower limit; see `zraft.events.sampling`.
         """
         if self.is_muted:
             self._suppressed[event] += count
@@ -290,7 +303,13 @@ class Telemetry:
         now_ns = self._monotonic_ns()
         if now_ns - self._window_start_ns >= TRACE_WINDOW_NS:
             self._begin_window(now_ns)
-        if self._window_count < self._window_limit:
+        limit = self._window_limit
+        if is_routine and self._samples:
+            if event in LOAD_EVENTS:
+                self._load.on_load(now_ns)
+            if self._load.is_steady(now_ns):
+                limit = SAMPLE_EVENTS_PER_S
+        if self._window_count < limit:
             return True
         if self.tracing:
             self._suppressed[event] += count
@@ -303,15 +322,21 @@ class Telemetry:
         """
         is_over = self.tracing and self._window_count >= self._window_limit
         self.is_muted = is_over and self._monotonic_ns() - self._window_start_ns < TRACE_WINDOW_NS
+        if self.is_muted:
+            self._load.on_load(self._monotonic_ns())  # `takes` will not
 
-    def watch(self, mode: TraceMode, for_ms: int) -> None:
+    def watch(self, mode: TraceMode, for_ms: int, folds: bool = False) -> None:
         """Raise tracing to this mode for `for_ms`, for a live viewer; never lower it.
 
+        A viewer that `folds` only keeps a steady load from being sampled.
         No timer is needed: expiry is checked at the start of each one-second window.
         """
+        until_ns = self._monotonic_ns() + for_ms * 1_000_000
+        self._load.postpone(until_ns)
+        if folds:
+            return
         wanted = min(self._limits[mode], WATCHED_EVENTS_PER_S)
         self._window_limit = self._trace_limit = max(self._trace_limit, wanted)
-        until_ns = self._monotonic_ns() + for_ms * 1_000_000
         self._watched_until_ns = max(self._watched_until_ns, until_ns)
         self.tracing = self._trace_limit > 0
 
@@ -322,7 +347,8 @@ class Telemetry:
             return
         spec = EVENTS.get(fact.event)
         assert spec is not None, f"event {fact.event!r} is not in zraft/events/catalog.py"
-        if spec.stream == "trace" and not self.takes(fact.event):
+        is_routine = fact.event in ROUTINE_FACTS
+        if spec.stream == "trace" and not self.takes(fact.event, is_routine=is_routine):
             return
         self.emit(fact.event, **self.fields_of(fact))
 
@@ -474,5 +500,6 @@ class Telemetry:
             return
         kinds = dict(self._suppressed)
         self._suppressed.clear()
-        count = self._window_omitted = sum(kinds.values())
+        count = sum(kinds.values())
+        self._window_omitted += count  # a muted trace may report one window in several parts
         self._hold("debug", "trace.suppressed", {"count": count, "kinds": kinds})

@@ -53,7 +53,7 @@ from zraft.node.admin.keys import KeyHandler
 from zraft.node.admin.members import MemberHandler
 from zraft.node.admin.node_faults import NodeFaults
 from zraft.node.admin.recent import RecentCounts
-from zraft.node.admin.status import StatusSources, node_status, timer_ms
+from zraft.node.admin.status import StatusSources, brief_status, node_status, timer_ms
 from zraft.node.admin.stuck import StuckTimers
 from zraft.node.clients import ClientSockets
 from zraft.node.cluster_time import ClusterTime
@@ -498,6 +498,7 @@ class NodeProcess:
 
         handlers = AdminHandlers(
             status=status,
+            brief_status=lambda now_ms: brief_status(sources, now_ms),
             members=members,
             keys=keys,
             join=JoinHandler(raft, members, keys),

@@ -21,8 +21,13 @@ class Whoami(msgspec.Struct, tag="whoami", frozen=True):
     """Ask which node holds this socket."""
 
 
-class GetStatus(msgspec.Struct, tag="status", frozen=True):
-    """Request the node's status, as shown by `cluster status`."""
+class GetStatus(msgspec.Struct, tag="status", frozen=True, omit_defaults=True):
+    """Request the node's status, as shown by `cluster status`.
+
+    With `brief`, a `BriefStatus` is enough. Nodes before 0.11.0 send the whole status even so.
+    """
+
+    brief: bool = False
 
 
 class Stop(msgspec.Struct, tag="stop", frozen=True):
@@ -328,14 +333,16 @@ class ReleaseClasses(msgspec.Struct, tag="release-classes", frozen=True):
     gives_up: bool = False
 
 
-class Trace(msgspec.Struct, tag="trace", frozen=True):
+class Trace(msgspec.Struct, tag="trace", frozen=True, omit_defaults=True):
     """Enable this trace mode for `for_ms`, for a live viewer: see docs/reference/events.md.
 
-    It never traces less than `logging.trace`, and adds up to 1,000 events a second.
+    It never traces less than `logging.trace`, and adds up to 1,000 events a second. With `folds`,
+    it only keeps a steady load from being sampled; nodes before 0.11.0 ignore that field.
     """
 
     mode: Literal["auto", "full"]
     for_ms: int
+    folds: bool = False
 
 
 NodeRequest = (
@@ -512,6 +519,18 @@ class GrownTimeouts(msgspec.Struct, frozen=True):
     round_trip_ms: int
 
 
+class BriefStatus(msgspec.Struct, tag="brief-status-reply", frozen=True):
+    """The fields of `NodeStatus` that a gateway polls."""
+
+    term: int
+    leader: str | None
+    level: int
+    store_bytes: int
+    staleness_ms: int | None
+    auth_version: int
+    grown_timeouts: GrownTimeouts | None
+
+
 class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     """One node's own view. Times in ms; `*_mono_ns` are CLOCK_MONOTONIC of the host."""
 
@@ -617,6 +636,7 @@ NodeReply = (
     | ControlFailure
     | WhoamiReply
     | NodeStatus
+    | BriefStatus
     | FaultsSet
     | JoinReply
     | KnownReply

@@ -237,7 +237,7 @@ class FrameSocket(ABC, Generic[M]):
         if (
             self.trace is not None
             and encode is encode_message
-            and self.trace.takes("sent" if is_sent else "dropped")
+            and (self.trace.takes("sent", message) if is_sent else self.trace.takes("dropped"))
         ):
             message = cast("M", message)
             name, reason = type(message).__name__, "" if is_sent else counter
@@ -362,7 +362,7 @@ class FrameSocket(ABC, Generic[M]):
         if message is None:
             return None
         self._counters[RECEIVED] += 1
-        if self.trace is not None and self.trace.takes("received"):
+        if self.trace is not None and self.trace.takes("received", message):
             self.trace("received", message, frame_of(header, len(frame)))
         return message
 

@@ -63,7 +63,7 @@ Direction = Literal["sent", "received", "dropped"]
 class FrameTracer(Protocol):
     """A hook that traces single frames."""
 
-    def takes(self, direction: Direction) -> bool:
+    def takes(self, direction: Direction, message: object = None) -> bool:
         """Return whether a frame would be traced; call this before building the arguments."""
         ...
 

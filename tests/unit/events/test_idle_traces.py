@@ -23,7 +23,7 @@ from zraft.web.feed import Feed, is_beat
 class Follower:
     """The trace of n2, which hears its leader n1 every 50 ms."""
 
-    def __init__(self, directory, mode="auto"):
+    def __init__(self, directory, mode="auto", **settings):
         self.directory = directory / "n2"
         self.directory.mkdir()
         self.now_ns = 4_000_000_000_000_000_000
@@ -35,6 +35,7 @@ class Follower:
             trace=mode,
             monotonic_ns=lambda: self.now_ns,
             wall_time_ns=lambda: self.now_ns,
+            **settings,
         )
         self.telemetry.context = lambda: {"role": "follower", "term": 1, "due_ms": 200}
         self.store = KV()
@@ -44,7 +45,7 @@ class Follower:
         self.hook = PeerTrace(self.telemetry, "n{}".format, self.entries, lambda: self.reads)
 
     def trace(self, direction, message, reason=""):
-        if self.hook.takes(direction):
+        if self.hook.takes(direction, None if reason else message):
             kind = type(message).__name__
             self.hook(direction, message, FrameInfo(kind, 1, 1, 0, self.frames, 60, reason))
 

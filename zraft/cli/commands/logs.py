@@ -37,6 +37,11 @@ app = noun(
 )
 
 MAX_STORY_ROWS = 1_000  # for --since
+_OF_REPLICATION = ("rpc.sent", "rpc.received", "entries.appended", "commit.advanced")
+FOLDED = (*_OF_REPLICATION, "rpc.dropped")
+"""The events that a node may fold, unless a viewer asks for them."""
+SAMPLED = (*_OF_REPLICATION, "request.taken", "request.answered", "request.forwarded")
+"""Those that it only samples under a steady load."""
 DEFAULT_LINES = 40
 POLL_MS = 100
 DISCOVER_EVERY = 10  # polls
@@ -101,18 +106,19 @@ class NotSeen(ZraftError):
     exit_code = 6
 
 
-class HeartbeatTraces:
-    """Has the nodes trace every heartbeat while a command runs; by default they trace only few."""
+class TraceRequests:
+    """Has the nodes trace a steady load while a command runs, and on request every heartbeat."""
 
     FOR_MS = 3_000
     RENEW_MS = 1_000
     ASK_MS = 200
     WRITTEN_MS = 300  # some rounds of heartbeats, and the time until they are in the files
 
-    def __init__(self, run: CommandContext, *, wanted: bool) -> None:
+    def __init__(self, run: CommandContext, *, wanted: bool, folds: bool = False) -> None:
         """Send requests only if `wanted` and `logging.trace` is auto; other modes are fixed."""
         mode = run.cluster_file().settings.get("logging", {}).get("trace", "auto")
         self._run = run
+        self._folds = folds
         self._next_ms = 0 if wanted and mode == "auto" else None
 
     def renew(self) -> bool:
@@ -127,7 +133,7 @@ class HeartbeatTraces:
             suppress(ZraftError),  # the files can be read all the same
             closing(ClusterView.open(self._run.cluster, self._run.environ)) as view,
         ):
-            request = Trace("auto", self.FOR_MS)
+            request = Trace("auto", self.FOR_MS, self._folds)
             replies = view.ask_all(view.file.names, request, timeout_ms=self.ASK_MS)
             return any(isinstance(reply, ControlDone) for reply in replies.values())
         return False
@@ -197,7 +203,8 @@ def tail(
     is_plain = lines is None and filters == Filters(level)
     merger = Merger(window_ns) if follow else None
     with closing(files):
-        traces = HeartbeatTraces(run, wanted=heartbeats)
+        wants_routine = follow and _wants_any(filters, SAMPLED)
+        traces = TraceRequests(run, wanted=heartbeats or wants_routine, folds=not heartbeats)
         if traces.renew() and not follow:
             clock.pause(traces.WRITTEN_MS)
         limit_bytes = PLAIN_TRACE_BYTES if is_plain else None
@@ -230,12 +237,15 @@ def _tell_story(
     printer = StoryPrinter(run.out, width=width, with_info=with_info)
     most = DEFAULT_LINES if since_ns is None else MAX_STORY_ROWS
     rows = most if lines is None else lines
+    traces = TraceRequests(run, wanted=window_ns is not None, folds=True)
+    traces.renew()
     merger = printer.show_last(
         files, rows, window_ns=window_ns, trace_limit_bytes=PLAIN_TRACE_BYTES, since_ns=since_ns
     )
     report_gaps(run, files)
     if merger is not None:
         for _ in _polls(files, discover=True):
+            traces.renew()
             printer.follow(read_new(files, merger))
             printer.follow(merger.ready(clock.monotonic_ns()))
             report_gaps(run, files)
@@ -324,8 +334,9 @@ def wait(
     timeout_ms = run.timeout_ms(WAIT_TIMEOUT_MS)
     reader_gone = _reader_gone()
 
-    folded = ("rpc.sent", "rpc.received", "rpc.dropped", "entries.appended", "commit.advanced")
-    traces = HeartbeatTraces(run, wanted=any(filters.wants_event(e, "debug") for e in folded))
+    folds = not _wants_any(filters, FOLDED)
+    traces = TraceRequests(run, wanted=_wants_any(filters, SAMPLED) or not folds, folds=folds)
+    traces.renew()
 
     def pause() -> None:
         traces.renew()
@@ -346,6 +357,10 @@ def wait(
         )
     LogPrinter(run.out, filters, heartbeats=True, width=name_width(names)).show([line], fold=False)
     return EXIT_OK
+
+
+def _wants_any(filters: Filters, events: Sequence[str]) -> bool:
+    return any(filters.wants_event(event, "debug") for event in events)
 
 
 def _start(since: str | None) -> str:

@@ -12,7 +12,7 @@ import zmq.asyncio
 
 from zraft import clock
 from zraft.etcd.rpc.errors import TIMED_OUT, RpcError
-from zraft.protocol.node import GetStatus, NodeReply, NodeRequest, NodeStatus
+from zraft.protocol.node import BriefStatus, GetStatus, NodeReply, NodeRequest, NodeStatus
 
 POLL_MS = 250
 REPLY_TIMEOUT_S = 5
@@ -65,8 +65,7 @@ class NodeMonitor:
     async def run(self) -> NoReturn:
         """Poll until cancelled."""
         while True:
-            with suppress(RpcError):
-                await self.status()
+            await self._poll(brief=True)
             await asyncio.sleep(POLL_MS / 1000)
 
     async def status(self) -> NodeStatus:
@@ -83,19 +82,21 @@ class NodeMonitor:
             raise RpcError(*TIMED_OUT)
         return status
 
-    async def _poll(self) -> NodeStatus | None:
+    async def _poll(self, *, brief: bool = False) -> NodeStatus | None:
+        """Ask for the status and note what it says; return it if it is the whole one."""
         status = None
         with suppress(TimeoutError):
             async with asyncio.timeout(REPLY_TIMEOUT_S + self.grown_timeout_ms / 1000):
                 try:
                     await self._lock.acquire()
                 finally:
-                    self._next_status = None  # later callers need a later status
+                    if not brief:
+                        self._next_status = None  # later callers need a later status
                 try:
-                    status = await self._exchange(GetStatus())
+                    status = await self._exchange(GetStatus(brief))
                 finally:
                     self._lock.release()
-        if not isinstance(status, NodeStatus):
+        if not isinstance(status, NodeStatus | BriefStatus):
             self._note_no_leader()
             self._note_health(Health(answers=False, knows_leader=False))
             return None
@@ -111,7 +112,7 @@ class NodeMonitor:
         else:
             self.note_leader()
         self._note_health(Health(answers=True, knows_leader=status.leader is not None))
-        return status
+        return status if isinstance(status, NodeStatus) else None
 
     def _note_health(self, health: Health) -> None:
         if health != self.health:

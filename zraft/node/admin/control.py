@@ -31,6 +31,7 @@ from zraft.node.server.server import Server
 from zraft.protocol.node import (
     Accepted,
     Block,
+    BriefStatus,
     Campaign,
     ChangeHostKey,
     ChangeKeys,
@@ -85,6 +86,7 @@ class AdminHandlers(NamedTuple):
 
     status: Callable[[int], NodeStatus]
     """Builds the reply to `GetStatus`, given the loop's time."""
+    brief_status: Callable[[int], BriefStatus]
     members: MemberHandler
     keys: KeyHandler
     join: JoinHandler
@@ -111,7 +113,7 @@ class Control:
         node_faults: NodeFaults,
         member_id: Callable[[str], MemberId],
         garbage: InvalidFrameCounter,
-        watch: Callable[[TraceMode, int], None],
+        watch: Callable[[TraceMode, int, bool], None],
         trust: Credentials | None = None,
     ) -> None:
         """Create the dispatcher; `bind` opens its sockets.
@@ -238,6 +240,8 @@ class Control:
         match request:
             case Whoami():
                 return self._whoami
+            case GetStatus(brief=True):
+                return self._handlers.brief_status(now_ms)
             case GetStatus():
                 return self._handlers.status(now_ms)
             case Stop():
@@ -295,8 +299,8 @@ class Control:
             case ReleaseClasses(gives_up):
                 index = self._server.holds.release(gives_up=gives_up, now_ms=now_ms)
                 return Accepted(index=index, term=self._server.raft.term, message="releases")
-            case Trace(mode, for_ms):
-                self._watch(mode, _bounded("for_ms", for_ms, 1, MAX_TRACE_MS))
+            case Trace(mode, for_ms, folds):
+                self._watch(mode, _bounded("for_ms", for_ms, 1, MAX_TRACE_MS), folds)
                 return ControlDone(f"traces for {for_ms} ms")
             case _:
                 assert_never(request)

@@ -22,6 +22,7 @@ from zraft.node.admin.stuck import StuckTimers
 from zraft.node.server.server import Server
 from zraft.protocol.client import STALENESS_UNKNOWN_MS
 from zraft.protocol.node import (
+    BriefStatus,
     FaultRule,
     FaultStatus,
     GrownTimeouts,
@@ -68,11 +69,25 @@ class StatusSources(NamedTuple):
     restored_index: int  # the last one that was read from disk
 
 
+def brief_status(sources: StatusSources, now_ms: int) -> BriefStatus:
+    """Return the part of the status that is cheap enough to poll."""
+    server, store = sources.server, sources.store
+    staleness_ms = server.routing.reading.staleness_ms(now_ms)
+    return BriefStatus(
+        term=server.raft.term,
+        leader=_name(sources, server.raft.leader_id),
+        level=server.replica.level.number,
+        store_bytes=0 if store is None else store.size_bytes,
+        staleness_ms=None if staleness_ms == STALENESS_UNKNOWN_MS else staleness_ms,
+        auth_version=server.replica.users.version,
+        grown_timeouts=_grown_timeouts(server),
+    )
+
+
 def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
     """Return this node's view of itself and of the cluster."""
     whoami, server, raft = sources.whoami, sources.server, sources.server.raft
     state, leadership, store = raft.state, raft.state.leadership, sources.store
-    staleness_ms = server.routing.reading.staleness_ms(now_ms)
     configuration, newest = state.configuration, raft.snapshot
     host_now_ms = sources.host_ms(now_ms)
     began_ns = clock.monotonic_ns() - host_now_ms * 1_000_000  # where the host's clock stood at 0
@@ -82,6 +97,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
 
     damaged, counters = sources.damaged_file(), _counters(sources)
     status = NodeStatus(
+        **msgspec.structs.asdict(brief_status(sources, now_ms)),
         name=whoami.name,
         member_id=whoami.member_id,
         cluster_id=whoami.cluster_id,
@@ -89,9 +105,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         incarnation=whoami.incarnation,
         version=whoami.version,
         role=raft.role.value,
-        term=raft.term,
         voted_for=_name(sources, state.voted_for),
-        leader=_name(sources, raft.leader_id),
         commit=raft.commit_index,
         applied=server.applied_index,
         last_index=raft.last_id.index,
@@ -103,7 +117,6 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         restored_index=sources.restored_index,
         state_hash=None if server.replica.is_mid_call else f"{server.replica.digest():016x}",
         revision=0 if store is None else store.revision,
-        store_bytes=0 if store is None else store.size_bytes,
         store_max_bytes=0 if store is None else store.max_bytes,
         store_reclaimable_bytes=0 if store is None else store.reclaimable_bytes,
         leader_since_mono_ns=None if leadership is None else mono_ns(leadership.started_ms),
@@ -122,7 +135,6 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         transfer_to=_name(sources, raft.transfer_to),
         lease_ms=raft.lease_left_ms(now_ms) or None,
         told_commit=max(raft.commit_index, state.told_commit),
-        staleness_ms=None if staleness_ms == STALENESS_UNKNOWN_MS else staleness_ms,
         config_index=configuration.index,
         config_committed=configuration.index <= state.commit_index,
         voters=_names(sources, configuration.voters),
@@ -130,15 +142,12 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         learners=_names(sources, configuration.learners),
         joining=_names(sources, configuration.joining),
         removed=raft.is_removed,
-        auth_version=server.replica.users.version,
         auth_enabled=server.replica.users.is_enabled,
         auth_outdated=server.routing.user_changes.affect_gateway(),
         rights_digest=server.replica.rights_digest,
         sessions=len(server.replica.sessions),
-        level=server.replica.level.number,
         newest_level=state.settings.level,
         election_max_ms=state.election_max_ms,
-        grown_timeouts=_grown_timeouts(server),
         mono_ns=clock.monotonic_ns(),
         now_ms=clock.host_now_ms(),
         first_index=raft.first_index,

@@ -36,6 +36,7 @@ EVENTS: Mapping[Direction, str] = {
     "dropped": "rpc.dropped",
 }
 _UNTRACED = frozenset({Watermarks, Pace})
+_ROUTINE = frozenset({AppendEntries, ReadIndex, ReadIndexResponse})
 _MAX_UPKEEP_ENTRIES = 4  # at once; more are a load, or a follower that catches up
 _MAX_UPKEEP_BYTES = 4096
 
@@ -106,9 +107,12 @@ class PeerTrace:
         self._entries = entries
         self._reads = reads
 
-    def takes(self, direction: Direction) -> bool:
-        """Return whether a line about a frame would be written now."""
-        return self._telemetry.takes(EVENTS[direction])
+    def takes(self, direction: Direction, message: object = None) -> bool:
+        """Return whether a line about a frame would be written now. A drop has no `message`."""
+        is_routine = (
+            message.success if type(message) is AppendEntriesResponse else type(message) in _ROUTINE
+        )
+        return self._telemetry.takes(EVENTS[direction], is_routine=is_routine)
 
     def __call__(self, direction: Direction, message: Message | None, frame: FrameInfo) -> None:
         """Write one line about one frame, unless it only carries watermarks or delays."""

@@ -113,7 +113,7 @@ def test_a_search_finds_what_reading_everything_finds(cluster, capsys, monkeypat
 @pytest.fixture(autouse=True)
 def no_nodes_are_asked(monkeypatch):
     """The cluster of these tests does not run."""
-    monkeypatch.setattr(logs.HeartbeatTraces, "renew", lambda _: False)
+    monkeypatch.setattr(logs.TraceRequests, "renew", lambda _: False)
 
 
 def test_a_plain_tail_says_where_it_stopped(cluster, capsys, monkeypatch):

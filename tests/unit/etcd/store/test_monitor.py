@@ -3,12 +3,13 @@
 import asyncio
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from tests.unit.etcd.access.test_guards import settle
 from zraft.etcd.rpc.errors import TIMED_OUT
 from zraft.etcd.store import monitor as module
-from zraft.protocol.node import GetKnown
+from zraft.protocol.node import BriefStatus, GetKnown, GetStatus
 
 
 class Monitor(module.NodeMonitor):
@@ -76,3 +77,22 @@ def test_a_silent_node_fails_all_probes_and_is_asked_again(monitor, monkeypatch)
         assert (table.done(), probe.result().term, monitor.health.answers) == (True, 2, True)
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_older_node", [False, True])
+def test_the_poll_asks_for_the_brief_status_and_learns_of_new_rights(monitor, is_older_node):
+    brief = BriefStatus(3, "n1", 9, 100, staleness_ms=0, auth_version=7, grown_timeouts=None)
+
+    async def exchange(request):
+        monitor.requests.append(request)
+        return SimpleNamespace(**msgspec.structs.asdict(brief)) if is_older_node else brief
+
+    async def scenario():
+        polls = asyncio.create_task(monitor.run())
+        await asyncio.wait_for(monitor.users_changed.wait(), 60)
+        polls.cancel()
+
+    monitor._exchange = exchange
+    asyncio.run(scenario())
+    assert monitor.requests == [GetStatus(brief=True)]
+    assert (monitor.users_version, monitor.term, monitor.health) == (7, 3, (True, True))

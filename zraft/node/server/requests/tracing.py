@@ -51,11 +51,11 @@ class RequestTrace:
                     count += len(ticket.requests)
         if any(map(is_not, map(_STATE, waiting), repeat(PROPOSED))):
             self._count_waiting(waiting)
-        if not waiting or not telemetry.takes("request.taken", count):
+        if not waiting or not telemetry.takes("request.taken", count, is_routine=True):
             return
         singles = (single for ticket in waiting for single in ticket.singles())
         for position, ticket in enumerate(singles):
-            if not telemetry.takes("request.taken", count - position):
+            if not telemetry.takes("request.taken", count - position, is_routine=True):
                 return
             state = ticket.state
             self.reads += state is TicketState.READING
@@ -77,9 +77,9 @@ class RequestTrace:
         ):
             self._telemetry.trace("request.parked", requests=parked)
         forwarded = [ticket for ticket in tickets if ticket.state is TicketState.FORWARDED]
-        if forwarded:  # a batch goes to one leader
+        if forwarded and self._telemetry.takes("request.forwarded", is_routine=True):
             count = sum(map(len, map(_REQUESTS, forwarded)))
-            peer = self._name_of(forwarded[0].leader)
+            peer = self._name_of(forwarded[0].leader)  # a batch goes to one leader
             self._telemetry.trace("request.forwarded", requests=count, peer=peer)
 
     def answered(self, ticket: Ticket, code: int, index: int) -> None:
@@ -93,7 +93,7 @@ class RequestTrace:
         """Trace the replies to reads that had no ticket."""
         telemetry = self._telemetry
         for position, reply in enumerate(replies):
-            if not telemetry.takes("request.answered", len(replies) - position):
+            if not telemetry.takes("request.answered", len(replies) - position, is_routine=True):
                 return
             telemetry.trace(
                 "request.answered",
@@ -107,14 +107,17 @@ class RequestTrace:
         """Trace that the requests of a batch were applied at these indices."""
         requests = ticket.requests
         for offset, index in enumerate(indices):
-            if not self._telemetry.takes("request.answered", len(requests) - offset):
+            if not self._telemetry.takes(
+                "request.answered", len(requests) - offset, is_routine=True
+            ):
                 return
             self.relayed(ticket.part([requests[offset]], offset), Code.OK, index)
 
     def relayed(self, ticket: Ticket, code: int, index: int) -> None:
         """Trace a request's result and its entry's index, even if the outcome is undecided."""
         telemetry = self._telemetry
-        if not telemetry.takes("request.answered"):
+        is_watch = code == Code.PART or ticket.request.flags & _KEEP_ALIVE  # which goes on
+        if not telemetry.takes("request.answered", is_routine=code in _NO_ERRORS and not is_watch):
             return
         fields: dict[str, object] = {
             "request": ticket.shown_id,
@@ -122,7 +125,7 @@ class RequestTrace:
             "code": _code_name(code),
             "elapsed_ms": self._now_ms() - ticket.taken_ms,
         }
-        if code == Code.PART or ticket.request.flags & _KEEP_ALIVE:  # a watch goes on
+        if is_watch:
             telemetry.repeat(("watch", code), (), "request.answered", fields.copy)
         else:
             telemetry.trace("request.answered", **fields)
