@@ -203,7 +203,8 @@ class Drill:
         )
         problem = self.wait_for_only((code, subject), *beside)[code, subject]
         doctor = self.a.json("doctor", exits=8 if code in {"node-stuck", "file-lost"} else 0)
-        assert (code, subject) in [(one["code"], one["subject"]) for one in doctor["problems"]]
+        named = [(one["code"], one["subject"]) for one in doctor["problems"]]
+        assert (code, subject) in named, doctor["problems"]
         return problem
 
     def follow(self, problem):

@@ -6,7 +6,9 @@ import random
 import shlex
 import socket
 import sys
+import tempfile
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -21,6 +23,7 @@ pytestmark = [
     pytest.mark.cluster,
     pytest.mark.needs("namespaces", "prometheus", "nft", "openssl", "faketime"),
 ]
+IN_ANY_ORDER = True
 slow, thorough = pytest.mark.slow, pytest.mark.thorough
 needs_ext4 = pytest.mark.needs("loop-devices")
 
@@ -87,7 +90,8 @@ def test_the_quorum_is_lost(drill):
     problems = drill.wait_for_only(("no-quorum", "cluster"), *causes)
     for cause in causes:
         drill.follow(problems[cause])
-    drill.resolve(problem)
+    # The hosts have neither moved nor been replaced.
+    drill.resolve(problem | {"advice": problem["advice"].partition("; if they")[0]})
 
 
 @thorough
@@ -440,8 +444,9 @@ def test_the_descriptors_are_exhausted(drill):
 
 @thorough
 @pytest.mark.needs("history")
-def test_an_upgrade_is_half_finished(drill, tmp_path):
-    drill.restart_c(shlex.join([*python(unpack(RELEASES[-1], tmp_path)), "-c", COMMAND]))
+def test_an_upgrade_is_half_finished(drill):
+    directory = Path(tempfile.mkdtemp(dir=drill.c.directory))
+    drill.restart_c(shlex.join([*python(unpack(RELEASES[-1], directory)), "-c", COMMAND]))
     problem = drill.expect("versions-differ", "cluster")
     drill.c.zraft("cluster up")  # "on each host"
     drill.resolve(problem)
@@ -540,12 +545,13 @@ def test_the_store_is_full(drill):
 
 
 @thorough
-def test_a_command_never_returns(drill, tmp_path):
+def test_a_command_never_returns(drill):
     """tests/cluster/state/test_fatal_entries.py follows the page that the advice names."""
-    drill.a.zraft(f"call Waiter.wait_for path={tmp_path}/end --timeout 5s", exits=7)
+    end = Path(tempfile.mkdtemp(dir=drill.a.directory)) / "end"
+    drill.a.zraft(f"call Waiter.wait_for path={end} --timeout 5s", exits=7)
     problem = drill.expect("command-running", "cluster")
     assert "Waiter.wait_for" in problem["text"]
-    (tmp_path / "end").touch()
+    end.touch()
     drill.resolve(problem)
 
 
@@ -592,6 +598,18 @@ WITHOUT_B = {  # the incidents that b has no part in, and whose repair needs no 
     "client-port": partial(test_one_port_is_blocked, port=CLIENT_PORT, code="client-port-closed"),
     "control-port": partial(test_one_port_is_blocked, port=CONTROL_PORT, code="node-unreachable"),
     "address": test_a_hosts_address_changes,
+    "full-disk": test_a_disk_is_full,
+    "full-for-a-user": test_a_disk_is_full_for_a_user_other_than_root,
+    "slow-disk": test_a_sync_takes_120_ms,
+    "old-version": test_an_upgrade_is_half_finished,
+    "restarted-gateway": test_a_hung_gateway_is_restarted_without_its_node,
+    "crashing-gateway": test_a_gateway_keeps_crashing,
+    "expired": partial(
+        test_a_certificate_is_outside_its_time_or_nearly, age_days=366, code="certificate-expired"
+    ),
+    "filling-store": test_the_store_is_89_percent_full,
+    "endless-command": test_a_command_never_returns,
+    "hold": partial(test_new_code_reaches_only_one_node, code="deploy-held"),
     "filling-disk": test_a_disk_is_97_percent_full,
     "read-only": test_a_file_system_turns_read_only,
     "snapshots": test_snapshots_keep_failing,
@@ -613,6 +631,7 @@ SAMPLE = random.Random(1).sample([*WITHOUT_B], int(os.environ.get("ZRAFT_TEST_IN
 
 @thorough
 @needs_ext4
+@pytest.mark.needs("strace", "history")
 @pytest.mark.parametrize("incident", SAMPLE)
 def test_an_incident_strikes_while_a_host_is_lost(drill, incident):
     drill.lose_b()

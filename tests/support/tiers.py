@@ -34,8 +34,11 @@ def tier_of(item: pytest.Item) -> str:
 def group_of(item: pytest.Item) -> str:
     """Return what a test is chosen by: its id, or its file if it shares a fixture with others.
 
-    So those that share a cluster start it in one part only, and keep their order.
+    So those that share a cluster start it in one part only, and keep their order. A file whose
+    tests would be too long for one part opts out with `IN_ANY_ORDER`.
     """
+    if getattr(item.module, "IN_ANY_ORDER", False):
+        return item.nodeid
     definitions = item._fixtureinfo.name2fixturedefs
     shares = any(found[-1].scope == "module" for found in definitions.values())
     return item.nodeid.partition("::")[0] if shares else item.nodeid
