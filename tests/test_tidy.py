@@ -42,6 +42,7 @@ BANNED_BUT_HERE = {
     ("zraft/client/recipes/turnstile.py", "threading"): "threads that share a lock object",
     ("tests/cluster/client/test_shared_client.py", "threading"): "threads that share a client",
     ("tests/support/careless.py", "threading"): "writes go on while a command blocks",
+    ("tests/bench/compare/caller.py", "concurrent"): "writers that share a blocking client",
     ("tests/bench/compare/threads.py", "threading"): "threads that share a client",
     ("zraft/testing/live/loads/thread_load.py", "threading"): "the same",
     ("zraft/testing/live/loads/progress.py", "threading"): "the same",

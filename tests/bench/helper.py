@@ -32,13 +32,17 @@ class Helper:
         environ: Mapping[str, str] | None = None,
         *,
         end_ms: int = END_MS,
+        prefix: Sequence[str] = (),
     ) -> None:
-        """Start it; it prints "ready" once it is. `end_ms` is the timeout for its exit."""
+        """Start it; it prints "ready" once it is. `end_ms` is the timeout for its exit.
+
+        `prefix` is a command that runs it.
+        """
         self._end_ms = end_ms
         self._module = module
         self._buffer = b""
         self._process = subprocess.Popen(
-            [sys.executable, "-P", "-m", module, *words],
+            [*prefix, sys.executable, "-P", "-m", module, *words],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             start_new_session=True,

@@ -78,6 +78,10 @@ NEEDS = {
         lambda: os.geteuid() == 0 and Path("/dev/loop-control").exists() and on_path("mkfs.ext4"),
         "apt install e2fsprogs; modprobe loop; run as root",
     ),
+    "delays": Need(
+        lambda: os.geteuid() == 0 and on_path("cc") and can_make_namespaces(),
+        "apt install gcc libc6-dev iproute2; run as root, on Linux 5.19 or later",
+    ),
     "chromium": Need(partial(on_path, "chromium"), "apt install chromium"),
     "node": Need(partial(on_path, "node"), "apt install nodejs"),
     "npm": Need(partial(on_path, "npm"), "apt install npm"),

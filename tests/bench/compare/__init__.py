@@ -2,10 +2,11 @@
 
 command      the command line, and the list of parts
 rounds       options, results and alternating rounds
+noise        the spread of the rounds, and when it is too large to publish
 page         tables and charts, and the headlines that are derived from them
 
 The parts:
-deployed     client and gateway over encrypted tcp, against etcd with TLS and a release
+deployed     client and gateway over encrypted tcp, against etcd: with delays, and on loopback
 rates        zraft's own client against peers and other commits, and how it scales
 gateway      the etcd gateway against etcd: rates and memory
 users        a limited user against root, at the gateway
@@ -31,6 +32,9 @@ holder       a process that runs the cluster of a given commit
 gateway_holder  the same, with etcd gateways
 syncobj      PySyncObj
 servers      etcd, or zraft with its gateways
+encrypted    the contenders of `deployed`
+caller       their Python client, for zraft and etcd alike
+slow         delays of milliseconds for all packets and syncs
 delays       slow syncs by strace, and a relay for long round trips
 pairs        a leader and a learner of either, for a large store
 h2load       puts and gets for servers

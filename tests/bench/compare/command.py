@@ -25,6 +25,7 @@ from tests.bench.compare import (
     idle,
     kubernetes,
     large,
+    noise,
     outages,
     page,
     rates,
@@ -46,7 +47,7 @@ from zraft.bench.latency import median
 
 BEFORE = "HEAD"
 SUMMARY = "reference/performance.md"
-SUMMARY_BLOCKS = {"headlines", "local", "tcp-failover", "memory"}
+SUMMARY_BLOCKS = {"headlines", "loopback", "local", "tcp-failover", "memory"}
 DETAILS = "internals/benchmarks.md"  # has all other blocks
 DATA = "internals/benchmarks"
 ROUNDS = 5
@@ -63,6 +64,7 @@ class Part(NamedTuple):
 
 PARTS = {
     "deployed": Part(deployed.deployed),
+    "loopback": Part(deployed.loopback),
     "peers": Part(rates.peers),
     "gateway": Part(gateway.gateway),
     "users": Part(users.users),
@@ -191,9 +193,11 @@ def measure(
 
 
 def save(directory: Path, part: str, result: Result) -> None:
-    """Save a part's rounds and write the pages, unless that would lose a contender's figures."""
+    """Save a part's rounds and write the pages, unless a contender is missing or it was noisy."""
     if result.missing:
         tell(f"{part}: the page keeps its table; not installed: {', '.join(result.missing)}")
+    elif part in page.HEADLINE_PARTS and result.figures and (why := noise.objection(result)):
+        tell(f"{part}: the page keeps its table; {why}")
     elif result.samples or result.times_ms or result.figures:
         (directory / DATA).mkdir(parents=True, exist_ok=True)
         (directory / DATA / f"{part}.json").write_bytes(msgspec.json.encode(result) + b"\n")

@@ -1,182 +1,160 @@
-"""The part `deployed`: three nodes with default settings, and encryption on every hop.
+"""The parts that the headlines come from: zraft against etcd, both over encrypted tcp.
 
-zraft runs on tcp with CURVE, and etcd with TLS. The headlines come from here.
+`deployed` adds the delays of real networks and disks, and `loopback` adds none. Each turn of
+`deployed` runs this module as a program, under `slow`.
 """
 
 from __future__ import annotations
 
-import contextlib
-import ssl
-from collections.abc import Callable, Iterator, Sequence
-from functools import partial
+import importlib.metadata
+import importlib.util
+import json
+import sys
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import NamedTuple
 
-import psutil
 from msgspec.structs import replace
 
-from tests.bench.compare import h2load
-from tests.bench.compare.contenders import (
-    ROOT,
-    Sample,
-    check_out,
-    cluster_of,
-    environ_of,
-    sample,
-    version_at,
-    versions,
-)
+from tests.bench.compare import h2load, slow
+from tests.bench.compare.contenders import STEP_MS, check_out, version_at, versions
+from tests.bench.compare.encrypted import CONTENDERS, Running, Traffic, start
 from tests.bench.compare.idle import SETTLE_MS
 from tests.bench.compare.rounds import Plan, Result, in_turns
-from tests.bench.compare.servers import Servers, start_etcd
-from tests.bench.compare.shell import type_command
+from tests.bench.compare.slow import Delays
 from tests.bench.cpu import threads_cpu_ns
-from tests.bench.place import NAME, Place, open_place
-from tests.conformance.processes import eventually
+from tests.bench.helper import Helper, say, say_ready
+from tests.bench.place import open_place
 from tests.etcd.certificates import AUTHORITY, issue
-from tests.support.etcd_server import Refused
 from zraft import clock
-from zraft.bench.cluster_load import succeeded
 from zraft.bench.generator import Load
-from zraft.bench.generators import start_generators
-from zraft.cluster.control import Cluster
-from zraft.topology.paths import cluster_dir, read_cluster
+from zraft.events.sampling import STEADY_NS
 
-WAYS = ("client", "gateway")
-"""The columns of this checkout. Those of the release end with `OF_RELEASE`."""
-OF_RELEASE = " of the release"
 CPU_FACTOR = 3  # how many times longer the rows of CPU are measured
+WARM_UP_MS = 250
 _PUT = Load(outstanding=1, keys=1)  # h2load cannot vary its key
 _GET = replace(_PUT, read_share=1)
 _LARGE = {"outstanding": 16, "size_bytes": 16_384}
 
-RATES = {  # each with its connections; a get reads what the put before it has written
-    "puts/s, one at a time": (_PUT, 1),
-    "puts/s, 64 in flight": (replace(_PUT, outstanding=64), 1),
-    "gets/s, one at a time": (_GET, 1),
-    "gets/s, 64 in flight": (replace(_GET, outstanding=64), 1),
-    "puts/s, 200 connections": (_PUT, 200),
-    "gets/s, 200 connections": (_GET, 200),
-    "puts/s of 16 KiB, 16 in flight": (replace(_PUT, **_LARGE), 1),
-    "gets/s of 16 KiB, 16 in flight": (replace(_GET, **_LARGE), 1),
+PUT, PUTS = "puts/s, one at a time", "puts/s, 64 in flight"
+GET, GETS = "gets/s, one at a time", "gets/s, 64 in flight"
+CONNECTIONS, WRITERS = "puts/s, 8 connections", "ms for a put, 8 writers with pauses"
+ON_LOOPBACK = {  # a get reads what the put before it has written
+    PUT: Traffic(_PUT),
+    PUTS: Traffic(replace(_PUT, outstanding=64)),
+    GET: Traffic(_GET),
+    GETS: Traffic(replace(_GET, outstanding=64)),
+    "puts/s, 200 connections": Traffic(_PUT, connections=200),
+    "gets/s, 200 connections": Traffic(_GET, connections=200),
+    "puts/s of 16 KiB, 16 in flight": Traffic(replace(_PUT, **_LARGE)),
+    "gets/s of 16 KiB, 16 in flight": Traffic(replace(_GET, **_LARGE)),
 }
-LIGHT = {"when idle": None, "at 30 puts/s": replace(_PUT, rate=30)}
+TRAFFIC = ON_LOOPBACK | {
+    CONNECTIONS: Traffic(_PUT, connections=8),
+    WRITERS: Traffic(_PUT, writers=8),
+}
+LAN = Delays(0.5, 1)  # with an SSD
+DELAYED = {
+    LAN: (PUT, PUTS, WRITERS, GET, GETS),
+    Delays(0.5, 2): (PUTS, WRITERS),
+    Delays(1, 5): (CONNECTIONS, WRITERS),
+    Delays(2, 5): (PUT, GET),
+}
+LIGHT = {"when idle": None, "at 30 puts/s": Traffic(replace(_PUT, rate=30))}
 ALL_CPU, NODES_CPU = "CPU {}, % of a core", "CPU of the nodes alone {}, % of a core"
-HEADLINES = (*[*RATES][:4], *map(ALL_CPU.format, LIGHT))
+HEADLINES = {
+    **{title: ("deployed", f"{LAN}: {title}") for title in DELAYED[LAN]},
+    **{title: ("loopback", title) for title in map(ALL_CPU.format, LIGHT)},
+}
+"""The part and the row that each headline repeats."""
 
-
-class Running(NamedTuple):
-    """A cluster. `send` takes a load and its connections, and returns None if it cannot."""
-
-    nodes: Sequence[int]
-    processes: Callable[[], Sequence[int]]
-    send: Callable[[Load, int], Sample | None]
-    settle: Callable[[], None] = lambda: None
+Rows = Iterator[tuple[str, float | None]]
 
 
 def deployed(plan: Plan) -> Result:
-    """zraft's client and its gateway, each beside etcd and a release."""
+    """Rates and latencies, with the same injected delays for all contenders."""
+    directory = plan.place.make("slow")
+    prefix = slow.build(directory)
+
+    def turn(name: str, tls: Path, release: Path) -> Rows:
+        words = [*map(str, (name, plan.duration_ms, directory, tls, release))]
+        with Helper(__name__, words, end_ms=STEP_MS, prefix=prefix) as inside:
+            inside.wait_ready()
+            for delays, titles in DELAYED.items():
+                for title in titles:
+                    line = json.dumps([delays, title])
+                    told = inside.ask(line, timeout_ms=STEP_MS + plan.duration_ms)
+                    yield f"{delays}: {title}", json.loads(told)
+
+    return _compare(plan, turn)
+
+
+def loopback(plan: Plan) -> Result:
+    """Rates, and the CPU under light load."""
+
+    def turn(name: str, tls: Path, release: Path) -> Rows:
+        with open_place(str(plan.place.data)) as place, start(name, place, tls, release) as running:
+            running.send(TRAFFIC[PUT], plan.duration_ms)  # to warm up
+            clock.pause(plan.scaled(SETTLE_MS))
+            yield from _light_loads(plan, running)
+            for title in ON_LOOPBACK:
+                yield title, _figure(running, title, plan.duration_ms)
+
+    return _compare(plan, turn)
+
+
+def _compare(plan: Plan, turn: Callable[[str, Path, Path], Rows]) -> Result:
     if not (installed := versions("etcd", "h2load")):
         return Result(notes=[f"{h2load.MISSING}."])
+    if importlib.util.find_spec("grpc") is None:
+        return Result(notes=["grpcio is missing: `.venv/bin/python3 -m pip install grpcio`."])
+    installed += f", grpcio {importlib.metadata.version('grpcio')}"
     tls, release = plan.place.make("tls"), check_out(plan.release, plan.place)
     issue(tls, "ca", extensions=AUTHORITY)
     issue(tls, "server", "ca")
-    starts = {  # in this order, each runs next to those that it is compared with
-        f"client{OF_RELEASE}": partial(with_client, release),
-        "client": partial(with_client, ROOT),
-        "etcd": partial(with_etcd, tls),
-        "gateway": partial(with_gateway, ROOT, tls),
-        f"gateway{OF_RELEASE}": partial(with_gateway, release, tls),
-    }
     result = Result(release=version_at(plan.release), notes=[f"{installed}."])
-    for _, (name, start) in in_turns(plan, [*starts.items()]):
-        with open_place(str(plan.place.data)) as place, start(place) as running:
-            for row, value in _round(plan, running):
+    for _, name in in_turns(plan, CONTENDERS):
+        for row, value in turn(name, tls, release):
+            result.figures.setdefault(row, {})  # in this order, whichever contender has it first
+            if value is not None:
                 result.add(row, name, value)
     return result
 
 
-def _round(plan: Plan, running: Running) -> Iterator[tuple[str, float]]:
-    running.send(replace(_PUT, duration_ms=plan.duration_ms), 1)  # to warm up
-    clock.pause(plan.scaled(SETTLE_MS))
+def _figure(running: Running, title: str, duration_ms: int) -> float | None:
+    running.settle()
+    running.send(TRAFFIC[title], WARM_UP_MS)
+    found = running.send(TRAFFIC[title], duration_ms)
+    return found and (found.p50_ms if title == WRITERS else found.per_s)
+
+
+def _light_loads(plan: Plan, running: Running) -> Rows:
     groups = {ALL_CPU: running.processes(), NODES_CPU: running.nodes}
-    for when, load in LIGHT.items():
+    duration_ms = CPU_FACTOR * plan.duration_ms
+    for when, traffic in LIGHT.items():
+        if traffic is not None:  # zraft traces the first seconds of a load in full
+            running.send(traffic, plan.scaled(STEADY_NS // 1_000_000))
         began_ns = clock.monotonic_ns()
         before_ns = {row: threads_cpu_ns(pids) for row, pids in groups.items()}
-        if load is None:
-            clock.pause(CPU_FACTOR * plan.duration_ms)
+        if traffic is None:
+            clock.pause(duration_ms)
         else:
-            running.send(replace(load, duration_ms=CPU_FACTOR * plan.duration_ms), 1)
+            running.send(traffic, duration_ms)
         used_ns = {row: threads_cpu_ns(pids) - before_ns[row] for row, pids in groups.items()}
         elapsed_ns = clock.monotonic_ns() - began_ns
         for row, cpu_ns in used_ns.items():
             yield row.format(when), 100 * cpu_ns / elapsed_ns
-    for row, (load, connections) in RATES.items():
-        running.settle()
-        if found := running.send(replace(load, duration_ms=plan.duration_ms), connections):
-            yield row, found.per_s
 
 
-@contextlib.contextmanager
-def with_client(source: Path, place: Place) -> Iterator[Running]:
-    """Run the nodes and the client of `source`, without gateways."""
-    with (
-        cluster_of(source, place, transport="tcp") as nodes,
-        start_generators(NAME, 1, environ_of(source, place)) as generators,
-    ):
-
-        def send(load: Load, connections: int) -> Sample | None:
-            if connections > 1:  # that would measure the generator
-                return None
-            tally = succeeded(generators.run(load))
-            return sample(tally.latencies, tally.until_s, 0, 0)
-
-        yield Running(nodes, partial(_family_of, nodes[0]), send, partial(_await_snapshots, place))
+def _run_under_slow(name: str, duration_ms: int, directory: Path, tls: Path, release: Path) -> None:
+    """Start a contender, and answer each line with a figure."""
+    say_ready()
+    Delays().put_in_force(directory)
+    with open_place(str(directory)) as place, start(name, place, tls, release) as running:
+        running.send(TRAFFIC[PUT], duration_ms)  # to warm up
+        for delays, title in map(json.loads, sys.stdin):
+            Delays(*delays).put_in_force(directory)
+            say(json.dumps(_figure(running, title, duration_ms)))
 
 
-@contextlib.contextmanager
-def with_gateway(source: Path, tls: Path, place: Place) -> Iterator[Running]:
-    """Run nodes and gateways. With TLS those need a credential, and h2load has no certificate."""
-    etcd = {"listen": "0", "cert": str(tls / "server.pem"), "key": str(tls / "server.key")}
-    with cluster_of(source, place, transport="tcp", settings={"etcd": etcd}) as nodes:
-        urls = read_cluster(cluster_dir(NAME, place.environ())).etcd_urls
-        servers = Servers(urls, nodes, tls=_trusting(tls))
-        words = ["key", "add", NAME, "--etcd-password"]
-        password = type_command(place, words, environ=environ_of(source, place))["password"]
-
-        def log_in() -> str | None:
-            with contextlib.suppress(Refused):  # a gateway learns of a new key within a second
-                login = {"name": NAME, "password": password}
-                return servers.call(urls[0], "auth/authenticate", login)["token"]
-            return None
-
-        servers = servers._replace(token=eventually("the password is known", log_in))
-        send = partial(h2load.measure, place, servers)
-        yield Running(nodes, partial(_family_of, nodes[0]), send, partial(_await_snapshots, place))
-
-
-@contextlib.contextmanager
-def with_etcd(tls: Path, place: Place) -> Iterator[Running]:
-    """Run three members."""
-    with start_etcd(place, tls=tls, is_deployed=True) as servers:
-        send = partial(h2load.measure, place, servers._replace(tls=_trusting(tls)))
-        yield Running(servers.nodes, lambda: servers.nodes, send)
-
-
-def _trusting(tls: Path) -> ssl.SSLContext:
-    return ssl.create_default_context(cafile=tls / "ca.pem")
-
-
-def _family_of(node: int) -> list[int]:
-    """Return a node's supervisor, and every process that this has started."""
-    supervisor = psutil.Process(node).parent()
-    return [one.pid for one in (supervisor, *supervisor.children(recursive=True))]
-
-
-def _await_snapshots(place: Place) -> None:
-    """Wait for those that the last load has begun, which would slow the next one."""
-    with contextlib.closing(Cluster.open(NAME, place.environ())) as cluster:
-        eventually(
-            "the snapshots are written",
-            lambda: all(one and not one.snapshot_taking for one in cluster.statuses().values()),
-        )
+if __name__ == "__main__":
+    _run_under_slow(sys.argv[1], int(sys.argv[2]), *map(Path, sys.argv[3:]))

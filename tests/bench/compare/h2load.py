@@ -34,13 +34,18 @@ def grpc_message(*fields: bytes) -> bytes:
     return b"\0" + len(message).to_bytes(4, "big") + message
 
 
+def request_of(load: Load) -> bytes:
+    """Return the gRPC frame of a load's Range or Put."""
+    value = [] if load.read_share else [b"v" * load.size_bytes]
+    return grpc_message(load.key(0), *value)
+
+
 def measure(place: Place, servers: Servers, load: Load, connections: int = 1) -> Sample:
     """Send a load on each connection, and check that it was carried out."""
     assert load.duration_ms is not None
     directory, url, pids = place.make("h2load"), servers.leader(), servers.nodes
     body, log = directory / "body", directory / "log"
-    value = [] if load.read_share else [b"v" * load.size_bytes]
-    body.write_bytes(grpc_message(load.key(0), *value))
+    body.write_bytes(request_of(load))
     command = ["h2load", f"-c{connections}", f"-m{load.outstanding}", f"-d{body}"]
     if connections == 1:
         command += [f"-D{load.duration_ms}ms"]

@@ -10,6 +10,7 @@ import math
 import re
 import textwrap
 from collections.abc import Iterable, Mapping, Sequence
+from operator import truediv
 from statistics import median
 from typing import TypeVar
 
@@ -17,7 +18,9 @@ from msgspec.structs import replace
 
 from tests.bench.compare.class_loads import COMMANDS, QUERIES, STATEMENTS
 from tests.bench.compare.contenders import Sample
-from tests.bench.compare.deployed import HEADLINES, OF_RELEASE, WAYS
+from tests.bench.compare.deployed import HEADLINES
+from tests.bench.compare.encrypted import OF_RELEASE, WAYS
+from tests.bench.compare.noise import spread
 from tests.bench.compare.rounds import Result, Samples
 from zraft.bench.plot import Chart, figure, svg
 
@@ -39,7 +42,7 @@ HEADINGS = {
     "gateway_us": "of gateways, µs",
 }
 SHARED_LOADS = {"writes × 1", "writes × 64", "reads × 1"}  # of `peers` and `gateway`
-HEADLINE_PARTS = ("deployed",)
+HEADLINE_PARTS = ("deployed", "loopback")
 NOISE = 0.1  # a ratio within this much of 1 shows no difference
 LOCAL_LOADS = {  # those of `peers` that the summary of Unix sockets shows
     "writes × 1": "puts, one at a time",
@@ -80,20 +83,26 @@ def section(part: str, result: Result) -> str:
         blocks.append(_absolute(part, result.samples))
     if result.times_ms:
         blocks.append(_times(result.times_ms))
-    if part == "deployed" and result.figures:
+    notes = result.notes
+    if part in HEADLINE_PARTS and result.figures:
         blocks += _deployed(result)
+        notes = [*notes, f"Spread: {100 * spread(result):.0f} %."]
     elif figures := result.figures | _event_delays(result.samples):
         blocks.append(_figures(figures, _labels(result)))
     idle = [f"An idle gateway takes {max(result.idle_mb):.0f} MB."] if result.idle_mb else []
-    blocks.append(_wrapped(" ".join(idle + result.notes)))
+    blocks.append(_wrapped(" ".join(idle + notes)))
     return "\n\n".join(blocks)
 
 
 def headlines(results: Mapping[str, Result]) -> str:
     """Return the summary of the page and the README. It only repeats cells of the parts' tables."""
     result = results["deployed"]
-    note = f"These are medians, with zraft {result.version}. The CPU counts all processes."
-    return f"{_beside_etcd(result, HEADLINES)}\n\n{note}"
+    rows = {title: results[part].figures[row] for title, (part, row) in HEADLINES.items()}
+    note = (
+        f"These are medians, with zraft {result.version} and {_etcd_of(result)}."
+        " The CPU counts all servers' processes, without the delays."
+    )
+    return f"{_beside_etcd(rows, has_ranges=False)}\n\n{note}"
 
 
 def _local(result: Result) -> str:
@@ -145,31 +154,38 @@ def _without_release(result: Result) -> Result:
     )
 
 
-def _beside_etcd(result: Result, titles: Iterable[str]) -> str:
-    """Return rows of the part `deployed`. Each ratio is that of the two figures in its row."""
+def _beside_etcd(
+    figures: Mapping[str, Mapping[str, Sequence[float]]], *, has_ranges: bool = True
+) -> str:
+    """Return each way beside etcd. A ratio is that of the two figures before it."""
+
+    def cells(ours: Sequence[float], theirs: Sequence[float]) -> list[str]:
+        medians = [figure(median(ours)), figure(median(theirs))]
+        ratio = truediv(*(float(text.replace(",", "")) for text in medians))
+        ratios = _ratios(ours, theirs)
+        extremes = f" ({min(ratios):.2f}–{max(ratios):.2f})" if has_ranges else ""
+        return [*medians, f"{ratio:.2f}{extremes}"]
+
     rows = []
-    for title in titles:
-        medians = {name: figure(median(found)) for name, found in result.figures[title].items()}
-        shown = {name: float(text.replace(",", "")) for name, text in medians.items()}
-        cells = [
-            f"{medians[way]} ({shown[way] / shown['etcd']:.2f} × etcd)" if way in shown else ""
-            for way in WAYS
-        ]
-        rows.append([title, *cells, medians["etcd"]])
-    columns = ["over encrypted tcp", "zraft's client", "zraft's etcd gateway", _etcd_of(result)]
-    return _table(columns, rows)
+    for title, found in figures.items():
+        row = [title]
+        for way, other in WAYS.items():
+            row += cells(found[way], found[other]) if way in found else ["", "", ""]
+        rows.append(row)
+    columns = ["Python: zraft", "etcd", "ratio", "h2load: zraft's gateway", "etcd", "ratio"]
+    return _table(["over encrypted tcp", *columns], rows)
 
 
 def _deployed(result: Result) -> list[str]:
     """Return a table of all rows beside etcd, and one of their ratios to the release, if any."""
     if not result.release:
-        return [_beside_etcd(result, result.figures)]
+        return [_beside_etcd(result.figures)]
     rows = [
         [title, *(_ratio(row[way], row[way + OF_RELEASE]) if way in row else "" for way in WAYS)]
         for title, row in result.figures.items()
     ]
     return [
-        _beside_etcd(result, result.figures),
+        _beside_etcd(result.figures),
         f"zraft {result.release} took part in the same rounds:",
         _table([f"{result.version} ÷ {result.release}", *WAYS], rows),
     ]
@@ -329,8 +345,8 @@ def _ratios(ours: Sequence[float], theirs: Sequence[float]) -> list[float]:
 def _ratio(ours: Sequence[float], theirs: Sequence[float]) -> str:
     """Format the median of the rounds' ratios, and their range."""
     ratios = _ratios(ours, theirs)
-    spread = f" ({min(ratios):.2f}–{max(ratios):.2f})" if len(ratios) > 1 else ""
-    return f"{median(ratios):.2f}{spread}"
+    extremes = f" ({min(ratios):.2f}–{max(ratios):.2f})" if len(ratios) > 1 else ""
+    return f"{median(ratios):.2f}{extremes}"
 
 
 def _table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:

@@ -15,6 +15,7 @@ import msgspec
 import pytest
 
 from tests.bench import bounded, watch
+from tests.bench.compare import slow
 from tests.bench.compare.channel import Channel
 from tests.bench.compare.objects import PAGE_KEYS, Objects
 from tests.bench.compare.rounds import Result
@@ -221,3 +222,24 @@ def test_watch_times_every_event_of_every_watcher(tmp_path: Path) -> None:
         found = watch.measure(case, place, seconds=0.2, settings={"timing": {**patient}})
     assert found.events == 50
     assert running_in(tmp_path) == []
+
+
+TIME_A_HANDSHAKE_AND_A_SYNC = """
+import os, socket, time
+with socket.create_server(("127.0.0.1", 0)) as server, open("file", "w") as file:
+    for step in lambda: socket.create_connection(server.getsockname()), lambda: os.fdatasync(file):
+        began = time.monotonic()
+        step()
+        print(time.monotonic() - began)
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.needs("delays")
+def test_the_injected_delays_reach_round_trips_and_syncs(tmp_path: Path) -> None:
+    prefix = slow.build(tmp_path)
+    slow.Delays(round_trip_ms=200, sync_ms=300).put_in_force(tmp_path)
+    command = [*prefix, sys.executable, "-c", TIME_A_HANDSHAKE_AND_A_SYNC]
+    round_trip_s, sync_s = map(float, subprocess.check_output(command, cwd=tmp_path).split())
+    assert round_trip_s >= 0.2
+    assert sync_s >= 0.3

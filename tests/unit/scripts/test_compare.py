@@ -37,12 +37,25 @@ def test_a_ratio_compares_the_contenders_round_by_round() -> None:
 
 def test_the_headlines_name_the_transport_and_their_ratios_fit_their_figures() -> None:
     """The median of the rounds' ratios would be 2."""
-    cells = {"client": [20, 30, 40], "client of the release": [20, 30, 40], "etcd": [10, 10, 80]}
-    result = Result(figures=dict.fromkeys(page.HEADLINES, cells), notes=["etcd 3.5.30."])
-    table, _ = page.headlines({"deployed": result}).split("\n\n")
+    cells = {"client": [20, 30, 40], "etcd from Python": [10, 10, 80], "etcd": [7, 7, 7]}
+    result = Result(figures={row: cells for _, row in page.HEADLINES.values()})
+    table, _ = page.headlines(dict.fromkeys(page.HEADLINE_PARTS, result)).split("\n\n")
     assert table.startswith("| over encrypted tcp |")
-    assert "| CPU when idle, % of a core | 30 (3.00 × etcd) |  | 10 |" in table
-    assert table in page.section("deployed", result)
+    assert "| CPU when idle, % of a core | 30 | 10 | 3.00 |  |" in table
+    assert "| 30 | 10 | 3.00 (0.50–3.00) |" in page.section("deployed", result)
+
+
+@pytest.mark.parametrize(
+    ("rounds", "objection"),
+    [([94, 100, 106], ""), ([70, 100, 130], "the spread is 20%"), ([100, 100], "3 rounds")],
+)
+def test_a_noisy_run_is_not_published(rounds, objection, tmp_path, capsys) -> None:
+    save(tmp_path, "deployed", Result(figures={"puts": {"gateway": rounds, "etcd": rounds}}))
+    if objection:
+        assert objection in capsys.readouterr().err
+        assert [*tmp_path.iterdir()] == []
+    else:
+        assert "Spread: 4 %." in (tmp_path / DETAILS).read_text("utf-8")
 
 
 def test_each_table_names_a_version_and_none_names_a_commit() -> None:
@@ -78,7 +91,7 @@ def test_the_words_on_classes_follow_their_table(rate: int, words: str) -> None:
 
 
 def test_a_release_appears_on_the_terminal_but_not_in_the_manual() -> None:
-    cells = {"client": [3.0], "client of the release": [777.0], "etcd": [1.0]}
+    cells = {"client": [3.0], "client of the release": [777.0], "etcd from Python": [1.0]}
     results = {
         "deployed": Result(figures=dict.fromkeys(page.HEADLINES, cells)),
         "gateway": rates(release=[777], zraft=[3], etcd=[1]),
