@@ -280,11 +280,15 @@ class ZraftCommand(typer.core.TyperCommand):
         """Run the command. Its errors get advice on lost contact, and `-C NAME` in commands."""
         # The output of a user's own command stays where it is, and a prompt needs its terminal.
         if ctx.out.machine and not ctx.params.get("program") and not ctx.out.is_terminal:
-            from zraft.cli.stdout import reserved_stdout
+            from zraft.cli.stdout import STDOUT_PATHS, reserved_stdout
 
-            ctx.with_resource(reserved_stdout(ctx.out))
+            if STDOUT_PATHS.isdisjoint(map(str, ctx.params.values())):  # it would open stderr
+                ctx.with_resource(reserved_stdout(ctx.out))
         try:
-            return super().invoke(ctx)
+            code = super().invoke(ctx)
+            if not code:
+                ctx.out.stdout.flush()  # a result that a full disk refuses is no success
+            return code
         except ZraftError as error:
             if error.exit_code == Unavailable.exit_code and ctx.may_be_outdated:
                 from zraft.cluster.access.outdated import diagnose  # only after a failure

@@ -10,6 +10,8 @@ from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
 
 from zraft.cli.output import Output
 
+STDOUT_PATHS = frozenset({"/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"})
+
 
 @contextmanager
 def reserved_stdout(out: Output) -> Iterator[None]:

@@ -334,16 +334,29 @@ def test_argument_that_is_no_text_is_still_reported(capsys: pytest.CaptureFixtur
     assert json.loads(err)["error"]["code"] == "usage"
 
 
+@pytest.mark.slow
 @pytest.mark.needs("linux")
-def test_full_disk_behind_stdout_is_no_bug() -> None:
-    """Exit 74 and one sentence, not a crash report."""
-    program = [sys.executable, "-c", "from zraft.cli.main import main; raise SystemExit(main())"]
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+@pytest.mark.parametrize(("mode", "start"), [("table", "error[os]: "), ("json", "{")])
+def test_full_disk_behind_stdout_is_no_bug(mode, start, unbuffered, monkeypatch) -> None:
+    """Exit 74 and one sentence: neither a crash report nor a success."""
+    monkeypatch.setenv("PYTHONUNBUFFERED", unbuffered)
+    command = [sys.executable, "-m", "zraft", "version", "-o", mode]
     with Path("/dev/full").open("w") as full:
-        done = subprocess.run(
-            [*program, "version"], stdout=full, stderr=subprocess.PIPE, text=True, check=False
-        )
+        done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
     assert done.returncode == 74
-    assert done.stderr.startswith("error[os]: No space left on device")
+    assert done.stderr.startswith(start)
+    assert "No space left on device" in done.stderr
+
+
+@pytest.mark.slow
+def test_a_file_that_names_stdout_is_stdout_also_with_json() -> None:
+    words = ["sim", "replay", "1", "--time", "100ms", "--trace", "/dev/stdout", "--json"]
+    done = subprocess.run([sys.executable, "-m", "zraft", *words], capture_output=True, check=True)
+    *trace, result = done.stdout.splitlines()
+    assert trace
+    assert json.loads(result)["ok"]
+    assert not done.stderr
 
 
 @pytest.mark.slow

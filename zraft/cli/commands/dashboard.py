@@ -20,6 +20,7 @@ from zraft.cli.commands.sim.verbs import DEFAULT_TIME, Break, Nodes, Time, simul
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, GroupWithDefault, command, noun
+from zraft.cli.stdout import STDOUT_PATHS
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
 from zraft.inputs.text import install_hint, printable, quoted
 from zraft.web.tokens import Permission, read_tokens
@@ -251,7 +252,7 @@ def _write_page(run: CommandContext, file: str, recording: PageRecording) -> Non
 
 def _is_stdout(file: str) -> bool:
     """Return whether the file is stdout, where a summary would corrupt the page."""
-    return file in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
+    return file == "-" or file in STDOUT_PATHS
 
 
 def _notes(recording: PageRecording) -> Iterator[str]:
