@@ -9,8 +9,11 @@ from zraft.cluster.health.quorum import Electorate, Statuses, assess_quorum, in_
 from zraft.inputs.text import join_and
 
 
-def stop_warning(names: Collection[str], statuses: Statuses) -> str:
-    """Return a warning if the cluster takes writes, but would not without these nodes."""
+def stop_warning(names: Collection[str], statuses: Statuses, *, in_turn: bool = False) -> str:
+    """Return a warning if the cluster takes writes, but would not without these nodes.
+
+    With `in_turn`, they stand for all nodes, which restart one after the other.
+    """
     leader = leader_status(statuses)
     if leader is None or assess_quorum(statuses, leader).verdict != "ok":
         return ""
@@ -25,5 +28,6 @@ def stop_warning(names: Collection[str], statuses: Statuses) -> str:
     if electorate.is_quorum(left):
         return f"first repair the links between {join_and(sorted(left))}, or {harm}"
     if electorate.is_quorum([*left, *missing]):
+        harm = "writes stop while the others restart" if in_turn else harm
         return f"first bring back {join_and(missing)}, or {harm}"
     return harm

@@ -157,3 +157,9 @@ def test_warnings_have_the_first_words_of_0_9_0_in_status_and_on_the_route():
     ):
         assert {"voters", "disk", "n2", "n3", "node-hung:"} <= {line.split()[0] for line in lines}
     assert status_document(facts(), mono_ns=0)["warnings"] == []
+
+
+@pytest.mark.parametrize("code", ["migration-awaited", "builds-differ", "settings-differ"])
+def test_advice_to_restart_all_nodes_singles_none_out(code):
+    advice = problem(code, **SITUATIONS[code], down=["n3", "n4"]).advice
+    assert advice.startswith("first bring back n3 and n4, or writes stop while the others restart;")

@@ -83,7 +83,8 @@ def _stop_warning(finding: Finding, facts: Facts) -> str:
         return stop_warning(finding.nodes, facts.statuses)
     # Advice for the whole cluster stops one node at a time.
     needed = [] if facts.quorum.spare else facts.quorum.group
-    return next(filter(None, (stop_warning([name], facts.statuses) for name in needed)), "")
+    warnings = (stop_warning([name], facts.statuses, in_turn=True) for name in needed)
+    return next(filter(None, warnings), "")
 
 
 def _unchecked(facts: Facts) -> Iterator[Unchecked]:
