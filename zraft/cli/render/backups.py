@@ -12,6 +12,7 @@ from zraft.cli.output import Output, plural
 if TYPE_CHECKING:
     from zraft.cluster.backup.revisions import FirstRevision
     from zraft.cluster.checks.settings import Difference, Sections
+    from zraft.cluster.provision.hosts_file import HostsFile
     from zraft.storage.backups import Backup
     from zraft.topology.addresses import KnownKey
     from zraft.topology.paths import ClusterFile
@@ -127,7 +128,11 @@ def revision_warnings(first: FirstRevision | None) -> list[str]:
 
 
 def print_revived_keys(
-    run: CommandContext, keys: Sequence[KnownKey], roles: Mapping[str, str], cluster: ClusterFile
+    run: CommandContext,
+    keys: Sequence[KnownKey],
+    roles: Mapping[str, str],
+    cluster: ClusterFile,
+    hosts: HostsFile | None = None,
 ) -> None:
     """Print the access keys of a restored cluster, and how their holders get back in.
 
@@ -151,5 +156,10 @@ def print_revived_keys(
     out.line(f"To revoke one, by its label or digits: zraft key revoke LABEL{run.safe_suffix}")
     if cluster.transport == "ipc" or all(key.role == "join" for key in keys):
         return
-    out.line(f"If clients have access files, get a code here: zraft host code{suffix}")
+    clients = "If clients have access files"
+    made_with_hosts = {key for _, _, key in hosts.access_keys} if hosts else set()
+    if any(key.key in made_with_hosts for key in keys):  # so the hosts have their old keys too
+        out.line("Clients with ZRAFT_ACCESS_FILE connect with the file that they have.")
+        clients = "Only if others have run zraft cluster use"
+    out.line(f"{clients}, get a code here: zraft host code{suffix}")
     out.line("  and renew each file: zraft cluster renew CODE --restored -C NAME")

@@ -140,7 +140,7 @@ def restore_backup(
             error.try_ = (*error.try_, "--etcd off    leaves out the backup's etcd gateways")
         raise
     invitation = first_invitation(run) if address and hosts is None else ""
-    print_restored(run, restored, invitation, with_settings=flags.with_settings)
+    print_restored(run, restored, invitation, with_settings=flags.with_settings, hosts=hosts)
     if hosts is not None:
         _let_hosts_join(run, hosts, flags)
 
@@ -191,6 +191,7 @@ def print_restored(
     invitation: str = "",
     *,
     with_settings: bool = False,
+    hosts: HostsFile | None = None,
 ) -> None:
     """Report the restored cluster, how it differs from the saved one, and what to do next."""
     backup, etcd, imported = restored.source
@@ -254,7 +255,7 @@ def print_restored(
             out.line(WITH_SETTINGS)
         if note:
             out.line(note)
-        print_revived_keys(run, keys, named_roles(run, [key.role for key in keys]), cluster)
+        print_revived_keys(run, keys, named_roles(run, [key.role for key in keys]), cluster, hosts)
         if invitation:
             out.line("On each further machine, within the hour:")
             out.line(f"  zraft cluster join {quoted(invitation)}{run.suffix}")
