@@ -289,6 +289,42 @@ def test_a_change_is_refused_only_if_it_could_not_be_finished(change, nodes, dow
     assert (raft.configuration != before) == is_taken
 
 
+@pytest.mark.parametrize("change", [rekey, replace])
+def test_one_set_of_voters_is_enough_because_no_change_begins_during_a_joint_one(change):
+    bench, (member, leaving, *_) = hosts_bench(5)
+    removal = MemberChange(ChangeKind.REMOVE, MemberInfo(leaving, ""))
+    bench.members[bench.leader()].begin([removal], bench.now_ms)
+    raft = bench.servers[bench.leader()].raft
+    assert raft.configuration.is_joint
+    while raft.configuration.index > raft.commit_index:
+        with pytest.raises(MembershipRefused) as refused:
+            change(bench, member)
+        assert refused.value.passes
+        bench.step()
+    bench.settle()
+    change(bench, member)
+
+
+def test_a_learner_can_confirm_a_key_but_cannot_stand_in_for_a_replaced_voter():
+    bench, (member, absent, learner) = hosts_bench(4)
+    demotion = MemberChange(ChangeKind.DEMOTE, MemberInfo(learner, ""))
+    bench.members[bench.leader()].begin([demotion], bench.now_ms)
+    bench.settle()
+    bench.down.add(absent)
+    bench.run_for(400)
+    with pytest.raises(MembershipRefused, match="no quorum"):
+        replace(bench, member)
+    rekey(bench, member)
+    raft = bench.servers[bench.leader()].raft
+    changed = raft.configuration
+    bench.cut = {member}  # until it has restarted
+    bench.run_for(1_000)
+    bench.cut = set()
+    bench.run_for(1_000)
+    assert raft.configuration == changed
+    assert raft.commit_index >= changed.index
+
+
 def test_hosts_change_their_keys_in_turn() -> None:
     """The first is cut off until it restarts, although the leader heard it a moment ago."""
     bench, (first, second) = hosts_bench(3)
