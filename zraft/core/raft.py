@@ -324,10 +324,14 @@ class Raft:
         """
         self.state.clients_until_ms = now_ms + self.state.settings.election_max_ms
 
-    def end_stream(self) -> None:
-        """Let a leader announce its commit now, because a reply waits until others apply it."""
+    def end_stream(self, *, until_ms: int = 0) -> None:
+        """Let a leader announce its commit now, and begin no other stream before `until_ms`.
+
+        Call this if something waits until the followers have applied the last entry.
+        """
         if self.state.leadership is not None:
-            self.state.leadership.burst.streamed = 0
+            burst = self.state.leadership.burst
+            burst.streamed, burst.next_stream_ms = 0, max(burst.next_stream_ms, until_ms)
             self.has_work = True
 
     def withhold_acks(self, withholds: bool) -> None:

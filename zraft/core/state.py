@@ -113,6 +113,7 @@ class Burst:
     due_ms: int = FAR_MS  # when it ends unless a proposal or a commit comes first
 
     streamed: int = 0  # proposals in a row outside a burst, without a long pause
+    next_stream_ms: int = 0  # they are no stream before then
 
     def interrupt(self) -> None:
         """Stop deferring with the next Ready."""

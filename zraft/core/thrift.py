@@ -130,6 +130,7 @@ def _is_stream(st: RaftState, leadership: Leadership) -> bool:
     return (
         burst.commits < settings.burst_commits  # the end of a burst is announced at once
         and burst.streamed >= STREAM_PROPOSALS
+        and st.now_ms >= burst.next_stream_ms
         and settings.thrifty
         and settings.heartbeat_ms <= MAX_DEFER_MS  # a heartbeat announces the last commit
         and _is_stable(st, leadership)

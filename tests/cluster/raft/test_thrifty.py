@@ -1,4 +1,4 @@
-"""Faults in the middle of a burst, while a follower lags because its leader is thrifty."""
+"""Faults and waits while a follower lags because its leader is thrifty."""
 
 from itertools import count
 
@@ -8,7 +8,11 @@ from tests.cluster.harness import STEADY, live_cluster, wait_until
 from tests.cluster.storage.test_durability import check_writes
 from tests.cluster.writers import writers_on
 from zraft import Client
+from zraft.cluster.access.view import NotYet
+from zraft.cluster.health.conditions import unmet
+from zraft.core.thrift import STREAM_PROPOSALS
 from zraft.protocol.node import Accepted, TransferLeadership
+from zraft.transport.deadlines import Deadline
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -20,6 +24,12 @@ if "zraft.node" in sys.orig_argv:
     from zraft.core import thrift
     for name in ("GAP_MS", "MAX_GAP_MS", "LATE_MS", "MAX_DEFER_MS", "RECOUNT_MS"):
         setattr(thrift, name, 40 * getattr(thrift, name))
+"""
+LONG_STREAMS = """
+import sys
+if "zraft.node" in sys.orig_argv:
+    from zraft.core import thrift
+    thrift.MAX_DEFER_MS = thrift.STREAM_PAUSE_MS = 60_000
 """
 
 
@@ -74,3 +84,22 @@ def test_no_write_is_lost_to_a_pause_a_transfer_or_a_kill_while_a_follower_lags(
         assert len({status.state_hash for status in live.converged().values()}) == 1
         client.once().kv.delete("n")
         check_writes(live, history)
+
+
+def test_the_nodes_converge_between_two_writes_of_a_stream(tmp_path):
+    (tmp_path / "sitecustomize.py").write_text(LONG_STREAMS)
+    settings = {"timing": {**STEADY["timing"], "heartbeat_ms": 500}}
+    with (
+        live_cluster(3, settings=settings, environ={"PYTHONPATH": str(tmp_path)}) as live,
+        Client(live.cluster.name, environ=live.environ, timeout=30) as client,
+    ):
+
+        def converge_or_write(statuses):
+            why = unmet(f"index>={2 * STREAM_PROPOSALS}", statuses) or unmet("converged", statuses)
+            if not why:
+                return statuses
+            client.kv.put("k", "v")
+            return NotYet(why)
+
+        statuses = live.cluster.watch(converge_or_write, Deadline(20_000), "they did not converge")
+        assert len({status.state_hash for status in statuses.values()}) == 1

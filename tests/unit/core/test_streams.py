@@ -50,6 +50,15 @@ def test_a_leader_can_end_it_for_a_reply_that_waits_for_the_followers():
     assert cluster.is_current(3)
 
 
+def test_it_can_be_kept_from_beginning_again_for_a_while():
+    cluster = in_stream()
+    cluster.raft(1).end_stream(until_ms=cluster.now_ms + 20 * GAP_MS)
+    cluster.write(19, gap_ms=GAP_MS)
+    assert cluster.is_current(3)
+    cluster.write(gap_ms=GAP_MS)
+    assert not cluster.is_current(3)
+
+
 def test_a_lease_does_not_lapse():
     cluster = in_stream(lease=True)
     for _ in range(20):

@@ -10,6 +10,7 @@ A request that does not decode is counted and answered with a ControlFailure. No
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple, assert_never
 
@@ -78,6 +79,8 @@ MAX_REQUESTS = 16  # per turn
 MAX_FRAME_BYTES = 256 << 10
 MAX_BLOCK_MS = 10_000
 MAX_FAULT_MS = 24 * 3600 * 1000
+POLLS = 5  # so many whole statuses within `POLLING_MS` show that a caller waits for something
+POLLING_MS = 3_000  # each of its polls may wait half a second for a silent host
 MAX_TRACE_MS = 60_000
 
 
@@ -142,6 +145,7 @@ class Control:
         self._garbage = garbage
         self._watch = watch
         self._trust = trust
+        self._polls_ms: deque[int] = deque(maxlen=POLLS)
         self._routers: dict[zmq.Socket[bytes], bool] = {}  # whether it is tcp, with CURVE keys
         self._poller: Poller | None = None
         self._decoder: msgspec.json.Decoder[NodeRequest] = msgspec.json.Decoder(NodeRequest)
@@ -243,6 +247,7 @@ class Control:
             case GetStatus(brief=True):
                 return self._handlers.brief_status(now_ms)
             case GetStatus():
+                self._note_poll(now_ms)
                 return self._handlers.status(now_ms)
             case Stop():
                 self.stop_asked = True
@@ -344,6 +349,15 @@ class Control:
             raise ControlError("members of this cluster have no addresses", why="it uses ipc")
         moved = self._handlers.move(self._member_id(name), str(address))
         return ControlDone(f"{name} is at {address}" if moved else f"nothing new about {name}")
+
+    def _note_poll(self, now_ms: int) -> None:
+        """Allow no stream while a caller waits, because the nodes' indices are never equal in one.
+
+        A flag in the request would miss `cluster wait --for converged` of older releases.
+        """
+        self._polls_ms.append(now_ms)
+        if len(self._polls_ms) == POLLS and now_ms < (until_ms := self._polls_ms[0] + POLLING_MS):
+            self._server.raft.end_stream(until_ms=until_ms)
 
     def _introduce(self, known: KnownMembers, caller: ControlCaller) -> ControlDone:
         if caller is not OWNER:  # a list says whose Raft messages count, which no admin may

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.support.deploys import COMMENT, FAILS_TO_READ, FORMS, HIGHER_FEE, OTHER_SIGNATURE, Nodes
+from zraft.core.thrift import STREAM_PROPOSALS
 from zraft.machine.kv.commands import DeleteAll, Set, Txn, encode_put, encode_txn
 from zraft.machine.levels import WITH_REPAIRS
 from zraft.node.server.ports import Limits, SnapshotLimits
@@ -502,3 +503,23 @@ def test_a_node_that_is_repaired_again_and_again_frees_its_disk(nodes):
     assert len(repaired_at) == 5
     assert server.storage.load().entries.first_index > repaired_at[-2]
     assert len(server._env.store._directory.names()) <= 2
+
+
+@both_kinds
+@pytest.mark.parametrize("down", [set(), {3}], ids=["all up", "one down"])
+def test_a_leader_that_alone_checks_digests_answers_a_steady_load_at_once(nodes, down):
+    nodes.hides_edits = True
+    nodes.install(FAILS_TO_READ)
+    nodes.kill_and_start(2)
+    nodes.call("idle")
+    nodes.run_for(2000)
+    nodes.lead(2)
+    assert [one.user_code.settler.is_checking for one in nodes.live] == [False, True, False]
+    nodes.down |= down
+    state = nodes.servers[2].raft.state
+    state.settings = state.settings._replace(thrifty=True)
+    for _ in range(2 * STREAM_PROPOSALS):
+        request = nodes.send("pay", 1)
+        nodes.settle()
+        assert nodes.results_of(request)
+        nodes.run_for(30)

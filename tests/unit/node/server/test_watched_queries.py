@@ -523,3 +523,21 @@ def test_a_node_that_stops_hands_its_watches_over(world):
     assert len(world.serving()) == 1
     assert world.serving() != [node]
     assert seen == [0]
+
+
+def test_a_thrifty_leader_delays_no_change_for_a_query_that_has_long_been_watched(world):
+    bench = world.bench
+    leader, follower = bench.leader(), bench.follower()
+    state = bench.servers[leader].raft.state
+    state.settings = state.settings._replace(thrifty=True)
+    first = world.ask(follower, call_of("count", "apple"))
+    bench.settle()
+    seen = decode_query_news(bench.only_answer(first).body).fingerprint
+    watch = world.ask(follower, call_of("count", "apple"), seen)
+    for _ in range(30):
+        bench.request(leader, call_of("add", "pear"))
+        bench.run_for(30)
+    assert not bench.answers[watch]
+    bench.request(leader, call_of("add", "apple"))
+    bench.settle()
+    assert bench.only_answer(watch).code == Code.OK

@@ -108,6 +108,7 @@ class WatchAnswers:
             answers = watching.answers(now_ms, self._reading.proven_ms, clock_ns)
             has_more = watching.has_more
         if queries.pending:
+            self._raft.on_client(now_ms)  # unlike watches of keys, these send no further ReadIndex
             answers += queries.answers(clock_ns, has_leader=self._raft.leader_id != NOBODY)
             has_more |= queries.has_more
         for ticket, code, body, is_last in answers:

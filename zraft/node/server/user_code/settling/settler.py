@@ -227,7 +227,6 @@ class Settler:
                 self._limit.index = index
             self._suspects = [*(at for at in self._suspects if at > self.settled_index), index]
             self._partners.begin_wait()  # the peers may not be checking
-            self._raft.end_stream()
             self._set_checking(is_checking=True)
 
     def on_replaced(self) -> None:
@@ -283,6 +282,7 @@ class Settler:
     def end_slice(self, now_ms: int) -> None:
         """Settle and record what can be, before the replies leave; ChangedResultError."""
         if self.is_checking:
+            self._raft.end_stream()  # replies wait for the followers, which may not be checking
             self._check(now_ms)
         else:
             self._settle_applied()
