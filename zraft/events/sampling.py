@@ -8,10 +8,19 @@ STEADY_NS = 3_000_000_000
 """A load is steady once it has lasted this long, and nothing else has happened meanwhile."""
 PAUSE_NS = 200_000_000
 """A load ends with a pause of this length, so the next request is a lone one."""
-SAMPLE_EVENTS_PER_S = 30
+PERIOD_NS = 2_000_000_000
+SAMPLE_NS = 200_000_000
+"""The start of each period is traced. By the wall clock, so all nodes keep the same requests."""
+TAKEN_NS = 150_000_000
+"""A request that arrives later could seem unanswered, because the sample would end too soon."""
 LOAD_EVENTS = frozenset({"request.answered", "entries.appended"})
 """The signs of a load. Messages are none, because heartbeats never pause."""
 ROUTINE_FACTS = frozenset({"entries.appended", "commit.advanced"})
+
+
+def is_in_sample(event: str, wall_ns: int) -> bool:
+    """Return whether to trace this event of a steady load."""
+    return wall_ns % PERIOD_NS < (TAKEN_NS if event == "request.taken" else SAMPLE_NS)
 
 
 class SteadyLoad:

@@ -38,9 +38,9 @@ from zraft.events.repeats import TRACE_EVERY_NS, Describe, LogRuns, TraceRuns
 from zraft.events.sampling import (
     LOAD_EVENTS,
     ROUTINE_FACTS,
-    SAMPLE_EVENTS_PER_S,
     STEADY_NS,
     SteadyLoad,
+    is_in_sample,
 )
 from zraft.events.spec import EventSpec
 
@@ -293,7 +293,7 @@ class Telemetry:
         """Return whether an event of the trace would be written now.
 
         If the trace is over its limit, count `count` events as suppressed: the rest of a batch.
-        The routine of a steady load has a lower limit; see `zraft.events.sampling`.
+        The routine of a steady load is only sampled; see `zraft.events.sampling`.
         """
         if self.is_muted:
             self._suppressed[event] += count
@@ -307,8 +307,10 @@ class Telemetry:
         if is_routine and self._samples:
             if event in LOAD_EVENTS:
                 self._load.on_load(now_ns)
-            if self._load.is_steady(now_ns):
-                limit = SAMPLE_EVENTS_PER_S
+            # A flood has a sample of its own, after which the trace can be muted.
+            is_sampled = limit == self._trace_limit and self._load.is_steady(now_ns)
+            if is_sampled and not is_in_sample(event, self._wall_time_ns()):
+                limit = 0
         if self._window_count < limit:
             return True
         if self.tracing:
@@ -332,6 +334,8 @@ class Telemetry:
         No timer is needed: expiry is checked at the start of each one-second window.
         """
         until_ns = self._monotonic_ns() + for_ms * 1_000_000
+        if self._suppressed and self._load.is_steady(self._monotonic_ns()):
+            self._write_suppressed()  # later, it would cast doubt on what the viewer sees
         self._load.postpone(until_ns)
         if folds:
             return
@@ -407,8 +411,7 @@ class Telemetry:
         self._restore_ms = math.inf  # the directory may be deleted next
         self._end_repeats()
         if self._suppressed:
-            self._window_start_ns = self._monotonic_ns() - TRACE_WINDOW_NS
-            self._report_suppressed(self._monotonic_ns())
+            self._write_suppressed()
         self.write_out()
         self._log.close()
         self._trace.close()
@@ -496,10 +499,12 @@ class Telemetry:
         self._window_count = self._window_omitted = 0
 
     def _report_suppressed(self, now_ns: int) -> None:
-        if now_ns - self._window_start_ns < TRACE_WINDOW_NS:
-            return
+        if now_ns - self._window_start_ns >= TRACE_WINDOW_NS:
+            self._write_suppressed()
+
+    def _write_suppressed(self) -> None:
         kinds = dict(self._suppressed)
         self._suppressed.clear()
         count = sum(kinds.values())
-        self._window_omitted += count  # a muted trace may report one window in several parts
+        self._window_omitted += count  # one window may be reported in several parts
         self._hold("debug", "trace.suppressed", {"count": count, "kinds": kinds})

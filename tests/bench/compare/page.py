@@ -172,7 +172,7 @@ def _beside_etcd(
         for way, other in WAYS.items():
             row += cells(found[way], found[other]) if way in found else ["", "", ""]
         rows.append(row)
-    columns = ["Python: zraft", "etcd", "ratio", "h2load: zraft's gateway", "etcd", "ratio"]
+    columns = ["Python: zraft", "Python: etcd", "ratio", "h2load: gateway", "h2load: etcd", "ratio"]
     return _table(["over encrypted tcp", *columns], rows)
 
 

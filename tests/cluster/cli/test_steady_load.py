@@ -16,7 +16,7 @@ WRITER = """
 import time, zraft
 kv = zraft.Client(timeout=60).kv
 while kv.put("k", "v"):
-    time.sleep(0.06)  # above the sample, and far below the trace's limit
+    time.sleep(0.06)  # steady, and far below the trace's limit
 """
 WRITES = 50  # more than one request to the nodes lasts for
 

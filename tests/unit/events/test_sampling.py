@@ -7,11 +7,12 @@ from zraft.config import Logging
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, RequestVote
 from zraft.core.model import Entries
 from zraft.core.notices import CommitAdvanced, EntriesAppended
-from zraft.events.sampling import PAUSE_NS, SAMPLE_EVENTS_PER_S
+from zraft.events.sampling import PAUSE_NS, PERIOD_NS, TAKEN_NS, is_in_sample
 from zraft.events.writer import DEFAULT_EVENTS_PER_S
 
 PER_S = 25
 LINES = 4  # for each write
+SAMPLE = 5 * LINES  # whole writes
 
 
 def write(node, count):
@@ -39,10 +40,10 @@ def routine(node):
 
 @pytest.fixture
 def node(tmp_path):
-    """In the middle of a second whose sample is complete."""
+    """Under a steady load, between two samples."""
     made = Follower(tmp_path)
     assert write(made, 3 * PER_S) == 3 * PER_S * LINES
-    assert write(made, PER_S + PER_S // 2) == 2 * SAMPLE_EVENTS_PER_S
+    assert write(made, PER_S + PER_S // 2) == SAMPLE
     yield made
     made.telemetry.close()
 
@@ -50,6 +51,19 @@ def node(tmp_path):
 def test_what_is_left_out_is_counted(node):
     lines = node.lines()
     assert sum(line.get("count", 1) for line in lines) == (node.log.last_index - 7) * LINES
+
+
+def test_a_request_that_is_in_the_sample_has_time_for_its_answer():
+    last_ns = 7 * PERIOD_NS + TAKEN_NS - 1
+    assert is_in_sample("request.taken", last_ns)
+    assert not is_in_sample("request.taken", last_ns + 1)
+    assert is_in_sample("request.answered", last_ns + 50_000_000)
+
+
+def test_no_report_of_missing_lines_follows_a_request_that_is_explained(node):
+    node.telemetry.watch("full", 10_000)
+    write(node, PER_S)
+    assert "trace.suppressed" not in [line["event"] for line in node.lines()[-PER_S * LINES :]]
 
 
 def test_a_request_after_a_pause_is_traced(node):
@@ -74,7 +88,7 @@ def test_the_seconds_after_an_election_are_traced(node):
 def test_a_viewer_gets_everything_at_once_and_only_while_it_lasts(node, mode, folds):
     node.telemetry.watch(mode, 1001, folds)
     assert write(node, PER_S) == PER_S * LINES
-    assert write(node, PER_S) == SAMPLE_EVENTS_PER_S
+    assert write(node, PER_S) == SAMPLE
 
 
 @pytest.mark.parametrize("settings", [{"mode": "full"}, {"trace_events_per_s": 299}])
