@@ -163,3 +163,8 @@ def test_warnings_have_the_first_words_of_0_9_0_in_status_and_on_the_route():
 def test_advice_to_restart_all_nodes_singles_none_out(code):
     advice = problem(code, **SITUATIONS[code], down=["n3", "n4"]).advice
     assert advice.startswith("first bring back n3 and n4, or writes stop while the others restart;")
+
+
+def test_a_host_that_has_lost_its_directory_gets_advice_that_needs_no_supervisor():
+    lost = problem("file-lost", **SITUATIONS["file-lost"], row1={"state": "unknown"})
+    assert lost.advice.endswith("cluster down --here there, and join again with --replace n1")

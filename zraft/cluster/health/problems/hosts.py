@@ -217,12 +217,17 @@ def _files(facts: Facts) -> Iterator[Finding]:
         name, recent = status.name, status.recent or {}
         if status.lost_file:
             advice = "" if has_copies else rescue  # memory has the last copy
+            if has_copies and facts.rows[name].state == "unknown" and facts.rows[name].is_asked:
+                advice = (  # the usual commands go through that supervisor
+                    "its supervisor must answer first; if that host's whole directory is deleted,"
+                    f" run zraft cluster down --here there, and join again with --replace {name}"
+                )
             yield Finding(
                 "file-lost",
                 [name],
                 f"{name} runs, but {lost_file_text(status)}",
                 advice=advice,
-                stops=[] if advice else [name],
+                stops=[name] if has_copies else [],
             )
         if status.snapshot_failure:
             text = f"{name} cannot take a snapshot: {status.snapshot_failure}"
