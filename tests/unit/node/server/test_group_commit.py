@@ -153,6 +153,16 @@ def test_replies_that_are_due_leave_before_the_sync_even_of_a_full_group(leader)
     assert leader.steps == ["sync", 1, FULL_GROUP + 2, "sync"]
 
 
+def test_a_read_that_is_confirmed_as_a_write_arrives_is_answered_first(leader):
+    leader.write()
+    leader.hear_follower()
+    leader.receive(encode_get(b"k"), Consistency.LINEARIZABLE)
+    leader.run()
+    leader.receive(encode_put(b"k", b"v"))
+    leader.hear_follower()
+    assert leader.steps == ["sync", 1, 2, "sync"]
+
+
 def test_a_read_alone_does_not_wait(leader):
     leader.write()
     leader.receive(encode_get(b"k"), Consistency.STALE)

@@ -60,8 +60,10 @@ class GroupCommit:
         if not self.waiting and (st.leadership is None or not any(map(_has_write, frames))):
             return frames
         self.waiting += frames
+        has_reads = st.leadership is not None and bool(st.leadership.pending_reads)
+        may_reply = has_reads or st.applied_index < st.commit_index
         # Only once, or a backlog of entries to apply would keep all writes out.
-        yields = st.applied_index < st.commit_index and not self._has_yielded
+        yields = may_reply and not self._has_yielded
         self._has_yielded |= yields
         if may_wait and (yields or now_ms < self.due_ms):
             return []
