@@ -169,9 +169,11 @@ def test_a_host_gets_a_new_key_and_the_old_one_is_refused() -> None:
             with a.start("host", "rekey") as process:
                 clock.pause(after_ms)
                 process.send_signal(signal.SIGKILL)
-        a.in_process = False  # as the command that was interrupted
-        out = a.zraft("host", "rekey")
-        assert "n1 restarted with the key" in out
+        with a.start("host", "rekey") as process:
+            out, err = process.communicate(timeout=60)
+        assert process.returncode == 0, err
+        assert b"n1 restarted with the key" in out
+        assert b"delete older images and copies of this host" in err
         assert read_key_pair(a.home / "default") != old
         b.zraft("cluster", "wait", "--for", "up=3", "--for", "converged")
         endpoint = (

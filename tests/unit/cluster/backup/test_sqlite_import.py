@@ -1,5 +1,6 @@
 """An ordinary SQLite file becomes a backup with the same rows, and stays as it was."""
 
+import os
 import shlex
 import shutil
 import sqlite3
@@ -15,6 +16,7 @@ from zraft.cluster.backup.sqlite.importing import import_sqlite
 from zraft.cluster.backup.sqlite.schemas import differences, read_schema
 from zraft.config import Machine
 from zraft.errors import ForeignDataError, LockedError
+from zraft.storage.files import OS_FILES
 
 SHOP = """
     CREATE TABLE "order" (id INTEGER PRIMARY KEY AUTOINCREMENT, sku TEXT UNIQUE, data,
@@ -188,6 +190,17 @@ def test_tables_that_were_extracted_from_a_backup_go_in_again(importer):
         first.execute("VACUUM INTO ?", (str(importer.path),))
     with importer.tables(importer.run(SHOP)) as second:
         assert content(second) == expected
+
+
+def test_extracted_names_are_synced_before_and_after_they_appear(importer, tmp_path, monkeypatch):
+    importer.write(SHOP)
+    path, target, synced = importer.run(SHOP).backup.path, tmp_path / "extracted", set()
+    monkeypatch.setattr(
+        OS_FILES, "fsync", lambda fd: synced.add((os.fstat(fd).st_ino, target.exists()))
+    )
+    verify_backup(path, extract=target)
+    for directory, is_after in ((target / "App", False), (target, False), (tmp_path, True)):
+        assert (directory.stat().st_ino, is_after) in synced
 
 
 @pytest.mark.parametrize("journal", ["wal", "delete"])
