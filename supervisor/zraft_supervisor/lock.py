@@ -65,7 +65,10 @@ class HeldLock:
         if self.home.is_in_place() and not os.path.lexists(self._path):
             with contextlib.suppress(OSError, StorageError):
                 self._take_again()
-        return is_same_file(self._fd, self._path)
+        try:
+            return os.path.samestat(os.fstat(self._fd), self._path.stat())
+        except OSError as error:  # a disk that refuses has not moved anything
+            return not isinstance(error, FileNotFoundError | NotADirectoryError)
 
     def _take_again(self) -> None:
         if (self._directory / "cluster.toml").exists() and (

@@ -10,9 +10,9 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
-from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.storage.private import disk_errors
+from zraft.topology.paths import MOVED_FILE
 from zraft_supervisor.listener import TcpListener
 
 
@@ -38,4 +38,4 @@ def doubt_about(directory: Path, listener: TcpListener) -> str:
 
 
 def _note(directory: Path) -> Path:
-    return supervisor_dir(directory) / "moved"
+    return directory / MOVED_FILE

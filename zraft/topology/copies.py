@@ -19,7 +19,7 @@ from zraft.system.interrupts import raise_if_read_interrupted
 from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.topology.addresses import EndpointKind
 from zraft.topology.holders import NODE_PROGRAM, find_holders, read_holder
-from zraft.topology.paths import ClusterFile, has_moved, read_cluster_file
+from zraft.topology.paths import MOVED_FILE, ClusterFile, has_moved, read_cluster_file
 
 
 class StoppedCopy(ClusterFile, frozen=True):
@@ -79,7 +79,11 @@ def _runs(node: Path) -> bool:
 
 def _candidates(link: Path, cluster: ClusterFile) -> Iterator[Path]:
     """Yield the directories in which nodes run, and the one that the sockets are named after."""
-    yield from sorted({one.cluster for one in find_holders() if one.program == NODE_PROGRAM})
+    holders = find_holders()
+    yield from sorted({one.cluster for one in holders if one.program == NODE_PROGRAM})
+    if os.path.lexists(link / MOVED_FILE):
+        # A refused start has renamed our sockets, and the original may run only its supervisor.
+        yield from (one.cluster for one in holders if not os.path.lexists(one.cluster / MOVED_FILE))
     owner = _read_note(link / "supervisor" / LOCK_FILE).owner
     entries = (link.parent / cluster.name, Path(owner or link))
     yield from (entry for entry in entries if not has_moved(entry, cluster))

@@ -55,6 +55,8 @@ def read_holder(pid: int) -> Holder | None:
     cluster = own.parent.parent if program == GATEWAY_PROGRAM else own.parent
     if not _is_visible(pid, lock):
         return None
+    if program == NODE_PROGRAM and is_same_file(own, argument) and argument.is_symlink():
+        cluster = argument.parent  # only the node's directory is elsewhere, as on its own disk
     fate = _fate(pid, own, cluster) if lock.is_deleted else "kept"
     return Holder(pid, program, name, argument, cluster, lock.link, fate)
 

@@ -62,6 +62,7 @@ NEWEST_FORMAT = max(FORMATS.values())
 MAX_FILE_BYTES = 64 << 20  # of `cluster.toml`, which lists all former members
 JOINING_FILE = "joining.json"
 FIRST_START_FILE = "first-start"
+MOVED_FILE = "supervisor/moved"
 STAGING_DIRECTORY = "rekey"
 REPLACING_PREFIX = ".replacing."
 EPHEMERAL_PREFIX = "zraft-ephemeral-"

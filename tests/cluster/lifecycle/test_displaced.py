@@ -1,5 +1,6 @@
 """Clusters whose directory, lock or Python is deleted, replaced, moved or copied while they run."""
 
+import errno
 import os
 import shutil
 import signal
@@ -7,15 +8,18 @@ import site
 import subprocess
 import sys
 import venv
+from contextlib import closing
 
 import pytest
 
 import zraft
 from tests.cluster.harness import wait_until
 from tests.cluster.in_process import run_in_process
+from tests.cluster.machines import machines
 from tests.cluster.supervised import NAME, copy_files, delete, home, living
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import Unavailable
+from zraft_supervisor.lock import HeldLock, take_lock
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("linux")]
 
@@ -100,6 +104,66 @@ def test_a_moved_cluster_goes_on_and_keeps_its_sockets():
         assert cli(place, "kv get a -C new") == "1\n"
         assert "kept" in cli(place, "cluster down -C new")
         assert os.listdir(place.state) == ["new"]
+
+
+@pytest.mark.thorough
+def test_a_crashed_node_starts_again_when_its_directory_is_back():
+    with home() as place:
+        place.up(1)
+        supervisor, node = pids_of(place)
+        place.directory.rename(place.state / "aside")
+        os.kill(node, signal.SIGKILL)
+        assert f"pid {supervisor}" in cli(place, "cluster up -n 1", 75)
+        (place.state / "aside").rename(place.directory)
+        assert place.wait_for_state("n1", "running", timeout_ms=30_000).pid != node
+        assert place.supervisor_pid() == supervisor
+
+
+@pytest.mark.parametrize(
+    ("code", "is_in_place"),
+    [(errno.EIO, True), (errno.EACCES, True), (errno.ENOENT, False), (errno.ENOTDIR, False)],
+)
+def test_a_disk_that_refuses_is_not_taken_for_a_move(tmp_path, monkeypatch, code, is_in_place):
+    def refuse(*_arguments, **_options):
+        raise OSError(code, os.strerror(code))
+
+    (tmp_path / "supervisor").mkdir()
+    with (
+        closing(HeldLock(tmp_path, take_lock(tmp_path / "supervisor/lock"))) as lock,
+        monkeypatch.context() as patch,
+    ):
+        patch.setattr(os, "stat", refuse)
+        found = lock.confirm()
+    assert found == is_in_place
+
+
+@pytest.mark.thorough
+def test_a_node_behind_a_link_is_adopted_by_the_next_supervisor():
+    with home() as place:
+        place.up(1)
+        cli(place, "node stop n1")
+        (place.directory / "n1").symlink_to((place.directory / "n1").rename(place.base / "n1"))
+        cli(place, "node start n1")
+        _, node = pids_of(place)
+        place.end_supervisor()
+        cli(place, "cluster up")
+        assert pids_of(place)[1] == node
+
+
+@pytest.mark.thorough
+def test_a_copy_of_a_host_leaves_the_other_hosts_alone():
+    with machines(3, in_process=True) as (a, b, elsewhere):
+        a.zraft("cluster", "up", "--host", a.address, "--http", "off")
+        b.zraft("cluster", "join", a.invitation(), "--host", b.address)
+        a.zraft("node", "stop", "all")
+        copy_files(a.home / "default", elsewhere.home / "default")
+        for _ in range(2):  # the first attempt makes the copy forget its old path
+            elsewhere.zraft("cluster", "up", expect=75)
+            assert str(a.home) in elsewhere.zraft("cluster", "status", expect=3)
+        assert "nothing was changed" in elsewhere.zraft("host", "rekey", expect=3)
+        elsewhere.zraft("cluster", "down")
+        assert find_supervisor(b.home / "default")
+        assert a.json("node", "start", "n2")["results"][0]["changed"]
 
 
 @pytest.mark.slow

@@ -71,6 +71,7 @@ from zraft.protocol.supervisor import (
     Up,
     UpReply,
 )
+from zraft.topology.copies import StoppedCopy, isolate_copy
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 from zraft.transport.control import ControlSockets, SupervisorGone
 from zraft.transport.deadlines import Deadline, with_margin
@@ -295,14 +296,18 @@ class UpOperation:
             check_own_supervisor(self._sockets, directory)
             version_before = supervisor_version(directory)
             note = self._existing and move_here(self._link, self._existing, self._environ)
-            pending = self._start_remote()
+            # A copy must first take its original's place, which its supervisor may refuse.
+            pending = None if self._is_copy() else self._start_remote()
             reply, own = self._start_local()
             if version_before != __version__ and supervisor_version(directory) == __version__:
                 self._upgraded_from = version_before
             if note:
                 reply.warnings.append(note)
             with _stopped_if_it_fails(own):
-                return self._finish(self._with_others(reply, pending), own)
+                return self._finish(self._with_others(reply, pending or self._start_remote()), own)
+
+    def _is_copy(self) -> bool:
+        return isinstance(self._others and isolate_copy(self._link, self._others), StoppedCopy)
 
     @contextlib.contextmanager
     def _unlisted_if_refused(self) -> Iterator[None]:

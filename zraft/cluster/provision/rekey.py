@@ -25,14 +25,16 @@ from zraft.cluster.control import Cluster
 from zraft.cluster.provision.announcement import Announcement
 from zraft.cluster.provision.keyring import change_keys
 from zraft.cluster.provision.rekey_files import OLD_FILE, remove_staged, stage
-from zraft.errors import ConfigError, ControlError, LockedError
+from zraft.errors import ConfigError, ControlError, LockedError, NotRunning
 from zraft.protocol.node import ChangeKeys
 from zraft.storage.files import OS_FILES, DiskStep, replace_file
 from zraft.topology.addresses import read_known
+from zraft.topology.copies import StoppedCopy, why_stopped
 from zraft.topology.keys import KEY_FILE, KeyPair, Role, new_key_pair, read_key_pair, write_key_pair
 from zraft.topology.paths import (
     STAGING_DIRECTORY,
     ClusterFile,
+    read_cluster,
     read_cluster_file,
     render_cluster_file,
 )
@@ -51,6 +53,7 @@ def rekey(
 
     Raises:
         ControlError: this machine has no node of a lasting cluster over tcp (exit 2).
+        NotRunning: this is a stopped copy of one of several hosts (exit 3).
         MembershipRefused: it would cost the quorum, or the leader refuses it (exit 5).
         Unavailable: no leader, or not in time; repeating the call resumes it (exit 6).
         LockedError: another call is in progress (exit 75).
@@ -112,6 +115,12 @@ def _announce(
     warn: Callable[[str], None],
 ) -> KeyPair:
     """Do steps 1 and 2; return the new key, which stays the same across retries."""
+    if isinstance(cluster.file, StoppedCopy) and read_cluster(cluster.link).elsewhere:
+        raise NotRunning(  # a key that the other hosts have not heard of would lock it out
+            f'cluster "{cluster.name}" is stopped; nothing was changed',
+            why=why_stopped(cluster.file),
+            try_="zraft cluster up",
+        )
     keys = staged or new_key_pair()
 
     def begin(warnings: list[str]) -> None:
