@@ -327,6 +327,7 @@ class PendingAct:
             message=message,
             failure=failure,
             power_loss=power_loss,
+            lost="" if child is None else child.loss_warning(),
         )
 
 
@@ -431,8 +432,10 @@ class PendingDown:
         if self._fleet.alive():
             return None
         killed = [name for name, child in self._children.items() if child.killed]
+        warnings = {name: child.loss_warning() for name, child in self._children.items()}
         return DownReply(
             stopped=[name for name in self._children if name not in killed],
             killed=killed,
             foreign=[node.name for node in self._fleet if node.process.state == "foreign"],
+            lost={name: warning for name, warning in warnings.items() if warning},
         )

@@ -582,6 +582,9 @@ class Cluster(ClusterView):
         if not here:
             stop_renewing(self.link)
         done = [reply for reply in replies.values() if isinstance(reply, DownReply)]
+        for reply in done:  # a node reads its snapshot only as it stops
+            if not reply.purged:
+                lost |= reply.lost
         kept = [path for reply in done for path in reply.kept]
         warnings += [f"{path} may not be this cluster's; left it alone" for path in kept]
         return DownResult(

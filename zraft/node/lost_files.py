@@ -43,6 +43,12 @@ class LostFiles:
         """Return a file that is known to be damaged, if there is one."""
         return self._storage.damaged_segment() or self._store.damaged_snapshot()
 
+    def description(self) -> str:
+        """Return which file is lost, and how; empty if none is."""
+        if path := self.damaged():
+            return f"{path} is damaged"
+        return f"{path} was deleted" if (path := self.deleted()) else ""
+
     def _lost_record(self) -> Path | None:
         names = (MEMBER_FILE, BOOT_FILE, MARK_FILE)
         gone = [name for name in names if self._is_gone(self._home.path / name)]
@@ -71,7 +77,7 @@ class LostFiles:
         """Begin a new snapshot if the newest one is lost, unless an attempt has just failed."""
         if self._snapshots.failure and clock.now_ms() < self._retry_ms:
             return
-        self._store.check_size(self._home.locate)
+        self._store.check_size()
         if self._needs_snapshot():
             self._retry_ms = clock.now_ms() + RETRY_MS
             self._snapshots.replace_lost()

@@ -283,13 +283,16 @@ class NodeProcess:
         try:
             loop, marker = self._start(signals, collector)
         except _StartAbandoned as abandoned:
-            reason = str(abandoned)
+            reason, lost = str(abandoned), ""
         else:
             reason = loop.run()
             self._save(self._server)
             marker.finish()
+            lost = self._lost_files.description()
         self.telemetry.emit("node.stopped", reason=reason, exit_code=0)
-        process_files.write_exit_file(self._home.locate(self.directory), code=0, reason=reason)
+        process_files.write_exit_file(
+            self._home.locate(self.directory), code=0, reason=reason, lost=lost
+        )
         self.close()
 
     def _save(self, server: Server) -> None:
@@ -424,6 +427,7 @@ class NodeProcess:
             files=self._files,
             report=self.telemetry.emit,
             progress=self._progress,
+            locate=self._home.locate,
         )
         self._stack.callback(store.close)
         recovered = recover(storage, store, mark)

@@ -111,6 +111,7 @@ def write_exit_file(
     why: str = "",
     power_loss: PowerLoss | None = None,
     may_restart: bool = False,
+    lost: str = "",
 ) -> None:
     """Write `exit.json`, and delete `node.json` unless the power was cut.
 
@@ -119,10 +120,13 @@ def write_exit_file(
         error, why: sentences for people; empty for an orderly stop.
         power_loss: what an injected power cut has lost.
         may_restart: in spite of `code`; see `zraft.node.crashes`.
+        lost: a sentence about a file that the next start needs, after an orderly stop.
     """
     note: dict[str, object] = {"pid": os.getpid(), "code": code, "reason": reason}
     if may_restart:
         note["may_restart"] = True
+    if lost:
+        note["lost"] = lost
     if error:
         note |= {"error": error, "why": why}
     if power_loss is not None:

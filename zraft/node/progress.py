@@ -69,6 +69,7 @@ class ReportingStore(SnapshotStore):
         files: Files = OS_FILES,
         report: EventReporter,
         progress: LoadProgress,
+        locate: Callable[[Path], Path] = Path,
     ) -> None:
         """Take the arguments of `SnapshotStore`, and where to report."""
         super().__init__(
@@ -77,6 +78,7 @@ class ReportingStore(SnapshotStore):
             files=files,
             report=report,
             on_checked=lambda: progress.report("checking its snapshot"),
+            locate=locate,
         )
         self._progress = progress
 

@@ -166,6 +166,7 @@ class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     message: str = ""
     failure: ControlFailure | None = None
     power_loss: PowerLoss | None = None  # of a power cut; None if its writes were not tracked
+    lost: str = ""  # a warning, if the node has stopped without a file it needs; from 0.11.0 on
 
 
 class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -510,6 +511,7 @@ class DownReply(msgspec.Struct, tag="down-reply", frozen=True, kw_only=True):
     purged: bool = False
     stays: bool = False
     kept: list[str] = []  # paths that a purge left alone: not its cluster's, or behind a link
+    lost: dict[str, str] = {}  # `ActionResult.lost` of the nodes that have one; from 0.11.0 on
 
 
 class SettingsReply(msgspec.Struct, tag="settings-reply", frozen=True):

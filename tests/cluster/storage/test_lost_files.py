@@ -8,6 +8,7 @@ import pytest
 from tests.cluster.harness import read_events, wait_until
 from tests.cluster.lifecycle.test_displaced import cli, pids_of, wait_for_exit
 from tests.cluster.supervised import home
+from zraft.storage.snapshots.files import FREE_BYTES, kept_whole
 from zraft.storage.snapshots.reader import verify_snapshot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -69,6 +70,30 @@ def test_another_loss_refuses_a_restart_and_a_stop_warns(place, stop, files):
     assert '"a"' in cli(place, "kv export")
     cli(place, f"backup save {place.base}/rescued.zbak", 65 if files == "member.json" else 0)
     said = cli(place, stop)
-    assert "warning: n1 will not start again" in said
+    assert said.count("warning: n1 will not start again") == 1
     assert "kept" not in said
     cli(place, "cluster up", 65)
+
+
+@pytest.mark.parametrize("stop", ["cluster down", "node stop n1"])
+def test_a_stop_warns_of_damage_that_it_finds_and_cannot_repair(place, stop):
+    overwrite(snapshot_of(place))
+    (place.directory / "n1/snap/writing.tmp").mkdir()
+    said = cli(place, stop)
+    assert f"warning: n1 will not start again: {snapshot_of(place)} is damaged" in said
+    assert "kept" not in said
+
+
+@pytest.mark.needs("linux")
+def test_a_moved_node_leaves_whole_the_snapshot_that_a_backup_reads(place):
+    moved = place.directory.rename(place.state / "new")
+    older = moved / f"n1/snap/{1:020}-1.snap"
+    with older.open("wb") as file, kept_whole(older):
+        file.truncate(2 * FREE_BYTES)
+        for line in ("kv put b 1", "snapshot take all"):
+            cli(place, f"{line} -C new --timeout 30s")
+        wait_until(
+            "it is deleted", lambda: not os.fstat(file.fileno()).st_nlink or None, timeout_ms=30_000
+        )
+        assert file.seek(0, os.SEEK_END) == 2 * FREE_BYTES
+    cli(place, "cluster down -C new")

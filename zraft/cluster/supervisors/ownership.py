@@ -54,6 +54,7 @@ class ExitFile(msgspec.Struct, frozen=True):
     reason: str = ""
     power_loss: PowerLoss | None = None
     may_restart: bool = False
+    lost: str = ""
 
 
 class ProgressFile(msgspec.Struct, frozen=True):

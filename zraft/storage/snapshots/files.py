@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from zraft.storage.files import (
@@ -95,13 +95,13 @@ class SnapshotDirectory:
             self.files.rename(path, aside)
         return aside
 
-    def free_piece(self, path: Path) -> bool:
+    def free_piece(self, path: Path, locate: Callable[[Path], Path] = Path) -> bool:
         """Free space at the end of a file that was set aside; return whether there is more."""
         with DiskStep("free", path):
             fd = self.files.open(path, os.O_WRONLY)
             try:
                 size_bytes = self.files.size(fd)
-                if size_bytes > FREE_BYTES and not _is_kept_whole(path):
+                if size_bytes > FREE_BYTES and not _is_kept_whole(locate(path)):
                     self.files.truncate(fd, size_bytes - FREE_BYTES)
                     return True
             finally:

@@ -75,8 +75,12 @@ class SnapshotStore:
         files: Files = OS_FILES,
         report: EventReporter = no_report,
         on_checked: Callable[[], None] | None = None,
+        locate: Callable[[Path], Path] = Path,
     ) -> None:
-        """`load` calls `on_checked` after each chunk that it has verified."""
+        """`load` calls `on_checked` after each chunk that it has verified.
+
+        `locate` tells where a file is after a move, for the calls that `files` does not have.
+        """
         self.directory = directory
         self.identity = identity
         self.newest: SnapshotMeta | None = None
@@ -87,6 +91,7 @@ class SnapshotStore:
         self._files = files
         self._report = report
         self._on_checked = on_checked
+        self._locate = locate
         self._writer: SnapshotWriter | None = None
         self._replaced: list[Path] = []  # set aside, to be freed
         self._readers: list[SnapshotReader] = []  # open ones, when last checked
@@ -229,13 +234,13 @@ class SnapshotStore:
         newest = self.newest
         return self._path(newest) if newest is not None and newest is self._unusable else None
 
-    def check_size(self, locate: Callable[[Path], Path]) -> None:
+    def check_size(self) -> None:
         """Notice that the newest snapshot was emptied or cut short, without reading it."""
         if self.newest is None or self.newest is self._unusable:
             return
         path = self._path(self.newest)
         with contextlib.suppress(OSError):
-            if (size_bytes := locate(path).stat().st_size) != self.newest.size_bytes:
+            if (size_bytes := self._locate(path).stat().st_size) != self.newest.size_bytes:
                 why = f"it was written with {self.newest.size_bytes} bytes"
                 error = CorruptLogError("its end", path=str(path), offset=size_bytes, why=why)
                 self.on_damage(self.newest, error)
@@ -291,7 +296,7 @@ class SnapshotStore:
         if not self._replaced:
             return False
         path = self._replaced.pop()  # on an error, give up: the next start deletes it
-        if self._directory.free_piece(path):
+        if self._directory.free_piece(path, self._locate):
             self._replaced.append(path)
         return bool(self._replaced)
 

@@ -142,13 +142,7 @@ def stop(
     seed: Seed = None,
 ) -> int:
     """Stop nodes gracefully. A leader hands over first. Nodes stay down until you start them."""
-    from zraft.cluster.lifecycle.lost_files import stop_warnings
-
-    goal = resolve_targets(run, targets, expect_term, seed)
-    answering = [node.name for node in goal.nodes if node.up and node.name in goal.names]
-    for warning in stop_warnings(goal.cluster, answering).values():
-        run.out.warning(warning)
-    return _break(run, "stop", goal, wait, undo_after)
+    return _break(run, "stop", resolve_targets(run, targets, expect_term, seed), wait, undo_after)
 
 
 @command(app, "node pause", examples=["zraft node pause leader --for 3s", "zraft node pause n2"])
@@ -251,14 +245,30 @@ def _do(
 
         if warning := stop_warning(goal.names, goal.statuses):
             run.out.warning(warning)
+    warned = _warn_of_lost_files(run, goal) if action == "stop" else []
 
     def show(step: Progress) -> None:
         if step.step == "recovering":
             run.out.progress(f"{step.name} is {step.message}")
 
-    return goal.cluster.act(
+    results = goal.cluster.act(
         action, goal.names, for_ms=for_ms, signal=signal, timeout_ms=timeout_ms, progress=show
     )
+    for result in results:  # a node reads its snapshot only as it stops
+        if result.lost and result.name not in warned:
+            run.out.warning(result.lost)
+    return results
+
+
+def _warn_of_lost_files(run: CommandContext, goal: ResolvedTargets) -> list[str]:
+    """Warn of the nodes that would not start again, and return their names."""
+    from zraft.cluster.lifecycle.lost_files import stop_warnings
+
+    answering = [node.name for node in goal.nodes if node.up and node.name in goal.names]
+    warnings = stop_warnings(goal.cluster, answering)
+    for warning in warnings.values():
+        run.out.warning(warning)
+    return [*warnings]
 
 
 def action_document(
