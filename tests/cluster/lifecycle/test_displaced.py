@@ -1,6 +1,5 @@
 """Clusters whose directory, lock or Python is deleted, replaced, moved or copied while they run."""
 
-import errno
 import os
 import shutil
 import signal
@@ -119,22 +118,17 @@ def test_a_crashed_node_starts_again_when_its_directory_is_back():
         assert place.supervisor_pid() == supervisor
 
 
-@pytest.mark.parametrize(
-    ("code", "is_in_place"),
-    [(errno.EIO, True), (errno.EACCES, True), (errno.ENOENT, False), (errno.ENOTDIR, False)],
-)
-def test_a_disk_that_refuses_is_not_taken_for_a_move(tmp_path, monkeypatch, code, is_in_place):
-    def refuse(*_arguments, **_options):
-        raise OSError(code, os.strerror(code))
-
-    (tmp_path / "supervisor").mkdir()
-    with (
-        closing(HeldLock(tmp_path, take_lock(tmp_path / "supervisor/lock"))) as lock,
-        monkeypatch.context() as patch,
-    ):
-        patch.setattr(os, "stat", refuse)
-        found = lock.confirm()
-    assert found == is_in_place
+def test_a_failed_look_up_is_not_taken_for_a_move(tmp_path):
+    path = tmp_path / "supervisor"
+    path.mkdir()
+    with closing(HeldLock(tmp_path, take_lock(path / "lock"))) as lock:
+        path.rename(tmp_path / "aside")
+        assert not lock.confirm()
+        path.touch()
+        assert not lock.confirm()
+        path.unlink()
+        path.symlink_to(path)  # ELOOP stands for EIO and EACCES, which root cannot easily get
+        assert lock.confirm()
 
 
 @pytest.mark.thorough
