@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
+import zmq
 
 from zraft import clock
 from zraft.core.messages import RequestVote, RequestVoteResponse, Watermarks
@@ -16,6 +18,7 @@ from zraft.protocol.wire import Token, first_epoch
 from zraft.testing.zoo.catalog import planted
 from zraft.topology.keys import new_key_pair
 from zraft.transport import gate
+from zraft.transport.bind import HANDSHAKE_MS
 
 
 def start(net, me, incarnation=1, *, leader=1):
@@ -193,3 +196,12 @@ def test_the_key_of_a_removed_host_is_refused_but_is_no_stranger(net, monkeypatc
     net.run(lambda: first.zap.returned(clock.now_ms()) == ["n3"])
     assert first.refused
     assert first.zap.strangers(clock.now_ms()) == []
+
+
+def test_a_key_that_tries_only_during_a_slow_start_is_no_stranger():
+    with zmq.Context() as context, closing(gate.ZapHandler(context, None, print)) as handler:
+        named = []
+        for now_ms in range(0, 4 * HANDSHAKE_MS, HANDSHAKE_MS):
+            handler._note_stranger(bytes(32), "127.0.0.2", now_ms)
+            named.append(handler.strangers(now_ms))
+    assert named == [[], [], [], ["127.0.0.2"]]

@@ -31,7 +31,9 @@ ENDPOINT = "inproc://zeromq.zap.01"  # fixed by the ZAP specification
 MAX_ANSWERS = 16  # per turn: a flood of connections must not starve the loop
 UNKNOWN_KEY = "unknown_key"
 REVOKED_KEY = "revoked_key"
-INSISTS_MS = 2000  # a member that has just joined may be unknown for a moment
+INSISTS_MS = 5000
+"""Longer than two retries. A member that has just joined may be unknown for a moment, and a node
+that starts slowly is shown its predecessor's token until the real connection stands."""
 GONE_MS = 10_000  # a node that is refused tries again every few seconds
 MAX_STRANGERS = 16
 _CURVE_REQUEST_PARTS = 7  # version, id, domain, address, routing id, mechanism, key
