@@ -161,7 +161,7 @@ class Drill:
         """Return what status names, by code and subject. Fail on a false cause."""
         problems = [one for one in self.status()["problems"] if one["severity"] != "note"]
         sys.stderr.write(f"status: {[(one['code'], one['text']) for one in problems]}\n")
-        assert {one["code"] for one in problems} <= OBSERVATIONS | self.true_codes
+        assert {one["code"] for one in problems} <= OBSERVATIONS | self.true_codes, problems
         return {(one["code"], one["subject"]): one for one in problems}
 
     def wait_for_only(self, *wanted):

@@ -321,7 +321,11 @@ def test_a_disk_is_97_percent_full(drill):
 def test_a_disk_is_full(drill):
     drill.true_codes.add("disk-filling")
     drill.sh(drill.c, f"! cat /dev/zero >{drill.ballast}")
-    eventually("n3 stops", lambda: fill_store(drill, 2048) or not drill.pid("n3"))
+    writer = program(
+        "kv = zraft.Client(timeout=30).kv", "while kv.put('big/0', bytes(65536)): pass"
+    )
+    with drill.a.running(writer):  # without b, its last put gets no answer
+        eventually("n3 stops", lambda: not drill.pid("n3"))
     problem = drill.expect("disk-full", "n3")
     drill.c.run(f"rm {drill.ballast}")
     drill.resolve(problem)
@@ -533,7 +537,9 @@ def test_a_certificate_is_outside_its_time_or_nearly(drill, age_days, code):
 def test_the_store_is_89_percent_full(drill):
     fill_store(drill, 3648)
     problem = drill.expect("store-filling", "cluster")
-    assert "89 % full" in problem["text"]
+    store = drill.status()["store"]  # the drill's own writes have gone on meanwhile
+    most = 100 * store["bytes"] // store["max_bytes"]
+    assert problem["text"] in [f"the store is {used} % full" for used in range(89, most + 1)]
     drill.resolve(problem)
 
 
