@@ -38,7 +38,7 @@ from zraft.core.notices import (
     Removed,
 )
 from zraft.core.progress import CatchUp, Progress
-from zraft.core.state import LeavingPeer, RaftState
+from zraft.core.state import FAR_MS, LeavingPeer, RaftState
 
 FROM_NON_MEMBERS = (AppendEntries, InstallSnapshot, RequestVote, TimeoutNow)
 """Messages accepted from non-members: a leader or candidate may have a newer configuration."""
@@ -205,7 +205,7 @@ def follow(st: RaftState, next_index: int) -> None:
         if peer not in configuration.learners or peer in configuration.outgoing:
             known.catch_up = None
         elif known.catch_up is None:
-            known.catch_up = CatchUp(st.log.last_index, st.now_ms, st.now_ms)
+            known.catch_up = CatchUp(st.log.last_index, st.now_ms, FAR_MS)
         progress[peer] = known
     for peer, known in old.items():
         if peer not in progress:

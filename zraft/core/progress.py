@@ -74,7 +74,7 @@ class CatchUp:
 
     round_end: int
     started_ms: int
-    steady_since_ms: int  # it has answered without a gap since then
+    steady_since_ms: int  # it has answered without a gap since then; FAR_MS if never
     rounds: int = 0  # rounds that ended
     is_caught_up: bool = False  # the last round took less than an election timeout
 
@@ -110,9 +110,10 @@ class Progress:
         return max(self.last_contact_ms, self.flow_ms)
 
     def on_contact(self, now_ms: int, gap_ms: int) -> None:
-        """Record a response. After a gap of more than `gap_ms`, steady contact starts over."""
-        if self.catch_up is not None and now_ms - self.last_contact_ms > gap_ms:
-            self.catch_up.steady_since_ms = now_ms
+        """Record a response. Steady contact begins with the first, or after a longer gap."""
+        if (catch_up := self.catch_up) is not None:
+            had_gap = now_ms - self.last_contact_ms > gap_ms
+            catch_up.steady_since_ms = now_ms if had_gap else min(catch_up.steady_since_ms, now_ms)
         self.last_contact_ms = now_ms
 
     def become_probe(self, next_index: int) -> None:
