@@ -25,7 +25,8 @@ def test_it_names_each_secret_in_configs_and_builds_nothing(tmp_path):
     (configs / "keys/admin.zraft").rename(configs / "my key")
     (configs / "more.toml").write_text(render_hosts_file(hosts))
     (configs / "monday.zbak").touch()
+    (configs / "host.key").write_text("5e" * 32 + "\n")
     done = subprocess.run([script], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (2, "")
     named = {Path(line).name for line in done.stderr.splitlines()[1:]}
-    assert named == {"hosts.toml", "app.zraft", "my key", "more.toml", "monday.zbak"}
+    assert named == {"hosts.toml", "app.zraft", "my key", "more.toml", "monday.zbak", "host.key"}
