@@ -164,7 +164,7 @@ def test_a_node_that_has_much_to_apply_still_answers() -> None:
     cluster.elect(1)
     for n in range(20):
         cluster.propose(1, f"k={n}")
-        cluster.run(10)  # too slow for a burst, in which a thrifty leader would let 3 lag
+        cluster.run(100)  # no burst and no stream, in which a thrifty leader would let 3 lag
     assert cluster.raft(3).commit_index == 21
     assert len(cluster.members[3].applied) < 21
     cluster.crash(1)

@@ -21,6 +21,7 @@ PASSED_ON = {
     "zraft/cluster/access/credentials.py:revoke_command",
     "zraft/cluster/health/failures.py:lost_data_advice",
     "zraft/cluster/health/problems/codes.py",
+    "zraft/cluster/health/problems/hosts.py:_files",
     "zraft/cluster/health/problems/hosts.py:_silent_nodes",
     "zraft/cluster/health/replicas.py:store_text",
     "zraft/cluster/lifecycle/lost_files.py:_cure",
