@@ -16,7 +16,7 @@ from zraft.errors import CopiedDataError, OutdatedDataError
 from zraft.node.discovery.restore_proofs import TokenExchange, TokenLedger
 from zraft.protocol.wire import Token, first_epoch
 from zraft.testing.zoo.catalog import planted
-from zraft.topology.keys import new_key_pair
+from zraft.topology.keys import Role, new_key_pair, pair_of
 from zraft.transport import gate
 from zraft.transport.bind import HANDSHAKE_MS
 
@@ -196,6 +196,26 @@ def test_the_key_of_a_removed_host_is_refused_but_is_no_stranger(net, monkeypatc
     net.run(lambda: first.zap.returned(clock.now_ms()) == ["n3"])
     assert first.refused
     assert first.zap.strangers(clock.now_ms()) == []
+
+
+def test_a_predecessors_token_is_no_stranger_unless_it_outlasts_the_lanes_handshake(
+    net, monkeypatch
+):
+    monkeypatch.setattr(gate, "INSISTS_MS", 0)
+    grow(net)
+    (second,) = net.nodes
+    net.keys.roles[net.keys.key_of(2)] = Role.HOST
+    (net.directory / "n1" / "tokens.json").unlink()
+    net.run(lambda: not second.sockets.connected(1))
+    (token,) = second.ledger.held(info(net, 1))
+    second.sockets.present(1, [token])
+    second.busy = True  # as on a starved host: libzmq goes on, and the loop sees nothing
+    successor = start(net, 1, 2)
+    net.run(lambda: bool(successor.refused and successor.zap._lanes_ms))
+    assert successor.zap.strangers(clock.now_ms()) == []
+    later_ms = clock.now_ms() + gate.GONE_MS
+    successor.zap._note_stranger(pair_of(token).public, "127.0.0.1", later_ms)
+    assert successor.zap.strangers(later_ms) == ["127.0.0.1"]
 
 
 def test_a_key_that_tries_only_during_a_slow_start_is_no_stranger():

@@ -20,7 +20,7 @@ from zraft.topology.addresses import split_endpoint, tcp_endpoint
 from zraft.topology.hostnames import is_ip_address
 from zraft.topology.keys import KeyPair
 from zraft.transport.probe import tcp_address
-from zraft.transport.tcp import before_bind, is_tcp
+from zraft.transport.tcp import ZAP_DOMAIN, before_bind, is_tcp
 
 if TYPE_CHECKING:
     from zraft.transport.listeners import ConnectionShare, Listeners
@@ -39,6 +39,7 @@ def make_router(
     mandatory: bool,
     now_ms: Callable[[], int],
     keys: KeyPair | None = None,
+    domain: bytes = ZAP_DOMAIN,
     listeners: Listeners | None = None,
     share: ConnectionShare | None = None,
 ) -> zmq.Socket[bytes]:
@@ -54,6 +55,7 @@ def make_router(
         max_frame_bytes: a longer frame ends its connection.
         mandatory: sends to a client that is gone or full fail instead of vanishing.
         keys: of this host, for a tcp endpoint. Its context needs a `Gate`.
+        domain: tells that handler which kind of socket asks.
         listeners: limits its connections, and recreates its socket file if it is deleted.
         share: of the connections; by default, that of a socket for members.
 
@@ -75,7 +77,7 @@ def make_router(
         host, port = tcp_address(endpoint)
         if not is_ip_address(host):
             endpoint = tcp_endpoint("*", port)
-        before_bind(router, endpoint, keys)
+        before_bind(router, endpoint, keys, domain)
     address = split_endpoint(endpoint)[0]
     if listeners is not None:
         listeners.add(router, address, share)

@@ -66,7 +66,7 @@ from zraft.transport.reports import (
     InvalidFrameCounter,
     frame_of,
 )
-from zraft.transport.tcp import receive_with_descriptor
+from zraft.transport.tcp import PEER_DOMAIN, receive_with_descriptor
 
 M = TypeVar("M", bound=Message)
 
@@ -170,6 +170,7 @@ class FrameSocket(ABC, Generic[M]):
             mandatory=False,
             now_ms=self._now_ms,
             keys=self._keys,
+            domain=PEER_DOMAIN,
             listeners=owner.get("listeners"),
         )
 

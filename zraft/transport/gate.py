@@ -26,14 +26,13 @@ import zmq
 from zraft import clock
 from zraft.core.model import MemberId
 from zraft.topology.keys import KeyPair, Role
+from zraft.transport.tcp import PEER_DOMAIN
 
 ENDPOINT = "inproc://zeromq.zap.01"  # fixed by the ZAP specification
 MAX_ANSWERS = 16  # per turn: a flood of connections must not starve the loop
 UNKNOWN_KEY = "unknown_key"
 REVOKED_KEY = "revoked_key"
-INSISTS_MS = 5000
-"""Longer than two retries. A member that has just joined may be unknown for a moment, and a node
-that starts slowly is shown its predecessor's token until the real connection stands."""
+INSISTS_MS = 5000  # over two retries: a member that has just joined may be unknown for a moment
 GONE_MS = 10_000  # a node that is refused tries again every few seconds
 MAX_STRANGERS = 16
 _CURVE_REQUEST_PARTS = 7  # version, id, domain, address, routing id, mechanism, key
@@ -90,6 +89,7 @@ class ZapHandler:
         self._refused = refused
         self._is_token = is_token
         self._strangers: dict[bytes, _Stranger] = {}  # the latest attempt last
+        self._lanes_ms: dict[str, int] = {}  # when a member's lane last came from each address
         self.socket = context.socket(zmq.REP)
         self.socket.set(zmq.LINGER, 0)
         self.socket.bind(ENDPOINT)
@@ -104,7 +104,10 @@ class ZapHandler:
             version, request_id = parts[:2]
             status, text, user = b"400", b"only CURVE", b""
             if len(parts) == _CURVE_REQUEST_PARTS:
-                status, text, user = self._decide(parts[-1], parts[3].decode(errors="replace"))
+                address = parts[3].decode(errors="replace")
+                status, text, user = self._decide(parts[-1], address)
+                if parts[2] == PEER_DOMAIN and self._access.role_of(parts[-1]) is Role.HOST:
+                    self._lanes_ms[address] = clock.now_ms()
             self.socket.send_multipart((version, request_id, status, text, user, b""))
 
     def _decide(self, key: bytes, address: str) -> tuple[bytes, bytes, bytes]:
@@ -130,8 +133,18 @@ class ZapHandler:
 
     def strangers(self, now_ms: int) -> list[str]:
         """Return the IP addresses from which an unknown key keeps trying to connect."""
-        unknown = (key for key in self._insisting(now_ms) if not self._former_member(key))
-        return sorted({self._strangers[key].address for key in unknown})
+        keys = (key for key in self._insisting(now_ms) if not self._former_member(key))
+        unknown = (self._strangers[key] for key in keys)
+        return sorted({one.address for one in unknown if not self._may_be_token(one)})
+
+    def _may_be_token(self, stranger: _Stranger) -> bool:
+        """Return whether it came along with a member's lane.
+
+        Until a member sees its lane connected, it also presents the token of this node's
+        predecessor, which is unknown here. On busy hosts, that takes many retries.
+        """
+        lane_ms = self._lanes_ms.get(stranger.address)
+        return lane_ms is not None and stranger.last_ms - lane_ms < GONE_MS
 
     def returned(self, now_ms: int) -> list[str]:
         """Return the names of the removed members whose hosts keep trying to connect."""

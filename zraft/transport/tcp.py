@@ -16,6 +16,7 @@ from zraft.topology.keys import KeyPair
 from zraft.transport.probe import tcp_address
 
 ZAP_DOMAIN = b"zraft"
+PEER_DOMAIN = b"zraft.peers"  # of the sockets for lanes; only the local ZAP handler sees it
 ENCRYPTION_BYTES = 33  # what CURVE adds to a frame
 CONNECT_MS = 1000  # the kernel's default is minutes
 SOCKET_BUFFER_BYTES = 256 << 10  # bounds what the kernel holds for a stopped process
@@ -32,12 +33,12 @@ def is_unresolved(endpoint: str) -> bool:
     return is_tcp(endpoint) and not is_ip_address(tcp_address(endpoint)[0])
 
 
-def before_bind(router: zmq.Socket[bytes], endpoint: str, keys: KeyPair) -> None:
+def before_bind(router: zmq.Socket[bytes], endpoint: str, keys: KeyPair, domain: bytes) -> None:
     """Prepare a socket to listen on tcp. Its context needs a `Gate` to accept connections."""
     _prepare(router, endpoint)
     router.set(zmq.CURVE_SERVER, 1)
     router.set(zmq.CURVE_SECRETKEY, keys.secret)
-    router.set(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
+    router.set(zmq.ZAP_DOMAIN, domain)
     router.set(zmq.ZAP_ENFORCE_DOMAIN, 1)
 
 
