@@ -426,9 +426,7 @@ class Supervisor:
         self._fleet.is_displaced = not self._lock.confirm()
         if self._fleet.is_displaced:
             self._fail_waiting(self._lock.refusal())
-            has_nodes = any(node.child is not None for node in self._fleet)
-            may_resume = self._has_work() and self._lock.has_name()  # once it is moved back
-            is_needed = has_nodes or may_resume or self._stay  # a container ends with `host run`
+            is_needed = self._has_work() or any(node.child is not None for node in self._fleet)
             if not is_needed or (self._lock.has_successor() and not self._foreground):
                 self._exit_reason = "its directory was deleted, moved or replaced"
 

@@ -70,7 +70,10 @@ def test_nothing_is_written_or_started_in_a_directory_that_has_taken_the_path():
             (place.base / "copy").rename(place.directory)
             client.kv.put("a", "1")
         os.kill(node, signal.SIGTERM)
-        wait_for_exit(node, supervisor)
+        wait_for_exit(node)
+        assert f"pid {supervisor}" in cli(place, "cluster up", 75)
+        cli(place, "cluster down")
+        assert not living(supervisor)
         assert [*contents(place.directory).values()] == before
 
 
@@ -210,8 +213,11 @@ def test_other_namespaces_connect_and_send_no_signal():
         delete(place.directory)
         assert f"kill -9 {pids[0]} {pids[1]}" in cli(place, "cluster down", 75)
         assert all(map(living, pids))
-        os.kill(pids[1], signal.SIGKILL)
+        for pid in pids:
+            os.kill(pid, signal.SIGKILL)
         wait_for_exit(*pids)
+        for line in ("cluster up -n 1", "cluster down"):
+            cli(place, line)
 
 
 @pytest.mark.thorough
