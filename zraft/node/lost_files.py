@@ -5,6 +5,7 @@ A node has its whole state, so it can replace its snapshot. It cannot replace a 
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from zraft import clock
@@ -18,6 +19,8 @@ from zraft.system.directories import OpenDirectory
 
 CHECK_MS = 2_000
 RETRY_MS = 30_000  # each attempt may fill a disk that is nearly full
+VERIFY_SLICE_MS = 5
+VERIFIED_MS = 60_000  # a restart asks at its start, and again before each stop
 
 
 class LostFiles:
@@ -32,6 +35,8 @@ class LostFiles:
         self._snapshots = server.snapshots
         self._check_ms = 0
         self._retry_ms = 0
+        self._verification: Iterator[None] | None = None
+        self._verified_until_ms = 0
 
     def deleted(self) -> Path | None:
         """Return a file or directory that was deleted, if there is one."""
@@ -67,8 +72,32 @@ class LostFiles:
                 return True
         return is_gone(home.locate(path))
 
+    def verify(self) -> None:
+        """Begin to read the whole snapshot, in slices, unless that was done a moment ago."""
+        if self._verification is None and clock.now_ms() >= self._verified_until_ms:
+            self._verification = self._store.verify_newest()
+            self._verify_slice(self._verification)
+
+    def is_verifying(self) -> bool:
+        """Return whether the read that `verify` has begun is still going on."""
+        return self._verification is not None
+
+    def _verify_slice(self, steps: Iterator[None]) -> None:
+        until_ms = clock.now_ms() + VERIFY_SLICE_MS
+        for _ in steps:
+            if clock.now_ms() >= until_ms:
+                return
+        self._verification = None
+        self._verified_until_ms = clock.now_ms() + VERIFIED_MS
+
+    def next_deadline_ms(self) -> int | None:
+        """Return when `on_turn` has work that should not wait."""
+        return 0 if self.is_verifying() else None
+
     def on_turn(self) -> None:
-        """Call `repair` now and then."""
+        """Go on verifying, and call `repair` now and then."""
+        if self._verification is not None:
+            self._verify_slice(self._verification)
         if clock.now_ms() >= self._check_ms:
             self._check_ms = clock.now_ms() + CHECK_MS
             self.repair()
@@ -82,9 +111,10 @@ class LostFiles:
             self._retry_ms = clock.now_ms() + RETRY_MS
             self._snapshots.replace_lost()
 
-    def repair_at_stop(self) -> bool:
+    def repair_at_stop(self, on_step: Callable[[], None]) -> bool:
         """Read the whole snapshot, as the next start will. Return whether it must be replaced."""
-        self._store.verify_newest()
+        for _ in self._store.verify_newest():
+            on_step()
         if needs_snapshot := self._needs_snapshot():
             self._snapshots.replace_lost()
         return needs_snapshot

@@ -300,7 +300,8 @@ class NodeProcess:
         self._close_sockets()
         if server.user_code is not None and server.user_code.wants_last_snapshot():
             self._write_snapshot(server.user_code.save_at_stop(clock.now_ms()))
-        if not server.replica.is_mid_call and self._lost_files.repair_at_stop():
+        on_step = partial(self._progress.report, "checking its snapshot")
+        if not server.replica.is_mid_call and self._lost_files.repair_at_stop(on_step):
             self._write_snapshot(server.snapshots.save_at_stop(clock.now_ms()))
 
     def _write_snapshot(self, steps: Iterable[int]) -> None:
@@ -503,6 +504,7 @@ class NodeProcess:
         handlers = AdminHandlers(
             status=status,
             brief_status=lambda now_ms: brief_status(sources, now_ms),
+            verify_snapshot=lost_files.verify,
             members=members,
             keys=keys,
             join=JoinHandler(raft, members, keys),
@@ -579,7 +581,7 @@ class NodeProcess:
         if self._parent is not None:
             housekeeping.chores.append(self._parent.poll)
         housekeeping.deadlines += [self._node_faults.next_deadline_ms, listeners.excess_deadline_ms]
-        housekeeping.deadlines.append(peers.distances.next_deadline_ms)
+        housekeeping.deadlines += [peers.distances.next_deadline_ms, lost_files.next_deadline_ms]
         if server.guard is not None:
             housekeeping.deadlines.append(server.guard.share_deadline_ms)
         loop = Loop(
@@ -611,6 +613,7 @@ class NodeProcess:
             storage_stats=durable.storage.stats,
             deleted_file=lost_files.deleted,
             damaged_file=lost_files.damaged,
+            is_verifying=lost_files.is_verifying,
             worker_problem=lambda: "" if self._worker is None else self._worker.problem,
             counters=(clients, garbage, loop, bulk, server.snapshots, server.routing, listeners),
             dropped_lines=lambda: telemetry.dropped_lines,

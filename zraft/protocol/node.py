@@ -25,9 +25,12 @@ class GetStatus(msgspec.Struct, tag="status", frozen=True, omit_defaults=True):
     """Request the node's status, as shown by `cluster status`.
 
     With `brief`, a `BriefStatus` is enough. Nodes before 0.11.0 send the whole status even so.
+    With `verify`, the node begins to read its whole snapshot, and then reports any damage as a lost
+    file. Nodes before 0.11.0 ignore that.
     """
 
     brief: bool = False
+    verify: bool = False
 
 
 class Stop(msgspec.Struct, tag="stop", frozen=True):
@@ -623,6 +626,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     write_wait_ms: int = 0  # of the oldest write that a leader has proposed and not applied
     waiting_classes: list[str] = []  # on a leader: their calls wait for a migration
     early_commands: list[EarlyCommands] = []
+    snapshot_verifying: bool = False  # see `GetStatus.verify`
 
     @property
     def all_faults(self) -> list[FaultStatus]:

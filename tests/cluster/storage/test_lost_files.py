@@ -5,9 +5,10 @@ import signal
 
 import pytest
 
+import zraft
 from tests.cluster.harness import read_events, wait_until
 from tests.cluster.lifecycle.test_displaced import cli, pids_of, wait_for_exit
-from tests.cluster.supervised import home
+from tests.cluster.supervised import NAME, home
 from zraft.storage.snapshots.files import FREE_BYTES, kept_whole
 from zraft.storage.snapshots.reader import verify_snapshot
 
@@ -82,6 +83,33 @@ def test_a_stop_warns_of_damage_that_it_finds_and_cannot_repair(place, stop):
     said = cli(place, stop)
     assert f"warning: n1 will not start again: {snapshot_of(place)} is damaged" in said
     assert "kept" not in said
+
+
+@pytest.mark.parametrize("restart", ["cluster restart", "node restart n1"])
+def test_a_restart_finds_damage_beforehand_and_refuses_until_it_is_repaired(place, restart):
+    pids = pids_of(place)
+    overwrite(snapshot_of(place))
+    (obstacle := place.directory / "n1/snap/writing.tmp").mkdir()
+    said = cli(place, restart, 65)
+    assert f"{snapshot_of(place)} is damaged" in said
+    assert f"zraft -C {NAME} snapshot take n1" in said
+    assert pids_of(place) == pids
+    obstacle.rmdir()
+    for line in ("snapshot take n1", restart):
+        cli(place, line)
+    assert cli(place, "kv get a") == "kept\n"
+
+
+def test_a_kill_of_all_nodes_waits_for_the_repair_of_a_snapshot_that_takes_many_slices(place):
+    with zraft.Client(NAME, environ=place.environ, timeout=30) as client:
+        for number in range(4):
+            client.kv.put(f"large/{number}", bytes(1 << 20))
+    for line in ("snapshot take n1", "fault disk-slow n1 --on read --ms 10"):
+        cli(place, line)
+    overwrite(snapshot_of(place))
+    cli(place, "cluster restart --all-at-once")
+    verify_snapshot(snapshot_of(place))
+    assert cli(place, "kv count large/") == "4\n"
 
 
 @pytest.mark.needs("linux")

@@ -14,17 +14,26 @@ REPAIR_MS = 10_000
 POLL_MS = 100
 
 
-def find_lost(cluster: ClusterView, names: Sequence[str], wait_ms: int) -> list[NodeStatus]:
-    """Return those of these nodes that report a lost file. Wait for a repair that is under way."""
+def find_lost(
+    cluster: ClusterView, names: Sequence[str], wait_ms: int, *, verify: bool = False
+) -> list[NodeStatus]:
+    """Return those of these nodes that report a lost file. Wait for a repair that is under way.
+
+    With `verify`, they first read their snapshots, to find damage that they do not know of.
+    """
     deadline_ms = clock.now_ms() + wait_ms
-    lost: dict[str, NodeStatus] = {}
+    statuses: dict[str, NodeStatus] = {}
     while True:
-        replies = cluster.ask_all([*lost] or names, GetStatus())
-        lost |= {name: one for name, one in replies.items() if isinstance(one, NodeStatus)}
-        lost = {name: one for name, one in lost.items() if one.lost_file}
-        if not any(one.snapshot_taking for one in lost.values()) or clock.now_ms() >= deadline_ms:
-            return [*lost.values()]
+        replies = cluster.ask_all(names, GetStatus(verify=verify))
+        statuses |= {name: one for name, one in replies.items() if isinstance(one, NodeStatus)}
+        names = [name for name, one in statuses.items() if _is_undecided(one)]
+        if not names or clock.now_ms() >= deadline_ms:
+            return [one for one in statuses.values() if one.lost_file]
         clock.pause(POLL_MS)
+
+
+def _is_undecided(status: NodeStatus) -> bool:
+    return status.snapshot_verifying or bool(status.lost_file and status.snapshot_taking)
 
 
 def stop_warnings(
@@ -40,7 +49,7 @@ def stop_warnings(
 
 def check_files(cluster: ClusterView, names: Sequence[str]) -> None:
     """Refuse to restart these nodes if one would not start again: ForeignDataError (exit 65)."""
-    if lost := find_lost(cluster, names, REPAIR_MS):
+    if lost := find_lost(cluster, names, REPAIR_MS, verify=True):
         raise ForeignDataError(
             f"{lost[0].name} {lost_file_text(lost[0])}",
             why="it was left running, because its memory may hold the last copy",

@@ -90,6 +90,7 @@ class AdminHandlers(NamedTuple):
     status: Callable[[int], NodeStatus]
     """Builds the reply to `GetStatus`, given the loop's time."""
     brief_status: Callable[[int], BriefStatus]
+    verify_snapshot: Callable[[], None]
     members: MemberHandler
     keys: KeyHandler
     join: JoinHandler
@@ -246,8 +247,10 @@ class Control:
                 return self._whoami
             case GetStatus(brief=True):
                 return self._handlers.brief_status(now_ms)
-            case GetStatus():
+            case GetStatus(verify=verify):
                 self._note_poll(now_ms)
+                if verify and caller.role in {Role.HOST, Role.ADMIN}:  # only they can restart it
+                    self._handlers.verify_snapshot()
                 return self._handlers.status(now_ms)
             case Stop():
                 self.stop_asked = True

@@ -59,6 +59,7 @@ class StatusSources(NamedTuple):
     storage_stats: Callable[[], StorageStats]
     deleted_file: Callable[[], Path | None]
     damaged_file: Callable[[], Path | None]
+    is_verifying: Callable[[], bool]
     worker_problem: Callable[[], str]
     counters: Sequence[CounterSource]
     dropped_lines: Callable[[], int]
@@ -155,6 +156,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         snapshot_term=0 if newest is None else newest.term,
         snapshot_bytes=0 if newest is None else newest.size_bytes,
         snapshot_taking=server.snapshots.is_taking,
+        snapshot_verifying=sources.is_verifying(),
         snapshot_failure=server.snapshots.failure,
         stuck_ms=sources.stuck.own_ms,
         lost_file=str(damaged or sources.deleted_file() or ""),

@@ -245,17 +245,21 @@ class SnapshotStore:
                 error = CorruptLogError("its end", path=str(path), offset=size_bytes, why=why)
                 self.on_damage(self.newest, error)
 
-    def verify_newest(self) -> None:
-        """Read all of the newest snapshot. If that fails, it counts as damaged."""
-        if self.newest is None:
+    def verify_newest(self) -> Iterator[None]:
+        """Read the newest snapshot, a chunk in each step. If that fails, it counts as damaged."""
+        newest = self.newest
+        if newest is None:
             return
-        path = self._path(self.newest)
         try:
-            verify_snapshot(path, self.identity, files=self._files, on_chunk=self._on_checked)
+            meta = read_snapshot_meta(self._path(newest), self.identity, files=self._files)
+            for _ in self.read(meta):
+                yield
+                if self.newest is not newest:  # `clean_up` is about to cut its file short
+                    return
         except CorruptLogError as error:
-            self.on_damage(self.newest, error)
+            self.on_damage(newest, error)
         except StorageError:
-            self._unusable = self.newest
+            self._unusable = newest
 
     def drop_incoming(self) -> None:
         """Drop what a peer has sent so far, if it is not complete."""
