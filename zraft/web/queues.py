@@ -38,10 +38,10 @@ class QueueCollector(Collector):
         listed: str = "",
         backlogs: Mapping[str, Backlog] | None = None,
     ) -> None:
-        """`listed` is the setting `metrics.queues`."""
+        """`listed` is the setting `metrics.queues`. Without `backlogs`, it has only the counts."""
         self._cluster = cluster
         self._queues = queues
-        self._backlogs = backlogs or {}
+        self._backlogs = backlogs
         self._listed = sorted({name.strip() for name in listed.split(",")} - {""})
 
     def collect(self) -> Iterator[Metric]:
@@ -65,6 +65,8 @@ class QueueCollector(Collector):
                 named.add_metric((self._cluster, name, state), count)
         yield totals
         yield named
+        if self._backlogs is None:
+            return
         ages_s = {name: one.oldest_ms / 1000 for name, one in self._backlogs.items()}
         yield from self._gauges(
             "oldest_due_job_age_seconds",
@@ -123,7 +125,10 @@ class QueueCounter:
             client = AsyncClient(self._link.name, timeout=TIMEOUT_S, environ=self._environ)
             async with client:
                 queues = await client.queues()
-                backlogs = await read_backlogs(client, self._ages)
+                try:
+                    backlogs = await read_backlogs(client, self._ages)
+                except ZraftError:  # its many reads time out sooner than the count
+                    backlogs = None
             self._collector = QueueCollector(file.name, queues, config.metrics.queues, backlogs)
             pause_ms = max(pause_ms, PAUSE_FACTOR * (clock.now_ms() - began_ms))
         except ZraftError:  # an outage

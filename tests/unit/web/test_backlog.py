@@ -1,6 +1,13 @@
 """The age of a queue's oldest due job."""
 
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
 from tests.support.store_clients import Asynchronous, bench, done, inside  # noqa: F401
+from zraft.config import Config
+from zraft.errors import Unavailable
+from zraft.web import queues
 from zraft.web.backlog import MAX_ERROR, RevisionAges, read_backlogs
 
 
@@ -31,3 +38,14 @@ def test_the_oldest_job_is_found_behind_more_urgent_running_and_future_ones(benc
     with inside(queue.consume(timeout=0)):
         assert age_after(1) == 0
     assert age_after(100) == 9
+
+
+def test_a_failed_read_of_the_backlog_leaves_the_counts_and_claims_no_age(tmp_path, monkeypatch):
+    client = AsyncMock()
+    client.queues.return_value = []
+    client.kv.entry.side_effect = Unavailable("no answer in time")
+    monkeypatch.setattr(queues, "AsyncClient", lambda *_, **__: client)
+    monkeypatch.setattr(queues, "read_cluster_file", lambda _: SimpleNamespace(name="c"))
+    monkeypatch.setattr(queues, "recorded_config", lambda _: Config())
+    collector = asyncio.run(queues.QueueCounter(tmp_path, tmp_path, {}).collector())
+    assert [one.name for one in collector.collect()] == ["zraft_jobs", "zraft_queue_jobs"]

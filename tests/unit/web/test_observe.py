@@ -37,7 +37,7 @@ def exported() -> set[str]:
     gateway = GatewayRow(url="http://127.0.0.1:2379", state="running")
     sample.rows["n1"] = replace(sample.rows["n1"], etcd=gateway)
     registry.register(HostCollector(sample))
-    registry.register(QueueCollector("c", []))
+    registry.register(QueueCollector("c", [], backlogs={}))
     return set(re.findall(r"^# HELP (\w+)", generate_latest(registry).decode(), re.MULTILINE))
 
 
