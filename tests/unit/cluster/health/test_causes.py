@@ -78,6 +78,13 @@ def test_the_closed_port_of_the_only_other_host_is_not_critical():
     assert {code for code, _ in found} == {"client-port-closed", "no-spare"}
 
 
+def test_outdated_access_explains_only_the_silence_of_other_hosts():
+    refusal = SITUATIONS["access-outdated"]["refusal"]
+    here = {"row1": {"state": "fatal"}, "own": ["n1"], "refusal": refusal}
+    found = named({"down": NAMES, "rows": {"state": "unknown", "pid": None}, **here})
+    assert found == [("no-quorum", "cluster"), ("access-outdated", "cluster"), ("node-down", "n1")]
+
+
 def test_the_name_of_a_lost_host_is_no_cause():
     assert named(silent("unknown") | {"rows": {"unresolved": ["n1"]}}) == [("host-silent", "n1")]
 

@@ -207,8 +207,14 @@ def test_scripts_find_a_warning_by_the_first_word_that_it_had_in_0_9_0(code, top
 @pytest.mark.parametrize("code", CODES)
 def test_one_cause_is_one_problem_in_every_view(code):
     found = facts(**SITUATIONS[code])
-    (problem,) = judge(found).problems
+    problem, *beside = judge(found).problems
     assert problem.code == code
+    if code == "remote-ports-closed":  # scripts for 0.10.0 find the code of each port
+        assert [(one.code, one.subject) for one in beside] == [
+            ("client-port-closed", name) for name in NAMES[1:]
+        ]
+    else:
+        assert beside == []
     status = status_document(found, mono_ns=0)
     lines = f"{code}: {problem.text}\n        try: {problem.advice}\n"
     assert lines in shown(status, is_terminal=True)
@@ -217,7 +223,8 @@ def test_one_cause_is_one_problem_in_every_view(code):
     assert len(shown(status, "plain").splitlines()) == len(NAMES)
     assert next(cluster_checks(found)).problem == problem
     families = HostCollector(HostSample("c", 50, {}, {}), found).collect()
-    ((sample,),) = (one.samples for one in families if one.name == "zraft_problem")
+    ((*others, sample),) = (one.samples for one in families if one.name == "zraft_problem")
+    assert len(others) == len(beside)
     assert (sample.labels["code"], sample.labels["severity"]) == (code, problem.severity)
     assert re.fullmatch(r"cluster|n\d([,:]n\d)*", sample.labels["subject"])
     events = (
@@ -225,7 +232,8 @@ def test_one_cause_is_one_problem_in_every_view(code):
         if problem.severity == "note"
         else [(2, "problem.began", code), (4, "problem.ended", code)]
     )
-    assert logged(*[SITUATIONS[code]] * 3, {}, {}) == events
+    written = logged(*[SITUATIONS[code]] * 3, {}, {})
+    assert [one for one in written if one[2] not in [other.code for other in beside]] == events
 
 
 @pytest.mark.parametrize(

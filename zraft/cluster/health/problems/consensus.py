@@ -72,7 +72,10 @@ def _quorum(facts: Facts) -> Iterator[Finding]:
         text = f"{quorum.why}; no other host answers" if is_alone(facts) else quorum.why
         yield Finding("no-quorum", _excused(facts), text, "cluster", _way_back(facts))
     if facts.refusal is not None:
-        yield Finding("access-outdated", [], facts.refusal.text, advice=facts.refusal.advice)
+        others = [name for name in facts.silent if name not in facts.own]
+        yield Finding(
+            "access-outdated", others, facts.refusal.text, "cluster", facts.refusal.advice
+        )
     voters = facts.newest.voters if facts.newest else []
     if text := weak_spot(voters, facts.hosts):
         yield Finding("no-spare", [], text)
@@ -194,12 +197,11 @@ def _ports(facts: Facts) -> Iterator[Finding]:
     remote = [one.name for one in facts.answers if one.name not in facts.own]
     if closed and len(closed) == len(facts.answers):
         yield Finding("no-client-port", [], f"{text} {join_and([*closed.values()])}")
-    elif {*remote} <= blocked and len({facts.hosts.get(name) for name in remote}) >= 2:
+        return
+    if {*remote} <= blocked and len({facts.hosts.get(name) for name in remote}) >= 2:
+        # It explains nothing away: alerts for 0.10.0 may look for the code of each port.
         yield Finding("remote-ports-closed", [], f"{text} {join_and([*closed.values()])}")
-    else:
-        yield from (
-            Finding("client-port-closed", [name], f"{text} {closed[name]}") for name in closed
-        )
+    yield from (Finding("client-port-closed", [name], f"{text} {closed[name]}") for name in closed)
 
 
 def _crowded(facts: Facts) -> Iterator[Finding]:
