@@ -73,7 +73,7 @@ class LostFiles:
         return is_gone(home.locate(path))
 
     def verify(self) -> None:
-        """Begin to read the whole snapshot, in slices, unless that was done a moment ago."""
+        """Begin to read the whole snapshot, in slices, unless it was whole a moment ago."""
         if self._verification is None and clock.now_ms() >= self._verified_until_ms:
             self._verification = self._store.verify_newest()
             self._verify_slice(self._verification)
@@ -88,7 +88,8 @@ class LostFiles:
             if clock.now_ms() >= until_ms:
                 return
         self._verification = None
-        self._verified_until_ms = clock.now_ms() + VERIFIED_MS
+        if self._store.damaged_snapshot() is None:
+            self._verified_until_ms = clock.now_ms() + VERIFIED_MS
 
     def next_deadline_ms(self) -> int | None:
         """Return when `on_turn` has work that should not wait."""

@@ -9,6 +9,7 @@ import zraft
 from tests.cluster.harness import read_events, wait_until
 from tests.cluster.lifecycle.test_displaced import cli, pids_of, wait_for_exit
 from tests.cluster.supervised import NAME, home
+from zraft.cluster.lifecycle import lost_files
 from zraft.storage.snapshots.files import FREE_BYTES, kept_whole
 from zraft.storage.snapshots.reader import verify_snapshot
 
@@ -93,6 +94,14 @@ def test_a_restart_finds_damage_beforehand_and_refuses_until_it_is_repaired(plac
     said = cli(place, restart, 65)
     assert f"{snapshot_of(place)} is damaged" in said
     assert f"zraft -C {NAME} snapshot take n1" in said
+    assert "has no snapshot" in cli(place, "snapshot take n1", 1)
+    obstacle.rmdir()
+    cli(place, "snapshot take n1")
+    verify_snapshot(snapshot_of(place))
+
+    overwrite(snapshot_of(place))  # the first read must not vouch for the new file
+    obstacle.mkdir()
+    cli(place, restart, 65)
     assert pids_of(place) == pids
     obstacle.rmdir()
     for line in ("snapshot take n1", restart):
@@ -110,6 +119,18 @@ def test_a_kill_of_all_nodes_waits_for_the_repair_of_a_snapshot_that_takes_many_
     cli(place, "cluster restart --all-at-once")
     verify_snapshot(snapshot_of(place))
     assert cli(place, "kv count large/") == "4\n"
+
+
+def test_a_restart_waits_for_a_read_that_takes_longer_than_a_repair_may(place, monkeypatch):
+    with zraft.Client(NAME, environ=place.environ, timeout=30) as client:
+        for number in range(8):
+            client.kv.put(f"large/{number}", bytes(1 << 20))
+    for line in ("snapshot take n1", "fault disk-slow n1 --on read --ms 100"):
+        cli(place, line)
+    overwrite(snapshot_of(place))  # after 16 reads
+    (place.directory / "n1/snap/writing.tmp").mkdir()
+    monkeypatch.setattr(lost_files, "REPAIR_MS", 1000)
+    assert "is damaged" in cli(place, "node restart n1", 65)
 
 
 @pytest.mark.needs("linux")

@@ -110,13 +110,15 @@ def _wait(
         status = statuses.get(name)
         # `watch` counts only the first snapshot that it sees, and ours may follow an older one.
         is_checkpoint = status is not None and status.counters.get("snapshot.lacks_files")
-        if status is not None and (status.snapshot_index < index or is_checkpoint):
+        is_lost = status is not None and status.lost_file.endswith(".snap")
+        is_useless = is_checkpoint or is_lost  # its replacement may have the same index
+        if status is not None and (status.snapshot_index < index or is_useless):
             before, slices = slices, status.counters.get("snapshot.slices", 0)
             if slices > before:
                 deadline.on_progress()
                 progress(f"{name} is writing a snapshot{written_text(status)}")
         is_reported = status is not None and status.snapshot_index >= index
-        if not is_checkpoint and (cluster.file.member(name) or is_reported):
+        if not is_useless and (cluster.file.member(name) or is_reported):
             for one in snapshots_of(cluster, name):
                 if one.meta is not None and one.meta.index >= index:
                     return one

@@ -19,21 +19,26 @@ def find_lost(
 ) -> list[NodeStatus]:
     """Return those of these nodes that report a lost file. Wait for a repair that is under way.
 
-    With `verify`, they first read their snapshots, to find damage that they do not know of.
+    With `verify`, they first read their snapshots, however long that takes, to find damage that
+    they do not know of.
     """
-    deadline_ms = clock.now_ms() + wait_ms
+    request, deadline_ms = GetStatus(verify=verify), clock.now_ms() + wait_ms
     statuses: dict[str, NodeStatus] = {}
     while True:
-        replies = cluster.ask_all(names, GetStatus(verify=verify))
-        statuses |= {name: one for name, one in replies.items() if isinstance(one, NodeStatus)}
-        names = [name for name, one in statuses.items() if _is_undecided(one)]
+        for name, reply in cluster.ask_all(names, request).items():
+            if isinstance(reply, NodeStatus):
+                statuses[name] = reply
+                if verify and reply.snapshot_verifying:
+                    deadline_ms = clock.now_ms() + wait_ms
+        names = [
+            name
+            for name, one in statuses.items()
+            if (verify and one.snapshot_verifying) or (one.lost_file and one.snapshot_taking)
+        ]
         if not names or clock.now_ms() >= deadline_ms:
             return [one for one in statuses.values() if one.lost_file]
+        request = GetStatus()  # or a disk that damages every new file would never let this end
         clock.pause(POLL_MS)
-
-
-def _is_undecided(status: NodeStatus) -> bool:
-    return status.snapshot_verifying or bool(status.lost_file and status.snapshot_taking)
 
 
 def stop_warnings(

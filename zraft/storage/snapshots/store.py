@@ -258,8 +258,9 @@ class SnapshotStore:
                     return
         except CorruptLogError as error:
             self.on_damage(newest, error)
-        except StorageError:
-            self._unusable = newest
+        except StorageError as error:
+            if not is_gone(self._locate(self._path(newest))):  # that is a loss of its own kind
+                self.on_unreadable(newest, error, 0)
 
     def drop_incoming(self) -> None:
         """Drop what a peer has sent so far, if it is not complete."""
