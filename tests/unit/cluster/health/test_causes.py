@@ -172,6 +172,11 @@ def test_advice_to_restart_all_nodes_singles_none_out(code):
     assert advice.startswith("first bring back n3 and n4, or writes stop while the others restart;")
 
 
+def test_the_advice_to_save_the_last_copies_leaves_out_the_nodes_that_are_down():
+    lost = problem("file-lost", **SITUATIONS["file-lost"], down=["n3", "n4"])
+    assert lost.advice.endswith("zraft snapshot take up; then bring back n3 and n4")
+
+
 def test_a_host_that_has_lost_its_directory_gets_advice_that_needs_no_supervisor():
     lost = problem("file-lost", **SITUATIONS["file-lost"], row1={"state": "unknown"})
     assert lost.advice.endswith("cluster down --here there, and join again with --replace n1")

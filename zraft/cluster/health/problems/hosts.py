@@ -210,8 +210,12 @@ def _writes(facts: Facts) -> Iterator[Finding]:
 
 def _files(facts: Facts) -> Iterator[Finding]:
     whole = [one.name for one in facts.answers if not one.lost_file]
-    has_copies = Electorate.newest(facts.statuses).is_quorum(whole)
-    rescue = "stop no node before you have saved their state: zraft snapshot take all"
+    electorate = Electorate.newest(facts.statuses)
+    has_copies = electorate.is_quorum(whole)
+    target = "up" if facts.silent else "all"  # `all` fails at the first node that is down
+    rescue = f"stop no node before you have saved their state: zraft snapshot take {target}"
+    if electorate.is_quorum([*whole, *facts.silent]):
+        rescue += f"; then bring back {join_and(electorate.voting(facts.silent))}"
     slow_disks = {}
     for status in facts.answers:
         name, recent = status.name, status.recent or {}
