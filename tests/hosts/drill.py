@@ -78,6 +78,10 @@ class Drill:
             tls = "--etcd 2379 --etcd-cert tls.pem --etcd-key tls.key"
             host.zraft(f"cluster up --http {host.address}:21099 {tls}")
 
+    @property
+    def living(self):
+        return [self.a, self.c] if self.is_b_lost else self.servers
+
     # Causes
 
     def sh(self, host, line):
@@ -118,9 +122,9 @@ class Drill:
         self.wait_for_only(("host-silent", "n2"))
         self.is_b_lost = True
 
-    def bring_back_b(self):
+    def bring_back_b(self, *, exits=0):
         self.b.power_on()
-        self.b.zraft("cluster up", timeout_s=180)
+        self.b.zraft("cluster up", exits=exits, timeout_s=180)
         self.is_b_lost = False
 
     # Writes

@@ -1,13 +1,17 @@
-"""The drill: each incident is caused for real, named in every view, and ended by its advice."""
+"""The drill: each incident is caused for real, named in every view, and ended by its advice.
+
+A seeded sample of the incidents also runs while the host b is lost.
+"""
 
 import contextlib
+import inspect
 import os
 import random
 import shlex
+import shutil
 import socket
 import sys
 import tempfile
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -29,10 +33,32 @@ needs_ext4 = pytest.mark.needs("loop-devices")
 
 CONTROL_PORT, CLIENT_PORT, PEER_PORT = 21001, 21002, 21003
 GATEWAY = "supervisor/etcd-n3"
+ALWAYS_WITHOUT_B = [
+    "test_the_leaders_disk_stalls",
+    "test_a_restart_is_done_and_warns_if_the_voter_is_needed",
+]
 
 
 class IncidentRemains(Exception):
     """Skips the checks that need a working cluster."""
+
+
+def is_incident(function):
+    return not {"drill", "is_b_lost"}.isdisjoint(inspect.signature(function).parameters)
+
+
+def pytest_generate_tests(metafunc):
+    """Draw the sample from all incidents, so that a new one cannot be left out."""
+    if not is_incident(metafunc.function):
+        return
+    tests = {name: one for name, one in globals().items() if name.startswith("test_")}
+    incidents = sorted(name for name, one in tests.items() if is_incident(one))
+    random.Random(1).shuffle(incidents)
+    sample = [*incidents[: int(os.environ.get("ZRAFT_TEST_INCIDENTS", "5"))], *ALWAYS_WITHOUT_B]
+    variants = [pytest.param(False, id="whole")]
+    if metafunc.function.__name__ in sample:
+        variants.append(pytest.param(True, id="b-lost", marks=[thorough, needs_ext4]))
+    metafunc.parametrize("is_b_lost", variants)
 
 
 @pytest.fixture(scope="module")
@@ -42,15 +68,19 @@ def shared():
 
 
 @pytest.fixture
-def drill(shared, request):
+def drill(shared, request, is_b_lost):
     """Lend the drill. A test that fails leaves its incident behind, so the next gets a new one."""
     stack, kept = shared
     failures = request.session.testsfailed
     kept[-1].make_ready()
     with contextlib.suppress(IncidentRemains), kept[-1].writing():
+        if is_b_lost:
+            kept[-1].lose_b()
         yield kept[-1]
         if request.session.testsfailed > failures:
             raise IncidentRemains
+        if kept[-1].is_b_lost:
+            kept[-1].bring_back_b()
     if request.session.testsfailed > failures:
         stack.close()
         kept.append(stack.enter_context(new_drill()))
@@ -74,15 +104,17 @@ def fill_store(drill, kib):
 
 @thorough
 def test_a_followers_host_is_lost(drill):
-    drill.b.power_off()
-    problem = drill.expect("host-silent", "n2")
-    drill.b.power_on()
+    host, node = (drill.c, "n3") if drill.is_b_lost else (drill.b, "n2")
+    host.power_off()
+    problem = drill.expect("host-silent", node)
+    host.power_on()
     drill.resolve(problem)
 
 
 @thorough
 def test_the_quorum_is_lost(drill):
     drill.b.power_off()
+    drill.is_b_lost = False  # its loss is a part of this incident
     drill.sh(drill.c, "kill -KILL -1")
     causes = ("host-silent", "n2"), ("host-silent", "n3")
     problem = drill.expect("no-quorum", "cluster", *causes)
@@ -97,7 +129,9 @@ def test_the_quorum_is_lost(drill):
 @thorough
 def test_a_rule_drops_all_from_the_leader_to_a_follower(drill):
     drill.drop(drill.c, f"ip saddr {drill.a.address}")
-    problem = drill.expect("link-broken", "n1:n3")
+    # Only b could tell that n3 is alive.
+    seen = ("host-silent", "n3") if drill.is_b_lost else ("link-broken", "n1:n3")
+    problem = drill.expect(*seen)
     drill.c.run("nft flush ruleset")
     drill.resolve(problem)
 
@@ -105,6 +139,9 @@ def test_a_rule_drops_all_from_the_leader_to_a_follower(drill):
 @slow
 def test_a_rule_between_followers_costs_the_spare(drill):
     drill.drop(drill.c, f"ip saddr {drill.b.address} tcp dport {PEER_PORT}")
+    if drill.is_b_lost:  # the rule hits nothing until b is back
+        drill.wait_for_only()
+        drill.bring_back_b()
     problem = drill.expect("link-broken", "n2:n3")
     assert (
         problem["text"] == f"n2 cannot reach n3 at {drill.c.address}:{PEER_PORT}; no more may fail"
@@ -116,11 +153,11 @@ def test_a_rule_between_followers_costs_the_spare(drill):
 
 @thorough
 def test_the_client_ports_are_blocked(drill):
-    for host in drill.servers:
+    for host in drill.living:
         drill.drop(host, f"tcp dport {CLIENT_PORT}", spares_loopback=False)
     problem = drill.expect("no-client-port", "cluster")
     drill.a.zraft("cluster status --exit-code", exits=10)
-    for host in drill.servers:
+    for host in drill.living:
         host.run("nft flush ruleset")
     drill.resolve(problem)
 
@@ -140,10 +177,12 @@ def test_one_port_is_blocked(drill, port, code):
 @thorough
 def test_a_port_that_is_blocked_only_for_clients_is_named_on_their_machine(drill):
     laptop = drill.monitor
-    (laptop.directory / "access").write_text(drill.a.zraft("key add laptop --role reader"))
+    shutil.rmtree(laptop.cluster_directory(), ignore_errors=True)
+    access = drill.a.zraft(f"key add laptop-{drill.is_b_lost:d} --role reader")
+    (laptop.directory / "access").write_text(access)
     drill.sh(laptop, f"chmod 600 access && {PROGRAM} cluster use access -C default")
     status = laptop.json("cluster status --timeout 10s")
-    assert status["status"] == "ok"
+    assert status["status"] == ("degraded" if drill.is_b_lost else "ok")
     assert [one["why"] for one in status["unchecked"]] == ["no report from a supervisor"]
     drill.drop(laptop, f"tcp sport {CLIENT_PORT}")
     assert "no-client-port" in laptop.zraft("cluster status --exit-code --timeout 3s", exits=10)
@@ -152,9 +191,20 @@ def test_a_port_that_is_blocked_only_for_clients_is_named_on_their_machine(drill
 
 
 @thorough
-def test_a_learner_never_catches_up(drill):
-    drill.a.zraft("node demote n3")
+def test_a_member_never_catches_up(drill):
+    """It is a learner, unless the quorum needs its vote."""
+    if not drill.is_b_lost:
+        drill.a.zraft("node demote n3")
     drill.drop(drill.c, f"tcp dport {PEER_PORT} meta length > 1200")
+    if drill.is_b_lost:
+        # The leader keeps losing its only follower, so this takes turns with `no-quorum`.
+        key = "writes-stalled", "cluster"
+        with drill.a.running(f"{PROGRAM} kv put large {'x' * 3000} --timeout 60s"):
+            assert "MTU" in drill.wait_for_only(key)[key]["advice"]
+        drill.c.run("nft flush ruleset")
+        drill.wait_for_only()
+        drill.wait_for_a_write()
+        return
     fill_store(drill, 64)
     problem = drill.expect("node-stuck", "n3")
     drill.c.run("nft flush ruleset")
@@ -164,11 +214,15 @@ def test_a_learner_never_catches_up(drill):
 
 @thorough
 def test_firewalls_close_the_client_ports_to_other_hosts(drill):
-    for host in drill.servers:
+    for host in drill.living:
         drill.drop(host, f"tcp dport {CLIENT_PORT}")
-    problem = drill.expect("remote-ports-closed", "cluster")
-    drill.a.zraft("cluster status --exit-code --timeout 3s")
-    for host in drill.servers:
+    if drill.is_b_lost:  # one other host is too few to blame more than its own firewall
+        problem = drill.expect("client-port-closed", "n3")
+    else:
+        ports = ("client-port-closed", "n2"), ("client-port-closed", "n3")
+        problem = drill.expect("remote-ports-closed", "cluster", *ports)
+        drill.a.zraft("cluster status --exit-code --timeout 3s")
+    for host in drill.living:
         host.run("nft flush ruleset")
     drill.resolve(problem)
 
@@ -216,21 +270,26 @@ def named_on(host):
 
 
 @thorough
-def test_one_host_cannot_resolve_a_name():
+def test_one_host_cannot_resolve_a_name(is_b_lost):
     with hosts(3) as (a, b, c):
         name = {c.full_name: c.address}
-        for host in (a, c):
+        for host in (b, c):
             host.know(name)
         join = invitation_in(
-            a.run(f"env {SETTINGS} {PROGRAM} cluster up --host {a.address} --http off")
+            b.run(f"env {SETTINGS} {PROGRAM} cluster up --host {b.address} --http off")
         )
-        b.zraft(join)
+        a.zraft(join)
         c.zraft(f"{join} --host {c.full_name}")
         for host in (a, b):
             eventually("it is named", lambda host=host: [*named_on(host)] == ["name-unresolved"])
-        assert named_on(a)["name-unresolved"]["advice"].startswith(f"on {b.address}: ")
-        b.know(name)
-        eventually("it ends", lambda: not named_on(a))
+        assert named_on(b)["name-unresolved"]["advice"].startswith(f"on {a.address}: ")
+        if is_b_lost:
+            b.power_off()
+            seen = {"no-quorum", "host-silent", "name-unresolved"}
+            eventually("it is still named", lambda: named_on(c).keys() == seen)
+        a.know(name)
+        left = ["host-silent"] if is_b_lost else []
+        eventually("it ends", lambda: [*named_on(a)] == left)
 
 
 # Disks and clocks
@@ -238,35 +297,36 @@ def test_one_host_cannot_resolve_a_name():
 
 @thorough
 @needs_ext4
-@pytest.mark.parametrize("is_b_lost", [False, True])
-def test_the_leaders_disk_stalls(drill, is_b_lost):
+def test_the_leaders_disk_stalls(drill):
     lead_from_c(drill)
-    if is_b_lost:
-        drill.lose_b()
     drill.true_codes.add("disk-stalled")  # until its supervisor logs that, and stops too
     with drill.disk.frozen():
         problem = drill.expect("host-silent", "n3")
     assert problem["text"].endswith("takes connections but does not answer")
     assert "stalled disk" in problem["advice"]
     drill.resolve(problem)
-    if is_b_lost:
-        drill.bring_back_b()
 
 
 @thorough
 @needs_ext4
-def test_a_disk_stalls_that_has_only_the_nodes_files():
-    with hosts(1) as (a,):
-        a.zraft("cluster up -n 1")
-        a.zraft("cluster down")
+def test_a_disk_stalls_that_has_only_the_nodes_files(is_b_lost):
+    with hosts(3) as (a, b, c):
+        up = f"env {SETTINGS} {PROGRAM} cluster up --host {a.address} --http off"
+        join = invitation_in(a.run(up))
+        for host in (b, c):
+            host.zraft(join)
+        a.zraft("cluster down --here")
         node = a.cluster_directory() / "n1"
         a.run(f"cp -a {node} copy")
         with ext4(a, node, DISK_MIB) as disk:
             a.run(f"cp -a copy/. {node}")
             a.zraft("cluster up")
+            if is_b_lost:
+                b.power_off()
             with disk.frozen():
-                eventually("it is named", lambda: "disk-stalled" in named_on(a))
-            eventually("it ends", lambda: not named_on(a))
+                eventually("it is named", lambda: "disk-stalled" in named_on(c))
+            left = ["host-silent"] if is_b_lost else []
+            eventually("it ends", lambda: [*named_on(c)] == left)
 
 
 @thorough
@@ -304,6 +364,10 @@ def test_a_nodes_data_is_unusable(drill, damage):
     drill.a.zraft("node start n3", exits=65)
     problem = drill.expect("node-down", "n3")
     assert "its data is unusable" in problem["text"]
+    if drill.is_b_lost:
+        assert "start those that are down" in problem["advice"]
+        drill.bring_back_b(exits=65)  # its `cluster up` starts n2, and tries n3 too
+        problem = drill.expect("node-down", "n3")
     drill.resolve(problem | {"advice": f"{problem['advice']} --yes"})
 
 
@@ -354,6 +418,12 @@ def test_snapshots_keep_failing(drill):
 def test_a_log_is_deleted(drill):
     drill.sh(drill.c, f"rm {drill.n3}/wal/*.wal")
     problem = drill.expect("file-lost", "n3")
+    if drill.is_b_lost:
+        assert problem["advice"].startswith("stop no node")
+        assert problem["advice"].endswith("then bring back n2")
+        drill.follow(problem)
+        drill.bring_back_b()
+        problem = drill.expect("file-lost", "n3")
     drill.resolve(problem | {"advice": f"{problem['advice']} --yes"})
 
 
@@ -405,9 +475,7 @@ def test_a_node_hangs(drill):
 @pytest.mark.needs("strace")
 def test_a_node_hangs_in_a_sync(drill):
     with drill.delay_syncs("delay_enter=900s"):
-        eventually(
-            "n3 hangs", lambda: fill_store(drill, 64) or not drill.status()["nodes"][2]["up"]
-        )
+        eventually("n3 hangs", lambda: not drill.status()["nodes"][2]["up"])
         problem = drill.expect("node-hung", "n3")
         drill.signal("STOP", "n3")  # a tracer would hold up its exit, so it hangs on without one
     assert "stalled disk" in problem["advice"]
@@ -598,61 +666,16 @@ def test_a_dependency_of_the_class_is_missing_after_a_reboot(drill):
     drill.c.zraft("cluster up")
 
 
-# One host is lost already
-
-WITHOUT_B = {  # the incidents that b has no part in, and whose repair needs no quorum
-    "client-port": partial(test_one_port_is_blocked, port=CLIENT_PORT, code="client-port-closed"),
-    "control-port": partial(test_one_port_is_blocked, port=CONTROL_PORT, code="node-unreachable"),
-    "address": test_a_hosts_address_changes,
-    "full-disk": test_a_disk_is_full,
-    "full-for-a-user": test_a_disk_is_full_for_a_user_other_than_root,
-    "slow-disk": test_a_sync_takes_120_ms,
-    "old-version": test_an_upgrade_is_half_finished,
-    "restarted-gateway": test_a_hung_gateway_is_restarted_without_its_node,
-    "crashing-gateway": test_a_gateway_keeps_crashing,
-    "expired": partial(
-        test_a_certificate_is_outside_its_time_or_nearly, age_days=366, code="certificate-expired"
-    ),
-    "filling-store": test_the_store_is_89_percent_full,
-    "endless-command": test_a_command_never_returns,
-    "hold": partial(test_new_code_reaches_only_one_node, code="deploy-held"),
-    "filling-disk": test_a_disk_is_97_percent_full,
-    "read-only": test_a_file_system_turns_read_only,
-    "snapshots": test_snapshots_keep_failing,
-    "hung-node": test_a_node_hangs,
-    "crashes": partial(test_a_node_keeps_crashing, every_s=17, crashes=3),
-    "supervisor": test_a_supervisor_is_dead,
-    "descriptors": test_the_descriptors_are_exhausted,
-    "setting": test_a_setting_differs,
-    "dead-gateway": test_a_gateway_is_dead,
-    "hung-gateway": test_a_gateway_hangs,
-    "other-ca": test_a_certificate_is_renewed_by_another_ca,
-    "full-store": test_the_store_is_full,
-    "builds": partial(test_new_code_reaches_only_one_node, code="builds-differ"),
-    "workers": test_the_applications_workers_hang,
-    "dependency": test_a_dependency_of_the_class_is_missing_after_a_reboot,
-}
-SAMPLE = random.Random(1).sample([*WITHOUT_B], int(os.environ.get("ZRAFT_TEST_INCIDENTS", "5")))
+# Routine
 
 
 @thorough
-@needs_ext4
-@pytest.mark.needs("strace", "history")
-@pytest.mark.parametrize("incident", SAMPLE)
-def test_an_incident_strikes_while_a_host_is_lost(drill, incident):
-    drill.lose_b()
-    WITHOUT_B[incident](drill)
+def test_a_restart_is_done_and_warns_if_the_voter_is_needed(drill):
+    said = drill.sh(drill.a, f"{PROGRAM} node restart n3 2>&1 >/dev/null")
     if drill.is_b_lost:
-        drill.bring_back_b()
-
-
-@thorough
-def test_a_restart_of_a_needed_voter_is_warned_of_and_done(drill):
-    restart = f"{PROGRAM} node restart n3 2>&1 >/dev/null"
-    assert "writes stop" not in drill.sh(drill.a, restart)
-    drill.lose_b()
-    assert "first bring back n2, or writes stop while n3 is down" in drill.sh(drill.a, restart)
-    drill.bring_back_b()
+        assert "first bring back n2, or writes stop while n3 is down" in said
+    else:
+        assert "writes stop" not in said
 
 
 @thorough

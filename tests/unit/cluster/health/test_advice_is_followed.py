@@ -16,7 +16,7 @@ FOLLOWED_IN = {
         "node-unreachable": "test_one_port_is_blocked",
         "client-port-closed": "test_one_port_is_blocked",
         "no-client-port": "test_the_client_ports_are_blocked",
-        "node-stuck": "test_a_learner_never_catches_up",
+        "node-stuck": "test_a_member_never_catches_up",
         "host-silent": "test_a_followers_host_is_lost",
         "node-hung": "test_a_node_hangs",
         "node-crashing": "test_a_node_keeps_crashing",
