@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from zraft import clock
+from zraft.core.model import SnapshotMeta
 from zraft.node.server.server import Server
 from zraft.storage.directory import BOOT_FILE, MEMBER_FILE
 from zraft.storage.files import is_gone
@@ -36,7 +37,8 @@ class LostFiles:
         self._check_ms = 0
         self._retry_ms = 0
         self._verification: Iterator[None] | None = None
-        self._verified_until_ms = 0
+        self._verified: SnapshotMeta | None = None  # by identity: its replacement may be equal
+        self._verified_ms = 0
 
     def deleted(self) -> Path | None:
         """Return a file or directory that was deleted, if there is one."""
@@ -73,9 +75,10 @@ class LostFiles:
         return is_gone(home.locate(path))
 
     def verify(self) -> None:
-        """Begin to read the whole snapshot, in slices, unless it was whole a moment ago."""
-        if self._verification is None and clock.now_ms() >= self._verified_until_ms:
-            self._verification = self._store.verify_newest()
+        """Begin to read the whole snapshot, in slices, unless it was read a moment ago."""
+        is_recent = self.is_verifying() or clock.now_ms() - self._verified_ms < VERIFIED_MS
+        if not (is_recent and self._verified is self._store.newest):
+            self._verified, self._verification = self._store.newest, self._store.verify_newest()
             self._verify_slice(self._verification)
 
     def is_verifying(self) -> bool:
@@ -87,9 +90,7 @@ class LostFiles:
         for _ in steps:
             if clock.now_ms() >= until_ms:
                 return
-        self._verification = None
-        if self._store.damaged_snapshot() is None:
-            self._verified_until_ms = clock.now_ms() + VERIFIED_MS
+        self._verification, self._verified_ms = None, clock.now_ms()
 
     def next_deadline_ms(self) -> int | None:
         """Return when `on_turn` has work that should not wait."""

@@ -121,6 +121,18 @@ def test_a_kill_of_all_nodes_waits_for_the_repair_of_a_snapshot_that_takes_many_
     assert cli(place, "kv count large/") == "4\n"
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_read_vouches_for_no_later_file(place, is_deleted):
+    if is_deleted:
+        snapshot_of(place).unlink()
+    lost_files.check_files(place.cluster(), ["n1"])
+    for line in ("kv put b 1", "snapshot take n1"):
+        cli(place, line)
+    overwrite(snapshot_of(place))
+    cli(place, "cluster restart --all-at-once")
+    verify_snapshot(snapshot_of(place))
+
+
 def test_a_restart_waits_for_a_read_that_takes_longer_than_a_repair_may(place, monkeypatch):
     with zraft.Client(NAME, environ=place.environ, timeout=30) as client:
         for number in range(8):
