@@ -2,7 +2,6 @@
 
 import asyncio
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 from tests.support.store_clients import Asynchronous, bench, done, inside  # noqa: F401
 from zraft.config import Config
@@ -40,11 +39,25 @@ def test_the_oldest_job_is_found_behind_more_urgent_running_and_future_ones(benc
     assert age_after(100) == 9
 
 
+class ClientThatOnlyCounts:
+    def __init__(self, *_arguments, **_options):
+        self.kv = self
+
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, *_error):
+        pass
+
+    async def queues(self):
+        return []
+
+    async def entry(self, _key):
+        raise Unavailable("no answer in time")
+
+
 def test_a_failed_read_of_the_backlog_leaves_the_counts_and_claims_no_age(tmp_path, monkeypatch):
-    client = AsyncMock()
-    client.queues.return_value = []
-    client.kv.entry.side_effect = Unavailable("no answer in time")
-    monkeypatch.setattr(queues, "AsyncClient", lambda *_, **__: client)
+    monkeypatch.setattr(queues, "AsyncClient", ClientThatOnlyCounts)
     monkeypatch.setattr(queues, "read_cluster_file", lambda _: SimpleNamespace(name="c"))
     monkeypatch.setattr(queues, "recorded_config", lambda _: Config())
     collector = asyncio.run(queues.QueueCounter(tmp_path, tmp_path, {}).collector())
