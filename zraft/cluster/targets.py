@@ -3,7 +3,7 @@
     n1 · n1,n3 · leader · follower · followers · candidate · up · down · all · random[:K]
     minority · majority · leader+K · !WORD (all but those)
 
-`minority` and `majority` choose among the voters. The other words include learners.
+A `majority` is a quorum, and a `minority` leaves one. Like the other words, both include learners.
 
 This module is pure: it takes the nodes' states and a random generator, and returns names. "leader"
 may be another node a moment later, so callers always report the names, and `check_term` makes an
@@ -156,23 +156,23 @@ def _resolve_word(word: str, nodes: Sequence[NodeView], rng: random.Random) -> s
 
 
 def _minority(electorate: Electorate, names: set[str], rng: random.Random) -> set[str]:
-    """Choose voters without which the rest are still a quorum."""
-    voters = sorted(electorate.voting(names))
-    if electorate.margin(voters) < 1:
+    """Choose fewer than half of the nodes, without which the rest are still a quorum."""
+    count = minority(names)
+    chosen: set[str] = set()
+    for name in [*rng.sample(sorted(names), count), *sorted(names)]:  # then those to fill up with
+        if len(chosen) < count and electorate.is_quorum(names - {*chosen, name}):
+            chosen.add(name)
+    if not chosen:
         size = "one node" if len(names) == 1 else "fewer than three voters"
         raise ControlError(f"a cluster of {size} has no minority")
-    chosen = rng.sample(voters, minority(voters))
-    while not electorate.is_quorum(names - {*chosen}):  # only in a joint configuration
-        chosen.pop()
-    return {*chosen}
+    return chosen
 
 
 def _majority(electorate: Electorate, names: set[str], rng: random.Random) -> set[str]:
-    """Choose voters that are a quorum."""
-    voters = sorted(electorate.voting(names))
-    chosen = {*_sample(voters, majority(voters), rng, "majority")}
-    while (tally := electorate.tally(chosen)).margin < 0:  # only in a joint configuration
-        chosen.update(_sample(sorted({*tally.voters} - chosen), 1, rng, "majority"))
+    """Choose more than half of the nodes, and further voters until they are a quorum."""
+    chosen = {*rng.sample(sorted(names), majority(names))}
+    while (tally := electorate.tally(chosen)).margin < 0:
+        chosen.update(_sample(sorted(names & {*tally.voters} - chosen), 1, rng, "majority"))
     return chosen
 
 

@@ -68,21 +68,26 @@ def test_a_majority_is_a_quorum_and_a_minority_leaves_one(members):
     sets = [{*members[key]} for key in ("voters", "outgoing") if key in members]
     for seed in range(30):
         few, many = (chosen(word, cluster(members), seed) for word in ("minority", "majority"))
-        assert few
-        assert few | many <= set().union(*sets)
+        assert len(few) == 2 or (members is JOINT and few == {"n3"})
         assert all(len(few & voters) < 2 <= len(many & voters) for voters in sets)
 
 
+@pytest.mark.parametrize("members", [{"voters": NAMES[::-1]}, LEARNERS, JOINT])
 @pytest.mark.parametrize(("word", "count"), [("minority", 2), ("majority", 3)])
-def test_without_learners_a_seed_chooses_what_it_did_in_0_10(word, count):
-    statuses = cluster({"voters": NAMES[::-1]}, down="n2")
+def test_a_seed_chooses_what_it_did_in_0_10_unless_that_was_wrong(members, word, count):
+    statuses = cluster(members, down="n2")
     for seed in range(30):
-        assert chosen(word, statuses, seed) == {*random.Random(seed).sample(NAMES, count)}
+        before = {*random.Random(seed).sample(NAMES, count)}
+        quorum = before if word == "majority" else {*NAMES} - before
+        was_right = Electorate.newest(statuses).is_quorum(quorum)
+        assert (chosen(word, statuses, seed) == before) == was_right
 
 
-def test_two_voters_have_no_minority_however_many_learners_they_have():
+def test_only_learners_are_a_minority_beside_two_voters():
+    statuses = cluster({"voters": NAMES[:2], "learners": ["n3"]}, names=NAMES[:3])
+    assert all(chosen("minority", statuses, seed) == {"n3"} for seed in range(10))
     with pytest.raises(ControlError, match="fewer than three voters has no minority"):
-        chosen("minority", cluster({"voters": NAMES[:2], "learners": NAMES[2:]}))
+        chosen("minority", cluster({"voters": NAMES[:2]}, names=NAMES[:2]))
 
 
 @pytest.mark.parametrize(
