@@ -33,6 +33,8 @@ class LostFiles:
         self._home = home
         self._storage = storage
         self._store = store
+        self._raft = server.raft
+        self._replica = server.replica
         self._snapshots = server.snapshots
         self._check_ms = 0
         self._retry_ms = 0
@@ -40,21 +42,27 @@ class LostFiles:
         self._verified: SnapshotMeta | None = None  # by identity: its replacement may be equal
         self._verified_ms = 0
 
-    def deleted(self) -> Path | None:
-        """Return a file or directory that was deleted, if there is one."""
-        return (
-            self._storage.lost_segment(self._is_gone) or self._lost_state() or self._lost_record()
-        )
+    def find(self) -> tuple[Path | None, bool]:
+        """Return a file that is deleted or known to be damaged, if any, and whether it is damaged.
 
-    def damaged(self) -> Path | None:
-        """Return a file that is known to be damaged, if there is one."""
-        return self._storage.damaged_segment() or self._store.damaged_snapshot()
+        The snapshot comes last: a node may start without it, so it must hide no other loss.
+        """
+        if path := self._storage.damaged_segment():
+            return path, True
+        if path := self._storage.lost_segment(self._is_gone) or self._lost_record():
+            return path, False
+        if path := self._store.damaged_snapshot():
+            return path, True
+        # Before the first snapshot, a start rebuilds a machine's files from the log.
+        return (None if self._store.newest is None else self._lost_state()), False
 
     def description(self) -> str:
-        """Return which file is lost, and how; empty if none is."""
-        if path := self.damaged():
-            return f"{path} is damaged"
-        return f"{path} was deleted" if (path := self.deleted()) else ""
+        """Return which file the next start needs and lacks, and why; empty if there is none."""
+        path, is_damaged = self.find()
+        can_replay = self._raft.first_index == 1 and self._replica.durables is None
+        if path is None or (can_replay and path.suffix == ".snap"):
+            return ""
+        return f"{path} is damaged" if is_damaged else f"{path} was deleted"
 
     def _lost_record(self) -> Path | None:
         names = (MEMBER_FILE, BOOT_FILE, MARK_FILE)

@@ -596,7 +596,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     store_reclaimable_bytes: int = 0  # the part of store_bytes that writes can reclaim (level 5)
     node_faults: list[FaultStatus] | None = None  # None before 0.5.0, which cannot have any
     stuck_ms: int | None = None  # how long it has lacked entries and taken none; None before 0.6.0
-    lost_file: str = ""  # one that its next start needs, and that is deleted or known to be damaged
+    lost_file: str = ""  # one that its next start reads, and that is deleted or known to be damaged
     has_digest: bool | None = None  # `state_hash` covers the machine's state; None before 0.6.0
     settings: dict[str, dict[str, int | bool | str]] | None = None  # None before 0.6.0
     objects: dict[str, int] = {}  # the version in force of each class beside the store

@@ -15,11 +15,13 @@ from zraft.storage.snapshots.reader import verify_snapshot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
+COMPACTED = {"snapshot": {"trailing_entries": 0, "trailing_bytes": 0}}
+
 
 @pytest.fixture
-def place():
+def place(request):
     with home() as place:
-        place.up(1, restart=False)
+        place.up(1, restart=False, settings=getattr(request, "param", COMPACTED))
         cli(place, "kv put a kept --timeout 30s")
         cli(place, "snapshot take all")
         yield place
@@ -107,6 +109,28 @@ def test_a_restart_finds_damage_beforehand_and_refuses_until_it_is_repaired(plac
     for line in ("snapshot take n1", restart):
         cli(place, line)
     assert cli(place, "kv get a") == "kept\n"
+
+
+@pytest.mark.parametrize("place", [{}], ids=["whole-log"], indirect=True)
+@pytest.mark.parametrize("lose", [os.unlink, overwrite])
+def test_a_node_whose_log_is_whole_restarts_without_its_snapshot(place, lose):
+    for line in ("node restart n1", "cluster down"):
+        cli(place, "snapshot take n1")
+        (place.directory / "n1/snap/writing.tmp").symlink_to("no/such/file")  # until a start
+        lose(lost := snapshot_of(place))
+        assert "not start again" not in cli(place, line)
+        assert not lost.exists() or b"damage" in lost.read_bytes()
+        cli(place, "cluster up")
+        assert cli(place, "kv get a") == "kept\n"
+
+
+@pytest.mark.parametrize("place", [{}], ids=["whole-log"], indirect=True)
+@pytest.mark.parametrize("lose", [os.unlink, overwrite])
+def test_a_snapshot_that_the_log_replaces_hides_no_other_loss(place, lose):
+    (place.directory / "n1/snap/writing.tmp").mkdir()
+    lose(snapshot_of(place))
+    (place.directory / "n1/mark").unlink()
+    assert "mark was deleted" in cli(place, "node restart n1", 65)
 
 
 def test_a_kill_of_all_nodes_waits_for_the_repair_of_a_snapshot_that_takes_many_slices(place):

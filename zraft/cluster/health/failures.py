@@ -122,10 +122,18 @@ def lost_data_advice(name: str, statuses: Statuses) -> list[str]:
     ]
 
 
+def can_start_again(status: NodeStatus) -> bool:
+    """Return whether a node has lost no file, or only a snapshot that its whole log replaces."""
+    has_state_files = "snapshot.lacks_files" in status.counters  # which are ahead of a replay
+    can_replay = status.first_index == 1 and not has_state_files
+    return not status.lost_file or (can_replay and status.lost_file.endswith(".snap"))
+
+
 def lost_file_text(status: NodeStatus) -> str:
-    """Return why a node that runs will not start again."""
+    """Return which file a node that runs has lost, and what that means for its next start."""
     how = "is damaged" if status.lost_file_is_damaged else "was deleted"
-    return f"will not start again: {status.lost_file} {how}"
+    effect = "will have to replay its log" if can_start_again(status) else "will not start again"
+    return f"{effect}: {status.lost_file} {how}"
 
 
 def last_copy_text(name: str) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from zraft import clock
 from zraft.cluster.access.view import ClusterView
-from zraft.cluster.health.failures import can_replace, lost_file_text
+from zraft.cluster.health.failures import can_replace, can_start_again, lost_file_text
 from zraft.errors import ForeignDataError
 from zraft.protocol.node import GetStatus, NodeStatus
 
@@ -17,7 +17,7 @@ POLL_MS = 100
 def find_lost(
     cluster: ClusterView, names: Sequence[str], wait_ms: int, *, verify: bool = False
 ) -> list[NodeStatus]:
-    """Return those of these nodes that report a lost file. Wait for a repair that is under way.
+    """Return those of these nodes that would not start again. Wait for a repair that is under way.
 
     With `verify`, they first read their snapshots, however long that takes, to find damage that
     they do not know of.
@@ -36,7 +36,7 @@ def find_lost(
             if (verify and one.snapshot_verifying) or (one.lost_file and one.snapshot_taking)
         ]
         if not names or clock.now_ms() >= deadline_ms:
-            return [one for one in statuses.values() if one.lost_file]
+            return [one for one in statuses.values() if not can_start_again(one)]
         request = GetStatus()  # or a disk that damages every new file would never let this end
         clock.pause(POLL_MS)
 
@@ -68,7 +68,7 @@ def _cure(cluster: ClusterView, node: NodeStatus) -> tuple[str, ...]:
     if node.lost_file.endswith(".snap"):  # its repair has failed, or it runs an older zraft
         return (f"zraft snapshot take {node.name}",)
     statuses = cluster.statuses()
-    whole = {name: None if one and one.lost_file else one for name, one in statuses.items()}
+    whole = {name: one if one and can_start_again(one) else None for name, one in statuses.items()}
     if any(whole.values()) and can_replace(node.name, whole):
         return (f"zraft node stop {node.name}", f"then: zraft node replace {node.name}")
     return (

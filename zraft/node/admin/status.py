@@ -57,8 +57,7 @@ class StatusSources(NamedTuple):
     node_faults: Callable[[], list[FaultStatus]]
     call_faults: Callable[[], list[FaultStatus]]
     storage_stats: Callable[[], StorageStats]
-    deleted_file: Callable[[], Path | None]
-    damaged_file: Callable[[], Path | None]
+    lost_file: Callable[[], tuple[Path | None, bool]]  # and whether it is damaged
     is_verifying: Callable[[], bool]
     worker_problem: Callable[[], str]
     counters: Sequence[CounterSource]
@@ -96,7 +95,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
     def mono_ns(loop_ms: int) -> int:
         return began_ns + sources.host_ms(loop_ms) * 1_000_000
 
-    damaged, counters = sources.damaged_file(), _counters(sources)
+    lost_file, is_damaged = sources.lost_file()
+    counters = _counters(sources)
     status = NodeStatus(
         **msgspec.structs.asdict(brief_status(sources, now_ms)),
         name=whoami.name,
@@ -159,8 +159,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         snapshot_verifying=sources.is_verifying(),
         snapshot_failure=server.snapshots.failure,
         stuck_ms=sources.stuck.own_ms,
-        lost_file=str(damaged or sources.deleted_file() or ""),
-        lost_file_is_damaged=damaged is not None,
+        lost_file=str(lost_file or ""),
+        lost_file_is_damaged=is_damaged,
         strangers=[] if sources.zap is None else sources.zap.strangers(now_ms),
         returned=[] if sources.zap is None else sources.zap.returned(now_ms),
         has_digest=server.replica.has_digest,

@@ -216,6 +216,22 @@ def test_damage_that_a_read_has_found_is_reported_like_a_deleted_file():
     assert "/w/1.wal is damaged" in first.says
 
 
+@pytest.mark.parametrize(
+    ("fields", "effect"),
+    [
+        ({"first_index": 1}, "will have to replay its log"),
+        ({"first_index": 2}, "will not start again"),
+        ({"first_index": 1, "counters": {"snapshot.lacks_files": 0}}, "will not start again"),
+    ],
+)
+def test_only_a_whole_log_without_a_database_replaces_a_snapshot(fields, effect):
+    statuses = cluster()
+    statuses["n1"] = replace(statuses["n1"], lost_file="/s/1.snap", **fields)
+    first = next(checks_of(statuses))
+    assert f"{effect}: /s/1.snap was deleted" in first.says
+    assert first.try_.endswith("snapshot take n1" if "replay" in effect else "node replace n1")
+
+
 def test_states_that_differ_come_with_advice_in_status_and_doctor():
     statuses = cluster()
     statuses["n1"] = replace(statuses["n1"], state_hash="ab" * 8)

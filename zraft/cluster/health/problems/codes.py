@@ -280,7 +280,7 @@ CODES = {
         explains="timeouts-grown many-elections no-contact node-behind overloaded",
     ),
     "file-lost": _warning(
-        "A running node will not start again, because a file is deleted, or was found damaged.",
+        "A file that a running node reads at its next start is deleted, or was found damaged.",
         "zraft node stop {nodes}, then zraft node replace {nodes}",
         state="degraded",
         doctor="error",

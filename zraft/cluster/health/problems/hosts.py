@@ -12,6 +12,7 @@ from zraft.cluster.checks.gateways import INSECURE, PLAIN_PASSWORDS
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.disks import DISK_ERRORS
 from zraft.cluster.health.failures import (
+    can_start_again,
     edit_advice,
     has_changed_results,
     lost_data_advice,
@@ -209,7 +210,7 @@ def _writes(facts: Facts) -> Iterator[Finding]:
 
 
 def _files(facts: Facts) -> Iterator[Finding]:
-    whole = [one.name for one in facts.answers if not one.lost_file]
+    whole = [one.name for one in facts.answers if can_start_again(one)]
     electorate = Electorate.newest(facts.statuses)
     has_copies = electorate.is_quorum(whole)
     target = "up" if facts.silent else "all"  # `all` fails at the first node that is down
@@ -219,7 +220,10 @@ def _files(facts: Facts) -> Iterator[Finding]:
     slow_disks = {}
     for status in facts.answers:
         name, recent = status.name, status.recent or {}
-        if status.lost_file:
+        if status.lost_file and name in whole:
+            text = f"{name} runs, but {lost_file_text(status)}"
+            yield Finding("file-lost", [name], text, advice=f"zraft snapshot take {name}", stops=[])
+        elif status.lost_file:
             advice = "" if has_copies else rescue  # memory has the last copy
             if has_copies and facts.rows[name].state == "unknown" and facts.rows[name].is_asked:
                 advice = (  # the usual commands go through that supervisor
