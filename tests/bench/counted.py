@@ -28,7 +28,7 @@ SHARED_BYTES = 8 * (3 + len(APPLIED) + len(ASLEEP))
 PAUSE_MS = 26  # above `thrift.MAX_GAP_MS`: no node holds entries back, or puts off applying them
 CLIENT = "client"
 CHECK_S = 0.005  # how often a process that waits looks at the file
-MAX_CHECKS = 400  # for one heartbeat
+MAX_CHECKS = 400  # for one step of the time
 
 
 class Counting:
@@ -58,9 +58,15 @@ class Counting:
         return self.shared[TIME_NS] or self._real_ns(time.CLOCK_BOOTTIME)
 
     def next_phase(self):
-        """Let the followers catch up, and begin the next phase. Only the client calls this."""
-        self.shared[TIME_NS] = self.now_ns() + PAUSE_MS * 1_000_000
-        while len({self.shared[slot] for slot in APPLIED.values()}) > 1:
+        """Let the followers catch up, and begin the next phase. Only the client calls this.
+
+        A follower that gets its entries after the pause puts off applying them, and needs another.
+        """
+        for check in itertools.count():
+            if check % MAX_CHECKS == 0:
+                self.shared[TIME_NS] = self.now_ns() + PAUSE_MS * 1_000_000
+            if len({self.shared[slot] for slot in APPLIED.values()}) == 1:
+                break
             time.sleep(CHECK_S)
         self.shared[PHASE] += 1
         self.follow_phase()
