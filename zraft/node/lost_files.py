@@ -129,7 +129,10 @@ class LostFiles:
             self._snapshots.replace_lost()
         return needs_snapshot
 
+    def is_snapshot_lost(self) -> bool:
+        """Return whether the newest snapshot is of no use, so that it has to be replaced."""
+        return bool(self._lost_state() or self._store.damaged_snapshot())
+
     def _needs_snapshot(self) -> bool:
-        is_lost = bool(self._lost_state() or self._store.damaged_snapshot())
         # If the whole directory is being deleted, a new file would only get in the way.
-        return is_lost and not self._is_gone(self._home.path / MEMBER_FILE)
+        return self.is_snapshot_lost() and not self._is_gone(self._home.path / MEMBER_FILE)

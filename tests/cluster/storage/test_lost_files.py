@@ -79,6 +79,18 @@ def test_another_loss_refuses_a_restart_and_a_stop_warns(place, stop, files):
     cli(place, "cluster up", 65)
 
 
+@pytest.mark.parametrize("is_log_deleted", [False, True])
+def test_a_request_reuses_no_damaged_snapshot(place, is_log_deleted):
+    overwrite(snapshot_of(place))
+    for path in place.directory.glob("n1/wal/*") if is_log_deleted else ():
+        path.unlink()
+    (obstacle := place.directory / "n1/snap/writing.tmp").mkdir()
+    assert "has no snapshot" in cli(place, "snapshot take n1", 1)
+    obstacle.rmdir()
+    cli(place, "snapshot take n1")
+    verify_snapshot(snapshot_of(place))
+
+
 @pytest.mark.parametrize("stop", ["cluster down", "node stop n1"])
 def test_a_stop_warns_of_damage_that_it_finds_and_cannot_repair(place, stop):
     overwrite(snapshot_of(place))

@@ -110,7 +110,10 @@ def _wait(
         status = statuses.get(name)
         # `watch` counts only the first snapshot that it sees, and ours may follow an older one.
         is_checkpoint = status is not None and status.counters.get("snapshot.lacks_files")
-        is_lost = status is not None and status.lost_file.endswith(".snap")
+        if status is not None and status.snapshot_verifying:
+            deadline.on_progress()
+            return NotYet("the node reads the snapshot that it already has")
+        is_lost = status is not None and status.snapshot_is_lost
         is_useless = is_checkpoint or is_lost  # its replacement may have the same index
         if status is not None and (status.snapshot_index < index or is_useless):
             before, slices = slices, status.counters.get("snapshot.slices", 0)

@@ -104,10 +104,11 @@ class SnapshotService:
         await monitor.expect(TakeSnapshot(), Accepted)
         while True:
             status = await monitor.status()
-            is_replacing_lost_file = status.lost_file and status.snapshot_taking
-            if status.snapshot_index >= index and not is_replacing_lost_file:
+            is_sound = not (status.snapshot_is_lost or status.snapshot_verifying)
+            if status.snapshot_index >= index and is_sound:
                 return
-            if not status.snapshot_taking:  # the one that ended had begun earlier, or it failed
+            # The one that ended had begun earlier, or it failed.
+            if not (status.snapshot_taking or status.snapshot_verifying):
                 if status.snapshot_failure:
                     text = f"zraft: {status.name} cannot take a snapshot: {status.snapshot_failure}"
                     raise RpcError(Code.INTERNAL, text)

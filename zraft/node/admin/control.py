@@ -378,6 +378,8 @@ class Control:
             raise ControlError(
                 "there is nothing to take a snapshot of", why="no entry is applied yet"
             )
+        if not self._server.snapshots.is_taking:  # the one that it has will do, if it is sound
+            self._handlers.verify_snapshot()
         return Accepted(index=index, term=self._server.raft.term, message="takes a snapshot")
 
     def _isolate(self, peers: list[str], for_ms: int | None, now_ms: int) -> ControlDone:

@@ -6,7 +6,6 @@ reported as the host's CLOCK_MONOTONIC, which all its processes share.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -19,6 +18,7 @@ from zraft.faults.links import LinkFault
 from zraft.machine.kv.store import KV
 from zraft.node.admin.recent import RecentCounts
 from zraft.node.admin.stuck import StuckTimers
+from zraft.node.lost_files import LostFiles
 from zraft.node.server.server import Server
 from zraft.protocol.client import STALENESS_UNKNOWN_MS
 from zraft.protocol.node import (
@@ -57,8 +57,7 @@ class StatusSources(NamedTuple):
     node_faults: Callable[[], list[FaultStatus]]
     call_faults: Callable[[], list[FaultStatus]]
     storage_stats: Callable[[], StorageStats]
-    lost_file: Callable[[], tuple[Path | None, bool]]  # and whether it is damaged
-    is_verifying: Callable[[], bool]
+    lost_files: LostFiles
     worker_problem: Callable[[], str]
     counters: Sequence[CounterSource]
     dropped_lines: Callable[[], int]
@@ -95,7 +94,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
     def mono_ns(loop_ms: int) -> int:
         return began_ns + sources.host_ms(loop_ms) * 1_000_000
 
-    lost_file, is_damaged = sources.lost_file()
+    lost_file, is_damaged = sources.lost_files.find()
     counters = _counters(sources)
     status = NodeStatus(
         **msgspec.structs.asdict(brief_status(sources, now_ms)),
@@ -156,7 +155,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         snapshot_term=0 if newest is None else newest.term,
         snapshot_bytes=0 if newest is None else newest.size_bytes,
         snapshot_taking=server.snapshots.is_taking,
-        snapshot_verifying=sources.is_verifying(),
+        snapshot_verifying=sources.lost_files.is_verifying(),
+        snapshot_is_lost=sources.lost_files.is_snapshot_lost(),
         snapshot_failure=server.snapshots.failure,
         stuck_ms=sources.stuck.own_ms,
         lost_file=str(lost_file or ""),
