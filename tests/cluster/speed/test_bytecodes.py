@@ -1,6 +1,6 @@
 """A guard of speed that counts the bytecodes of a request on three nodes, and takes no times.
 
-The budgets are 4 to 15 % above the counts. `scripts/bench bytecodes --top 30` lists the functions.
+The budgets are 2 to 15 % above the counts. `scripts/bench bytecodes --top 30` lists the functions.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from tests.bench.bytecodes import LOADS, counting_cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("linux")]
 
 BUDGETS = {  # on Python 3.11
-    "write": 15_400,
+    "write": 14_900,
     "writes": 1_100,
     "read": 4_000,
     "guarded": 2_300,

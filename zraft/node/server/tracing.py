@@ -70,15 +70,18 @@ class EntryTrace:
 
     def notice(self, fact: Notice) -> None:
         """Write a fact of the core."""
-        telemetry, first_index = self._telemetry, 0
-        if type(fact) is EntriesAppended:
-            first_index = fact.first_index
-        elif type(fact) is CommitAdvanced:
-            first_index = fact.old + 1
-        if telemetry.is_muted or not telemetry.tracing or first_index <= self.news_index():
+        telemetry = self._telemetry
+        if telemetry.is_muted or not telemetry.tracing or _first_index(fact) <= self.news_index():
             telemetry.notice(fact)
         elif telemetry.takes(fact.event):
             telemetry.repeat(fact.event, "upkeep", fact.event, partial(telemetry.fields_of, fact))
+
+
+def _first_index(fact: Notice) -> int:
+    """Return the first entry that a fact has appended or committed; 0 for any other fact."""
+    if type(fact) is EntriesAppended:
+        return fact.first_index
+    return fact.old + 1 if type(fact) is CommitAdvanced else 0
 
 
 def _is_tick_or_renewal(payload: bytes) -> bool:
@@ -109,6 +112,8 @@ class PeerTrace:
 
     def takes(self, direction: Direction, message: object = None) -> bool:
         """Return whether a line about a frame would be written now. A drop has no `message`."""
+        if self._telemetry.is_muted:  # as under any heavy load: this only counts the frame
+            return self._telemetry.takes(EVENTS[direction])
         is_routine = (
             message.success if type(message) is AppendEntriesResponse else type(message) in _ROUTINE
         )
