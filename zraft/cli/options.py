@@ -182,9 +182,9 @@ class CommandContext(typer.Context):
         from zraft.topology.paths import read_cluster
 
         if self.cluster == ACCESS_FILE_CLUSTER:
-            from zraft.cluster.access.named_file import locate
+            from zraft.cluster.access.named_file import refresh
 
-            locate(self.cluster, self.environ)
+            refresh(self.environ)
         return read_cluster(self.directory)
 
     def _output(self) -> Output:

@@ -124,8 +124,6 @@ def write_backup(
     meta: SnapshotMeta,
     origin: BackupOrigin,
     sections: Iterable[Chunk],
-    *,
-    files: Files = OS_FILES,
 ) -> Backup:
     """Write a backup. It appears under its name only when it is complete and durable.
 
@@ -144,7 +142,7 @@ def write_backup(
     if isinstance(path, BackupStream):
         return Backup(path.path, cluster_id, write(path), origin)
     with Scratch.within(path.parent) as scratch:
-        directory = SnapshotDirectory(path.parent, files)
+        directory = SnapshotDirectory(path.parent, OS_FILES)
         file = GrowingFile(directory, f"{scratch.name}/backup.tmp", piece_bytes=PIECE_BYTES)
         try:
             written = write(file)

@@ -161,9 +161,9 @@ def find_nodes(
     environ = os.environ if environ is None else environ
     name = cluster or selected_cluster(environ)
     if name == ACCESS_FILE_CLUSTER:
-        from zraft.cluster.access.named_file import locate  # other clients start faster without
+        from zraft.cluster.access.named_file import refresh  # other clients start faster without
 
-        locate(name, environ)
+        refresh(environ)
     directory = cluster_dir(name, environ).absolute()  # the program may change its directory
     file = isolate_copy(directory, read_cluster(directory, look_up=True))
     members = _reachable(file)

@@ -42,20 +42,18 @@ FRESH_MS = 5_000  # one command opens its cluster several times
 _fresh_until_ms: dict[Path, int] = {}
 
 
-def locate(name: str, environ: Mapping[str, str]) -> Path:
-    """Return the directory of a cluster. For the access file's, bring it up to date first.
+def refresh(environ: Mapping[str, str]) -> None:
+    """Bring the directory of the access file's cluster up to date.
 
     Raises:
-        ControlError: the name is invalid (exit 2).
         ConfigError, ForeignDataError: the variable names no access file (exit 78, 65).
         StorageError: the cache cannot be written (exit 74).
         Unavailable: the file was made before its cluster, and no host has answered yet (exit 6).
     """
-    directory = cluster_dir(name, environ)
-    if name == ACCESS_FILE_CLUSTER and clock.now_ms() >= _fresh_until_ms.get(directory, 0):
+    directory = cluster_dir(ACCESS_FILE_CLUSTER, environ)
+    if clock.now_ms() >= _fresh_until_ms.get(directory, 0):
         _connect(_read(environ), directory, environ)
         _fresh_until_ms[directory] = clock.now_ms() + FRESH_MS
-    return directory
 
 
 def cluster_name(environ: Mapping[str, str]) -> str:

@@ -412,9 +412,9 @@ class ClusterView:
 def load_access_file(name: str, environ: Mapping[str, str]) -> None:
     """If this is the cluster of `ZRAFT_ACCESS_FILE`, read its key and find its members."""
     if name == ACCESS_FILE_CLUSTER:
-        from zraft.cluster.access.named_file import locate  # other commands start faster without
+        from zraft.cluster.access.named_file import refresh  # other commands start faster without
 
-        locate(name, environ)
+        refresh(environ)
 
 
 def portable_name(view: ClusterView) -> str:

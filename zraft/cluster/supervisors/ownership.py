@@ -79,7 +79,7 @@ class LoadState(NamedTuple):
 
 def read_load_state(directory: Path, pid: int | None) -> LoadState:
     """Return how far the process `pid` is with loading a member's data."""
-    found = _read_json(directory / "progress.json", ProgressFile)
+    found = read_json(directory / "progress.json", ProgressFile)
     if found is None or found.pid != pid:
         return LoadState()
     return LoadState(found.text, found.steps + processes.cpu_ticks(found.pid), found.steps)
@@ -103,7 +103,7 @@ def find_owner(directory: Path, *, program: str = NODE_PROGRAM) -> Owner:
     stat = processes.read_stat(pid)
     if stat is None or stat.ended:  # it exited just now, releasing its locks
         return NO_OWNER
-    node = _read_json(directory / "node.json", NodeFile)
+    node = read_json(directory / "node.json", NodeFile)
     if (
         node is not None
         and (node.pid, node.start_ticks) == (pid, stat.start_ticks)
@@ -151,17 +151,21 @@ def _node_directory(command: list[str], program: str) -> str:
 
 def read_exit(directory: Path, pid: int) -> ExitFile | None:
     """Return the `exit.json` of process `pid`; None if it crashed without writing one."""
-    exit_file = _read_json(directory / "exit.json", ExitFile)
+    exit_file = read_json(directory / "exit.json", ExitFile)
     return exit_file if exit_file is not None and exit_file.pid == pid else None
 
 
 def last_exit_noted(directory: Path) -> LastExit | None:
     """Return the exit recorded in `exit.json`, which the node's next start removes."""
-    found = _read_json(directory / "exit.json", ExitFile)
+    found = read_json(directory / "exit.json", ExitFile)
     if found is None:
         return None
     return LastExit(
-        pid=found.pid, code=found.code, reason=found.reason, may_restart=found.may_restart
+        pid=found.pid,
+        code=found.code,
+        reason=found.reason,
+        power_loss=found.power_loss,
+        may_restart=found.may_restart,
     )
 
 
@@ -180,19 +184,12 @@ def forget_exit(directory: Path) -> None:
 
 def last_exit_of(directory: Path, pid: int) -> LastExit:
     """Return how a process exited that is not our child, and so cannot be waited for."""
-    written = read_exit(directory, pid)
-    if written is None:
-        return LastExit(pid=pid)
-    return LastExit(
-        pid=pid,
-        code=written.code,
-        reason=written.reason,
-        power_loss=written.power_loss,
-        may_restart=written.may_restart,
-    )
+    noted = last_exit_noted(directory)
+    return noted if noted is not None and noted.pid == pid else LastExit(pid=pid)
 
 
-def _read_json(path: Path, shape: type[T]) -> T | None:
+def read_json(path: Path, shape: type[T]) -> T | None:
+    """Return what a process has noted in a file; None if that is missing or damaged."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=shape)
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):

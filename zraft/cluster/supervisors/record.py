@@ -16,7 +16,13 @@ import msgspec
 from zraft import clock
 from zraft.cluster.checks.gateways import gateway_row
 from zraft.cluster.health.memory import node_memory
-from zraft.cluster.supervisors.ownership import Owner, find_owner, last_exit_noted, read_load_state
+from zraft.cluster.supervisors.ownership import (
+    Owner,
+    find_owner,
+    last_exit_noted,
+    read_json,
+    read_load_state,
+)
 from zraft.config import Config
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
 from zraft.protocol.supervisor import NodeRecord, NodeRow, ProcessState, StateFile
@@ -94,19 +100,12 @@ def recorded_owner(directory: Path) -> Path | None:
 
 def recorded_sockets(lock: Path) -> Path | None:
     """Return the socket directory that a supervisor's lock file names."""
-    written = _decode_lock_file(lock)
+    written = read_json(lock, LockFile)
     return None if written is None else Path(written.endpoint.removeprefix("ipc://")).parent
 
 
 def _read_lock_file(directory: Path) -> LockFile | None:
-    return _decode_lock_file(supervisor_dir(directory) / LOCK_FILE)
-
-
-def _decode_lock_file(path: Path) -> LockFile | None:
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=LockFile)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
-        return None
+    return read_json(supervisor_dir(directory) / LOCK_FILE, LockFile)
 
 
 def read_state(directory: Path) -> StateFile | None:
