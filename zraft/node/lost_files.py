@@ -1,6 +1,7 @@
 """Noticing that a file which the next start needs is deleted or damaged, and repairing that.
 
-A node has its whole state, so it can replace its snapshot. It cannot replace a segment of its log.
+A node has its whole state. So a new snapshot can replace the last one, and also the older segments
+of the log. Nothing replaces the segment that is being written.
 """
 
 from __future__ import annotations
@@ -113,26 +114,30 @@ class LostFiles:
             self.repair()
 
     def repair(self) -> None:
-        """Begin a new snapshot if the newest one is lost, unless an attempt has just failed."""
-        if self._snapshots.failure and clock.now_ms() < self._retry_ms:
-            return
+        """Begin a snapshot if that makes a loss good, unless an attempt has just failed."""
         self._store.check_size()
-        if self._needs_snapshot():
+        self._storage.check_segments(self._home.locate)
+        may_begin = not self._snapshots.failure or clock.now_ms() >= self._retry_ms
+        if may_begin and self._replace_lost():
             self._retry_ms = clock.now_ms() + RETRY_MS
-            self._snapshots.replace_lost()
 
     def repair_at_stop(self, on_step: Callable[[], None]) -> bool:
-        """Read the whole snapshot, as the next start will. Return whether it must be replaced."""
+        """Read the whole snapshot, as the next start will. Return whether it needs a new one."""
         for _ in self._store.verify_newest():
             on_step()
-        if needs_snapshot := self._needs_snapshot():
-            self._snapshots.replace_lost()
-        return needs_snapshot
+        self._storage.check_segments(self._home.locate)
+        return self._replace_lost()
 
     def is_snapshot_lost(self) -> bool:
         """Return whether the newest snapshot is of no use, so that it has to be replaced."""
         return bool(self._lost_state() or self._store.damaged_snapshot())
 
-    def _needs_snapshot(self) -> bool:
-        # If the whole directory is being deleted, a new file would only get in the way.
-        return self.is_snapshot_lost() and not self._is_gone(self._home.path / MEMBER_FILE)
+    def _replace_lost(self) -> bool:
+        """Ask for a snapshot if that makes a loss good; return whether it does."""
+        index = self._storage.lost_through(self._is_gone)
+        if not (self.is_snapshot_lost() or 0 < index <= self._replica.applied.index):
+            return False
+        if self._is_gone(self._home.path / MEMBER_FILE):
+            return False  # the whole directory is being deleted, and a new file would be in the way
+        self._snapshots.replace_lost(index)
+        return True

@@ -35,6 +35,8 @@ Layout of a batch: `storage.batch`; of a segment: `storage.segment`; how they co
 
 from __future__ import annotations
 
+import contextlib
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
@@ -567,9 +569,33 @@ class Wal:
         return next(filter(is_gone, paths), None)
 
     def damaged_segment(self) -> Path | None:
-        """Return a segment in which a read has found damage. Compaction may yet delete it."""
+        """Return a segment that is known to be damaged. Compaction may yet delete it."""
         numbers = (number for number, _ in self._segments if number in self._reader.damaged)
         return next((self._steps.directory / segment_name(number) for number in numbers), None)
+
+    def check_segments(self, locate: Callable[[Path], Path]) -> None:
+        """Notice that a segment was emptied, or the open one replaced, without reading them."""
+        assert self._open is not None, "load first"
+        for number, _ in self._segments:
+            with contextlib.suppress(OSError):
+                found = locate(self._steps.directory / segment_name(number)).stat()
+                is_open = number == self._open.number
+                is_replaced = is_open and not os.path.samestat(found, os.fstat(self._open.fd))
+                if is_replaced or not found.st_size:
+                    self._reader.damaged.add(number)
+
+    def lost_through(self, is_gone: Callable[[Path], bool]) -> int:
+        """Return the entry through which a compaction would delete all lost and damaged segments.
+
+        That is 0 if there are none, and also if the open one is among them.
+        """
+        later: list[int] = []  # the first indices of the sound segments at the end
+        for number, first_index in reversed(self._segments):
+            path = self._steps.directory / segment_name(number)
+            if number in self._reader.damaged or is_gone(path):
+                return min(later, default=1) - 1
+            later.append(first_index)
+        return 0
 
     def stats(self) -> StorageStats:
         """Return the counters."""

@@ -1,4 +1,4 @@
-"""A running node replaces a lost snapshot. Other losses refuse a restart, and a stop warns."""
+"""A running node replaces what a snapshot can. Other losses refuse a restart, and a stop warns."""
 
 import os
 import signal
@@ -16,6 +16,7 @@ from zraft.storage.snapshots.reader import verify_snapshot
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 COMPACTED = {"snapshot": {"trailing_entries": 0, "trailing_bytes": 0}}
+SMALL_SEGMENTS = {"storage": {"segment_bytes": 4 << 20, "prealloc_bytes": 1 << 20}}
 
 
 @pytest.fixture
@@ -31,6 +32,10 @@ def snapshot_of(place):
     return max(place.directory.glob("n1/snap/*.snap"))
 
 
+def empty(path):
+    os.truncate(path, 0)
+
+
 def overwrite(path):
     with path.open("r+b") as file:
         file.seek(path.stat().st_size // 2)
@@ -41,7 +46,7 @@ def test_a_deleted_or_emptied_snapshot_is_replaced_without_a_request(place):
     def taken():
         return sum(one["event"] == "snapshot.taken" for one in read_events(place.directory / "n1"))
 
-    for count, lose in enumerate((os.unlink, lambda path: os.truncate(path, 0)), 2):
+    for count, lose in enumerate((os.unlink, empty), 2):
         lose(snapshot_of(place))
         wait_until("a new one", lambda count=count: taken() == count or None, timeout_ms=30_000)
         verify_snapshot(snapshot_of(place))
@@ -143,6 +148,50 @@ def test_a_snapshot_that_the_log_replaces_hides_no_other_loss(place, lose):
     lose(snapshot_of(place))
     (place.directory / "n1/mark").unlink()
     assert "mark was deleted" in cli(place, "node restart n1", 65)
+
+
+@pytest.mark.parametrize("line", ["node restart n1", "cluster down"])
+def test_a_command_does_not_wait_for_the_pause_after_a_failed_repair(place, line):
+    (obstacle := place.directory / "n1/snap/writing.tmp").mkdir()
+    snapshot_of(place).unlink()
+    cli(place, "node restart n1", 65)
+    obstacle.rmdir()
+    assert "not start again" not in cli(place, line)
+    verify_snapshot(snapshot_of(place))
+
+
+@pytest.mark.parametrize("place", [SMALL_SEGMENTS], ids=["segments"], indirect=True)
+@pytest.mark.parametrize(
+    ("number", "lose", "is_killed"),
+    [(0, os.unlink, True), (1, empty, True), (1, os.unlink, False)],
+)
+def test_a_snapshot_replaces_an_older_segment(place, number, lose, is_killed):
+    with zraft.Client(NAME, environ=place.environ, timeout=30) as client:
+        for key in range(8):
+            client.kv.put(f"large/{key}", bytes(1 << 20))
+    *older, _ = sorted(place.directory.glob("n1/wal/*.wal"))
+    lose(older[number])
+    if is_killed:
+        cli(place, "cluster restart --all-at-once")
+    else:
+        os.kill(node := pids_of(place)[1], signal.SIGTERM)
+        wait_for_exit(node)
+        cli(place, "node start n1")
+    assert not older[0].exists()
+    assert cli(place, "kv count large/") == "8\n"
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_an_older_copy_does_not_replace_the_open_segment(place, is_emptied):
+    (segment,) = place.directory.glob("n1/wal/*.wal")
+    older = b"" if is_emptied else segment.read_bytes()
+    cli(place, "kv put a newer")
+    if not is_emptied:
+        segment.unlink()
+    segment.write_bytes(older)
+    assert f"{segment} is damaged" in cli(place, "node restart n1", 65)
+    cli(place, "kv put a newest")  # which gives an emptied file a size again
+    assert "will not start again" in cli(place, "cluster down")
 
 
 def test_a_kill_of_all_nodes_waits_for_the_repair_of_a_snapshot_that_takes_many_slices(place):

@@ -7,7 +7,7 @@ may ask for one:
     an operator  `zraft snapshot take`, or a backup                   `request`
     a follower   needs one, and the newest file cannot be sent        `_begin_transfers`
     the disk     cannot read an entry that a follower needs           `compact_through`
-    the node     finds the newest file deleted or damaged             `replace_lost`
+    the node     finds its snapshot or a segment deleted or damaged   `replace_lost`
 
 With the user's code, so may a deploy, a start with another build, and a clean stop
 (`zraft.node.server.user_code.forced_compaction` and `zraft.node.server.user_code.snapshots`).
@@ -86,6 +86,7 @@ class Snapshotter:
         self._taking: PendingSnapshot | None = None
         self._is_requested = False  # by an operator, and could not begin yet
         self._is_lost = False  # the next start could not use the newest one
+        self._lost_index = 0  # nor could it read the log through this entry
         self._log_bytes = 0  # applied since the last snapshot was started or restored
         self._due_ms = FAR_MS
         self._retake_ms = 0
@@ -200,9 +201,9 @@ class Snapshotter:
         self._is_requested = index < applied_index if self._taking else self._replica.is_mid_entry
         return max(index, applied_index)
 
-    def replace_lost(self) -> None:
-        """Take a snapshot soon, because the next start could not use the newest one."""
-        self._is_lost = True
+    def replace_lost(self, index: int) -> None:
+        """Take a snapshot soon, because the next start lacks one, or the log through `index`."""
+        self._is_lost, self._lost_index = True, index
         if not (self.is_taking or self.restorer.is_active):
             self._is_requested, self._due_ms = True, 0
 
@@ -333,7 +334,7 @@ class Snapshotter:
         self.sending.work(now_ms)
 
     def save_at_stop(self, now_ms: int) -> Iterator[int]:
-        """Replace a lost snapshot; see `save_through`."""
+        """Take the snapshot that `replace_lost` has asked for; see `save_through`."""
         return self.save_through(0, now_ms)
 
     def save_through(self, index: int, now_ms: int) -> Iterator[int]:
@@ -432,6 +433,8 @@ class Snapshotter:
     def _report_saved(self, meta: SnapshotMeta, now_ms: int) -> None:
         """Report a durable snapshot to the core, which decides what is left of the log."""
         self._taking = None
+        if 0 < self._lost_index <= meta.index:
+            self._raft.on_unreadable(self._lost_index, now_ms=now_ms)
         self._compactor.begin(self._raft.on_snapshot_saved(meta, now_ms=now_ms))
         self.taken += 1
         self._is_lost = False
