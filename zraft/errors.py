@@ -207,7 +207,7 @@ class CorruptLogError(StorageError):
 
 
 class ForeignDataError(StorageError):
-    """A data directory is empty, or belongs to another cluster or member."""
+    """A data directory is empty, has lost a file, or belongs to another cluster or member."""
 
     code = "storage.foreign"
     exit_code = EXIT_DATA

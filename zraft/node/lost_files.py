@@ -42,6 +42,7 @@ class LostFiles:
         self._verification: Iterator[None] | None = None
         self._verified: SnapshotMeta | None = None  # by identity: its replacement may be equal
         self._verified_ms = 0
+        self._modified = store.newest, store.modified_ns()
 
     def find(self) -> tuple[Path | None, bool]:
         """Return a file that is deleted or known to be damaged, if any, and whether it is damaged.
@@ -90,6 +91,14 @@ class LostFiles:
             self._verified, self._verification = self._store.newest, self._store.verify_newest()
             self._verify_slice(self._verification)
 
+    def _verify_if_modified(self) -> None:
+        """Read the snapshot again if someone has written to it. This node never does."""
+        meta, modified_ns = self._modified
+        self._modified = self._store.newest, self._store.modified_ns()
+        if meta is self._store.newest and modified_ns != self._modified[1]:
+            self._verified = None
+            self.verify()
+
     def is_verifying(self) -> bool:
         """Return whether the read that `verify` has begun is still going on."""
         return self._verification is not None
@@ -115,6 +124,7 @@ class LostFiles:
 
     def repair(self) -> None:
         """Begin a snapshot if that makes a loss good, unless an attempt has just failed."""
+        self._verify_if_modified()
         self._store.check_size()
         self._storage.check_segments(self._home.locate)
         may_begin = not self._snapshots.failure or clock.now_ms() >= self._retry_ms

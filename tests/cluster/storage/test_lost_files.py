@@ -1,6 +1,7 @@
 """A running node replaces what a snapshot can. Other losses refuse a restart, and a stop warns."""
 
 import os
+import shutil
 import signal
 
 import pytest
@@ -42,6 +43,14 @@ def overwrite(path):
         file.write(b"damage")
 
 
+def rot(path):
+    """Damage a file as a disk does, which leaves its time as it was."""
+    before = path.stat()
+    overwrite(copy := shutil.copy2(path, path.with_name("copy")))
+    os.utime(copy, ns=(before.st_atime_ns, before.st_mtime_ns))
+    copy.rename(path)
+
+
 def test_a_deleted_or_emptied_snapshot_is_replaced_without_a_request(place):
     def taken():
         return sum(one["event"] == "snapshot.taken" for one in read_events(place.directory / "n1"))
@@ -55,7 +64,7 @@ def test_a_deleted_or_emptied_snapshot_is_replaced_without_a_request(place):
     verify_snapshot(snapshot_of(place))
 
 
-@pytest.mark.parametrize("lose", [os.unlink, overwrite])
+@pytest.mark.parametrize("lose", [os.unlink, rot])
 def test_a_graceful_stop_replaces_it(place, lose):
     _, node = pids_of(place)
     index = verify_snapshot(snapshot_of(place)).index
@@ -86,7 +95,7 @@ def test_another_loss_refuses_a_restart_and_a_stop_warns(place, stop, files):
 
 @pytest.mark.parametrize("is_log_deleted", [False, True])
 def test_a_request_reuses_no_damaged_snapshot(place, is_log_deleted):
-    overwrite(snapshot_of(place))
+    rot(snapshot_of(place))
     for path in place.directory.glob("n1/wal/*") if is_log_deleted else ():
         path.unlink()
     (obstacle := place.directory / "n1/snap/writing.tmp").mkdir()
@@ -98,7 +107,7 @@ def test_a_request_reuses_no_damaged_snapshot(place, is_log_deleted):
 
 @pytest.mark.parametrize("stop", ["cluster down", "node stop n1"])
 def test_a_stop_warns_of_damage_that_it_finds_and_cannot_repair(place, stop):
-    overwrite(snapshot_of(place))
+    rot(snapshot_of(place))
     (place.directory / "n1/snap/writing.tmp").mkdir()
     said = cli(place, stop)
     assert f"warning: n1 will not start again: {snapshot_of(place)} is damaged" in said
@@ -108,7 +117,7 @@ def test_a_stop_warns_of_damage_that_it_finds_and_cannot_repair(place, stop):
 @pytest.mark.parametrize("restart", ["cluster restart", "node restart n1"])
 def test_a_restart_finds_damage_beforehand_and_refuses_until_it_is_repaired(place, restart):
     pids = pids_of(place)
-    overwrite(snapshot_of(place))
+    rot(snapshot_of(place))
     (obstacle := place.directory / "n1/snap/writing.tmp").mkdir()
     said = cli(place, restart, 65)
     assert f"{snapshot_of(place)} is damaged" in said
@@ -118,7 +127,7 @@ def test_a_restart_finds_damage_beforehand_and_refuses_until_it_is_repaired(plac
     cli(place, "snapshot take n1")
     verify_snapshot(snapshot_of(place))
 
-    overwrite(snapshot_of(place))  # the first read must not vouch for the new file
+    rot(snapshot_of(place))  # the first read must not vouch for the new file
     obstacle.mkdir()
     cli(place, restart, 65)
     assert pids_of(place) == pids
@@ -129,7 +138,7 @@ def test_a_restart_finds_damage_beforehand_and_refuses_until_it_is_repaired(plac
 
 
 @pytest.mark.parametrize("place", [{}], ids=["whole-log"], indirect=True)
-@pytest.mark.parametrize("lose", [os.unlink, overwrite])
+@pytest.mark.parametrize("lose", [os.unlink, rot])
 def test_a_node_whose_log_is_whole_restarts_without_its_snapshot(place, lose):
     for line in ("node restart n1", "cluster down"):
         cli(place, "snapshot take n1")
@@ -142,7 +151,7 @@ def test_a_node_whose_log_is_whole_restarts_without_its_snapshot(place, lose):
 
 
 @pytest.mark.parametrize("place", [{}], ids=["whole-log"], indirect=True)
-@pytest.mark.parametrize("lose", [os.unlink, overwrite])
+@pytest.mark.parametrize("lose", [os.unlink, rot])
 def test_a_snapshot_that_the_log_replaces_hides_no_other_loss(place, lose):
     (place.directory / "n1/snap/writing.tmp").mkdir()
     lose(snapshot_of(place))
@@ -200,7 +209,7 @@ def test_a_kill_of_all_nodes_waits_for_the_repair_of_a_snapshot_that_takes_many_
             client.kv.put(f"large/{number}", bytes(1 << 20))
     for line in ("snapshot take n1", "fault disk-slow n1 --on read --ms 10"):
         cli(place, line)
-    overwrite(snapshot_of(place))
+    rot(snapshot_of(place))
     cli(place, "cluster restart --all-at-once")
     verify_snapshot(snapshot_of(place))
     assert cli(place, "kv count large/") == "4\n"
@@ -213,9 +222,17 @@ def test_a_read_vouches_for_no_later_file(place, is_deleted):
     lost_files.check_files(place.cluster(), ["n1"])
     for line in ("kv put b 1", "snapshot take n1"):
         cli(place, line)
-    overwrite(snapshot_of(place))
+    rot(snapshot_of(place))
     cli(place, "cluster restart --all-at-once")
     verify_snapshot(snapshot_of(place))
+
+
+def test_a_snapshot_that_is_written_to_is_read_again(place):
+    lost_files.check_files(place.cluster(), ["n1"])
+    (obstacle := place.directory / "n1/snap/writing.tmp").mkdir()
+    overwrite(snapshot_of(place))
+    assert f"{snapshot_of(place)} is damaged" in cli(place, "doctor", 8)
+    assert str(obstacle) in cli(place, "node restart n1", 65)
 
 
 def test_a_restart_waits_for_a_read_that_takes_longer_than_a_repair_may(place, monkeypatch):
@@ -224,7 +241,7 @@ def test_a_restart_waits_for_a_read_that_takes_longer_than_a_repair_may(place, m
             client.kv.put(f"large/{number}", bytes(1 << 20))
     for line in ("snapshot take n1", "fault disk-slow n1 --on read --ms 100"):
         cli(place, line)
-    overwrite(snapshot_of(place))  # after 16 reads
+    rot(snapshot_of(place))  # after 16 reads
     (place.directory / "n1/snap/writing.tmp").mkdir()
     monkeypatch.setattr(lost_files, "REPAIR_MS", 1000)
     assert "is damaged" in cli(place, "node restart n1", 65)

@@ -9,6 +9,7 @@ from zraft.cluster.health.quorum import Statuses, assess_quorum
 from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, DivergedError, LevelError
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
+from zraft.storage.state_directories import STATE_DIRECTORY
 
 _WHAT_IS_LEFT = "zraft doctor DIR...    with the directories of all nodes: what is left"
 COMPARE_LOGS = "if a disk was restored: zraft doctor DIR...; else: zraft logs tail -e 'digest.*'"
@@ -122,11 +123,20 @@ def lost_data_advice(name: str, statuses: Statuses) -> list[str]:
     ]
 
 
+def has_lost_state(status: NodeStatus) -> bool:
+    """Return whether a node has lost its snapshot, or the files of a database."""
+    path = status.lost_file
+    return path.endswith(".snap") or f"/{status.name}/{STATE_DIRECTORY}/" in path
+
+
 def can_start_again(status: NodeStatus) -> bool:
-    """Return whether a node has lost no file, or only a snapshot that its whole log replaces."""
-    has_state_files = "snapshot.lacks_files" in status.counters  # which are ahead of a replay
-    can_replay = status.first_index == 1 and not has_state_files
-    return not status.lost_file or (can_replay and status.lost_file.endswith(".snap"))
+    """Return whether a node has lost no file, or only one that its start can do without."""
+    if not has_lost_state(status):
+        return not status.lost_file
+    is_checkpoint = status.counters.get("snapshot.lacks_files")  # None without a database
+    if status.lost_file.endswith(".snap"):  # a database's files would be ahead of the replay
+        return status.first_index == 1 and is_checkpoint is None
+    return not is_checkpoint  # nodes before 0.11.0 go on reporting what a full snapshot has saved
 
 
 def lost_file_text(status: NodeStatus) -> str:

@@ -6,10 +6,14 @@ from collections.abc import Sequence
 
 from zraft import clock
 from zraft.cluster.access.view import ClusterView
-from zraft.cluster.health.failures import can_replace, can_start_again, lost_file_text
+from zraft.cluster.health.failures import (
+    can_replace,
+    can_start_again,
+    has_lost_state,
+    lost_file_text,
+)
 from zraft.errors import ForeignDataError
 from zraft.protocol.node import GetStatus, NodeStatus, TakeSnapshot
-from zraft.storage.state_directories import STATE_DIRECTORY
 
 REPAIR_MS = 10_000
 POLL_MS = 100
@@ -53,10 +57,7 @@ def _awaits_request(node: NodeStatus) -> bool:
 
     It pauses after a failed attempt, and before 0.11.0 it repairs nothing by itself.
     """
-    is_state = (
-        node.lost_file.endswith(".snap") or f"/{node.name}/{STATE_DIRECTORY}/" in node.lost_file
-    )
-    may_help = is_state or bool(node.lost_file and node.snapshot_failure)
+    may_help = has_lost_state(node) or bool(node.lost_file and node.snapshot_failure)
     return may_help and not node.snapshot_taking
 
 
@@ -74,18 +75,18 @@ def stop_warnings(
 def check_files(cluster: ClusterView, names: Sequence[str]) -> None:
     """Refuse to restart these nodes if one would not start again: ForeignDataError (exit 65)."""
     if lost := find_lost(cluster, names, REPAIR_MS, verify=True):
-        raise ForeignDataError(
-            f"{lost[0].name} {lost_file_text(lost[0])}",
-            why="it was left running, because its memory may hold the last copy",
-            try_=_cure(cluster, lost[0]),
-        )
+        node, why = lost[0], "it was left running, because its memory may hold the last copy"
+        if node.snapshot_failure:
+            why += f". Its new snapshot has failed: {node.snapshot_failure}"
+        what = f"{node.name} {lost_file_text(node)}"
+        raise ForeignDataError(what, why=why, try_=_cure(cluster, node))
 
 
 def _cure(cluster: ClusterView, node: NodeStatus) -> tuple[str, ...]:
     if node.snapshot_taking:
         return ("the same command again, when it has written its new snapshot",)
     if _awaits_request(node):
-        return (f"zraft snapshot take {node.name}",)
+        return (f"remove that cause, then: zraft snapshot take {node.name}",)
     statuses = cluster.statuses()
     whole = {name: one if one and can_start_again(one) else None for name, one in statuses.items()}
     if any(whole.values()) and can_replace(node.name, whole):

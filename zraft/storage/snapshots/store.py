@@ -245,6 +245,13 @@ class SnapshotStore:
                 error = CorruptLogError("its end", path=str(path), offset=size_bytes, why=why)
                 self.on_damage(self.newest, error)
 
+    def modified_ns(self) -> int:
+        """Return when the newest snapshot's file was last written to; 0 if there is none."""
+        with contextlib.suppress(OSError):
+            if self.newest is not None:
+                return self._locate(self._path(self.newest)).stat().st_mtime_ns
+        return 0
+
     def verify_newest(self) -> Iterator[None]:
         """Read the newest snapshot, a chunk in each step. If that fails, it counts as damaged."""
         newest = self.newest

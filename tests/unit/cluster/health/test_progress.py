@@ -217,19 +217,24 @@ def test_damage_that_a_read_has_found_is_reported_like_a_deleted_file():
 
 
 @pytest.mark.parametrize(
-    ("fields", "effect"),
+    ("path", "first_index", "is_checkpoint", "can_start"),
     [
-        ({"first_index": 1}, "will have to replay its log"),
-        ({"first_index": 2}, "will not start again"),
-        ({"first_index": 1, "counters": {"snapshot.lacks_files": 0}}, "will not start again"),
+        ("/n1/snap/1.snap", 1, None, True),
+        ("/n1/snap/1.snap", 2, None, False),
+        ("/n1/snap/1.snap", 1, 0, False),
+        ("/n1/state/Shop", 1, 1, False),
+        ("/n1/state/Shop", 2, 0, True),
     ],
 )
-def test_only_a_whole_log_without_a_database_replaces_a_snapshot(fields, effect):
+def test_a_lost_state_needs_a_snapshot(path, first_index, is_checkpoint, can_start):
     statuses = cluster()
-    statuses["n1"] = replace(statuses["n1"], lost_file="/s/1.snap", **fields)
+    counters = {} if is_checkpoint is None else {"snapshot.lacks_files": is_checkpoint}
+    lost = {"lost_file": path, "first_index": first_index, "counters": counters}
+    statuses["n1"] = replace(statuses["n1"], **lost)
     first = next(checks_of(statuses))
-    assert f"{effect}: /s/1.snap was deleted" in first.says
-    assert first.try_.endswith("snapshot take n1" if "replay" in effect else "node replace n1")
+    effect = "will have to replay its log" if can_start else "will not start again"
+    assert f"{effect}: {path} was deleted" in first.says
+    assert first.try_.endswith("snapshot take n1")
 
 
 def test_states_that_differ_come_with_advice_in_status_and_doctor():

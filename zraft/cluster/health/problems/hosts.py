@@ -15,6 +15,7 @@ from zraft.cluster.health.failures import (
     can_start_again,
     edit_advice,
     has_changed_results,
+    has_lost_state,
     lost_data_advice,
     lost_file_text,
 )
@@ -220,7 +221,7 @@ def _files(facts: Facts) -> Iterator[Finding]:
     slow_disks = {}
     for status in facts.answers:
         name, recent = status.name, status.recent or {}
-        if status.lost_file and name in whole:
+        if has_lost_state(status) and (has_copies or name in whole):
             text = f"{name} runs, but {lost_file_text(status)}"
             yield Finding("file-lost", [name], text, advice=f"zraft snapshot take {name}", stops=[])
         elif status.lost_file:
