@@ -131,6 +131,10 @@ class LostFiles:
         if may_begin and self._replace_lost():
             self._retry_ms = clock.now_ms() + RETRY_MS
 
+    def end_pause(self) -> None:
+        """Let `repair` try again at once, because an operator is about to stop this node."""
+        self._retry_ms = 0
+
     def repair_at_stop(self, on_step: Callable[[], None]) -> bool:
         """Read the whole snapshot, as the next start will. Return whether it needs a new one."""
         for _ in self._store.verify_newest():
@@ -139,15 +143,18 @@ class LostFiles:
         return self._replace_lost()
 
     def is_snapshot_lost(self) -> bool:
-        """Return whether the newest snapshot is of no use, so that it has to be replaced."""
-        return bool(self._lost_state() or self._store.damaged_snapshot())
+        """Return whether the newest snapshot is of no use, and a new one would be."""
+        is_deleted = self._lost_state() is not None and self._has_directory()
+        return is_deleted or self._store.damaged_snapshot() is not None
+
+    def _has_directory(self) -> bool:
+        """If the whole directory is being deleted, a new file would only get in the way."""
+        return not self._is_gone(self._home.path / MEMBER_FILE)
 
     def _replace_lost(self) -> bool:
         """Ask for a snapshot if that makes a loss good; return whether it does."""
         index = self._storage.lost_through(self._is_gone)
-        if not (self.is_snapshot_lost() or 0 < index <= self._replica.applied.index):
-            return False
-        if self._is_gone(self._home.path / MEMBER_FILE):
-            return False  # the whole directory is being deleted, and a new file would be in the way
-        self._snapshots.replace_lost(index)
-        return True
+        can_compact = 0 < index <= self._replica.applied.index and self._has_directory()
+        if is_needed := can_compact or self.is_snapshot_lost():
+            self._snapshots.replace_lost(index)
+        return is_needed

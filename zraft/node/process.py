@@ -505,6 +505,7 @@ class NodeProcess:
             status=status,
             brief_status=lambda now_ms: brief_status(sources, now_ms),
             verify_snapshot=lost_files.verify,
+            retry_repair=lost_files.end_pause,
             members=members,
             keys=keys,
             join=JoinHandler(raft, members, keys),

@@ -26,11 +26,12 @@ class GetStatus(msgspec.Struct, tag="status", frozen=True, omit_defaults=True):
 
     With `brief`, a `BriefStatus` is enough. Nodes before 0.11.0 send the whole status even so.
     With `verify`, the node begins to read its whole snapshot, and then reports any damage as a lost
-    file. Nodes before 0.11.0 ignore that.
+    file. With `repair`, it ends its pause after a failed repair. Nodes before 0.11.0 ignore both.
     """
 
     brief: bool = False
     verify: bool = False
+    repair: bool = False
 
 
 class Stop(msgspec.Struct, tag="stop", frozen=True):

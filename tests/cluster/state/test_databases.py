@@ -24,12 +24,14 @@ from tests.cluster import harness
 from tests.cluster.harness import STEADY
 from tests.cluster.in_process import run_in_process
 from tests.cluster.machines import machines
+from tests.cluster.storage.test_lost_files import rot
 from tests.cluster.supervised import home
 from tests.support.databases import Sql
 from tests.support.shop import Jobs
 from zraft.cluster.backup import backups
 from zraft.faults.crashpoints import POINTS
 from zraft.protocol.node import CrashAt
+from zraft.storage.snapshots.reader import verify_snapshot
 
 pytestmark = pytest.mark.cluster
 
@@ -394,6 +396,17 @@ def test_a_snapshot_rescues_files_that_were_deleted_under_a_running_node():
         site.sql.add("later")
         site.cluster.restart("n1")
         assert site.sql.count() == rows + 1
+
+
+@pytest.mark.slow
+def test_a_request_reuses_no_damaged_snapshot():
+    with site_of(1) as site:
+        site.fill()
+        site.run("snapshot", "take", "n1")
+        snapshots = site.state("n1").with_name("snap")
+        rot(max(snapshots.glob("*.snap")))
+        site.run("snapshot", "take", "n1")
+        verify_snapshot(max(snapshots.glob("*.snap")))
 
 
 @pytest.mark.slow

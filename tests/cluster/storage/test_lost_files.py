@@ -93,10 +93,10 @@ def test_another_loss_refuses_a_restart_and_a_stop_warns(place, stop, files):
     cli(place, "cluster up", 65)
 
 
-@pytest.mark.parametrize("is_log_deleted", [False, True])
-def test_a_request_reuses_no_damaged_snapshot(place, is_log_deleted):
+@pytest.mark.parametrize("deleted", ["nothing", "wal/*", "member.json"])
+def test_a_request_reuses_no_damaged_snapshot(place, deleted):
     rot(snapshot_of(place))
-    for path in place.directory.glob("n1/wal/*") if is_log_deleted else ():
+    for path in place.directory.glob(f"n1/{deleted}"):
         path.unlink()
     (obstacle := place.directory / "n1/snap/writing.tmp").mkdir()
     assert "has no snapshot" in cli(place, "snapshot take n1", 1)
@@ -167,6 +167,25 @@ def test_a_command_does_not_wait_for_the_pause_after_a_failed_repair(place, line
     obstacle.rmdir()
     assert "not start again" not in cli(place, line)
     verify_snapshot(snapshot_of(place))
+
+
+def test_a_stop_repairs_nothing_in_a_directory_that_was_emptied(place):
+    (place.directory / "n1/snap/writing.tmp").mkdir()
+    snapshot_of(place).unlink()
+    cli(place, "node restart n1", 65)
+    for path in (place.directory / "n1").iterdir():
+        (shutil.rmtree if path.is_dir() else os.unlink)(path)
+    assert "will not start again" in cli(place, "node stop n1")
+    assert not (place.directory / "n1/snap").exists()
+
+
+@pytest.mark.needs("linux")
+def test_no_snapshot_is_awaited_that_a_renamed_node_could_not_use(place):
+    (place.directory / "n1").rename(place.directory / "aside")
+    status = place.cluster().statuses()["n1"]
+    (place.directory / "aside").rename(place.directory / "n1")
+    assert status.lost_file
+    assert not status.snapshot_is_lost
 
 
 @pytest.mark.parametrize("place", [SMALL_SEGMENTS], ids=["segments"], indirect=True)

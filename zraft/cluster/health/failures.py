@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from pathlib import Path
 
 from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.quorum import Statuses, assess_quorum
@@ -125,8 +126,8 @@ def lost_data_advice(name: str, statuses: Statuses) -> list[str]:
 
 def has_lost_state(status: NodeStatus) -> bool:
     """Return whether a node has lost its snapshot, or the files of a database."""
-    path = status.lost_file
-    return path.endswith(".snap") or f"/{status.name}/{STATE_DIRECTORY}/" in path
+    path = Path(status.lost_file)
+    return path.suffix == ".snap" or path.parent.parts[-2:] == (status.name, STATE_DIRECTORY)
 
 
 def can_start_again(status: NodeStatus) -> bool:

@@ -13,7 +13,7 @@ from zraft.cluster.health.failures import (
     lost_file_text,
 )
 from zraft.errors import ForeignDataError
-from zraft.protocol.node import GetStatus, NodeStatus, TakeSnapshot
+from zraft.protocol.node import GetStatus, NodeStatus
 
 REPAIR_MS = 10_000
 POLL_MS = 100
@@ -22,43 +22,28 @@ POLL_MS = 100
 def find_lost(
     cluster: ClusterView, names: Sequence[str], wait_ms: int, *, verify: bool = False
 ) -> list[NodeStatus]:
-    """Return those of these nodes that would not start again. Wait for a repair, or ask for one.
+    """Return those of these nodes that would not start again. Wait for their repairs.
 
     With `verify`, they first read their snapshots, however long that takes, to find damage that
     they do not know of.
     """
-    request, deadline_ms = GetStatus(verify=verify), clock.now_ms() + wait_ms
+    request, deadline_ms = GetStatus(verify=verify, repair=True), clock.now_ms() + wait_ms
     statuses: dict[str, NodeStatus] = {}
-    asked: set[str] = set()
     while True:
         for name, reply in cluster.ask_all(names, request).items():
             if isinstance(reply, NodeStatus):
                 statuses[name] = reply
                 if verify and reply.snapshot_verifying:
                     deadline_ms = clock.now_ms() + wait_ms
-        idle = [
-            name for name, one in statuses.items() if _awaits_request(one) and name not in asked
-        ]
-        names = idle + [
+        names = [
             name
             for name, one in statuses.items()
             if (verify and one.snapshot_verifying) or (one.lost_file and one.snapshot_taking)
         ]
         if not names or clock.now_ms() >= deadline_ms:
             return [one for one in statuses.values() if not can_start_again(one)]
-        cluster.ask_all(idle, TakeSnapshot())
-        asked.update(idle)
         request = GetStatus()  # or a disk that damages every new file would never let this end
         clock.pause(POLL_MS)
-
-
-def _awaits_request(node: NodeStatus) -> bool:
-    """Return whether a snapshot may repair a loss, but the node has not begun one.
-
-    It pauses after a failed attempt, and before 0.11.0 it repairs nothing by itself.
-    """
-    may_help = has_lost_state(node) or bool(node.lost_file and node.snapshot_failure)
-    return may_help and not node.snapshot_taking
 
 
 def stop_warnings(
@@ -85,8 +70,10 @@ def check_files(cluster: ClusterView, names: Sequence[str]) -> None:
 def _cure(cluster: ClusterView, node: NodeStatus) -> tuple[str, ...]:
     if node.snapshot_taking:
         return ("the same command again, when it has written its new snapshot",)
-    if _awaits_request(node):
+    if node.snapshot_failure:
         return (f"remove that cause, then: zraft snapshot take {node.name}",)
+    if has_lost_state(node):  # before 0.11.0, a node repairs nothing by itself
+        return (f"zraft snapshot take {node.name}",)
     statuses = cluster.statuses()
     whole = {name: one if one and can_start_again(one) else None for name, one in statuses.items()}
     if any(whole.values()) and can_replace(node.name, whole):

@@ -91,6 +91,7 @@ class AdminHandlers(NamedTuple):
     """Builds the reply to `GetStatus`, given the loop's time."""
     brief_status: Callable[[int], BriefStatus]
     verify_snapshot: Callable[[], None]
+    retry_repair: Callable[[], None]
     members: MemberHandler
     keys: KeyHandler
     join: JoinHandler
@@ -247,11 +248,8 @@ class Control:
                 return self._whoami
             case GetStatus(brief=True):
                 return self._handlers.brief_status(now_ms)
-            case GetStatus(verify=verify):
-                self._note_poll(now_ms)
-                if verify and caller.role in {Role.HOST, Role.ADMIN}:  # only they can restart it
-                    self._handlers.verify_snapshot()
-                return self._handlers.status(now_ms)
+            case GetStatus():
+                return self._status(request, caller, now_ms)
             case Stop():
                 self.stop_asked = True
                 return ControlDone("stopping")
@@ -372,13 +370,22 @@ class Control:
             raise ControlError("these are the members of another cluster")
         return ControlDone("members renewed" if self._handlers.adopt(known) else "nothing new")
 
+    def _status(self, request: GetStatus, caller: ControlCaller, now_ms: int) -> NodeStatus:
+        self._note_poll(now_ms)
+        may_stop_node = caller.role in {Role.HOST, Role.ADMIN}
+        if request.verify and may_stop_node:
+            self._handlers.verify_snapshot()
+        if request.repair and may_stop_node:
+            self._handlers.retry_repair()
+        return self._handlers.status(now_ms)
+
     def _take_snapshot(self) -> Accepted:
         index = self._server.snapshots.request()
         if index == 0:
             raise ControlError(
                 "there is nothing to take a snapshot of", why="no entry is applied yet"
             )
-        if not self._server.snapshots.is_taking:  # the one that it has will do, if it is sound
+        if self._server.snapshots.covers(index):  # the one that it has may do, if it is sound
             self._handlers.verify_snapshot()
         return Accepted(index=index, term=self._server.raft.term, message="takes a snapshot")
 

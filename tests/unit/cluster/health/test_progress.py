@@ -237,6 +237,13 @@ def test_a_lost_state_needs_a_snapshot(path, first_index, is_checkpoint, can_sta
     assert first.try_.endswith("snapshot take n1")
 
 
+@pytest.mark.parametrize("name", ["wal/1.wal", "mark"])
+def test_the_name_of_the_clusters_directory_makes_no_loss_harmless(name):
+    statuses = cluster()
+    statuses["n1"] = replace(statuses["n1"], lost_file=f"/srv/n1/state/n1/{name}")
+    assert "will not start again" in next(checks_of(statuses)).says
+
+
 def test_states_that_differ_come_with_advice_in_status_and_doctor():
     statuses = cluster()
     statuses["n1"] = replace(statuses["n1"], state_hash="ab" * 8)
