@@ -137,7 +137,8 @@ def can_start_again(status: NodeStatus) -> bool:
     is_checkpoint = status.counters.get("snapshot.lacks_files")  # None without a database
     if status.lost_file.endswith(".snap"):  # a database's files would be ahead of the replay
         return status.first_index == 1 and is_checkpoint is None
-    return not is_checkpoint  # nodes before 0.11.0 go on reporting what a full snapshot has saved
+    # Only a checkpoint needs those files, but nodes before 0.11.0 report their loss in any case.
+    return not (is_checkpoint and status.snapshot_index)
 
 
 def lost_file_text(status: NodeStatus) -> str:

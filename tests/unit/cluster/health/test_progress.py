@@ -217,20 +217,21 @@ def test_damage_that_a_read_has_found_is_reported_like_a_deleted_file():
 
 
 @pytest.mark.parametrize(
-    ("path", "first_index", "is_checkpoint", "can_start"),
+    ("path", "first_index", "snapshot_index", "is_checkpoint", "can_start"),
     [
-        ("/n1/snap/1.snap", 1, None, True),
-        ("/n1/snap/1.snap", 2, None, False),
-        ("/n1/snap/1.snap", 1, 0, False),
-        ("/n1/state/Shop", 1, 1, False),
-        ("/n1/state/Shop", 2, 0, True),
+        ("/n1/snap/1.snap", 1, 5, None, True),
+        ("/n1/snap/1.snap", 2, 5, None, False),
+        ("/n1/snap/1.snap", 1, 5, 0, False),
+        ("/n1/state/Shop", 1, 5, 1, False),
+        ("/n1/state/Shop", 1, 0, 1, True),
+        ("/n1/state/Shop", 2, 5, 0, True),
     ],
 )
-def test_a_lost_state_needs_a_snapshot(path, first_index, is_checkpoint, can_start):
+def test_a_lost_state_needs_a_snapshot(path, first_index, snapshot_index, is_checkpoint, can_start):
     statuses = cluster()
     counters = {} if is_checkpoint is None else {"snapshot.lacks_files": is_checkpoint}
     lost = {"lost_file": path, "first_index": first_index, "counters": counters}
-    statuses["n1"] = replace(statuses["n1"], **lost)
+    statuses["n1"] = replace(statuses["n1"], snapshot_index=snapshot_index, **lost)
     first = next(checks_of(statuses))
     effect = "will have to replay its log" if can_start else "will not start again"
     assert f"{effect}: {path} was deleted" in first.says
