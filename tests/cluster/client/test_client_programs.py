@@ -325,8 +325,9 @@ def test_a_lock_is_renewed_while_the_hub_is_blocked_and_its_loss_wakes_a_greenle
                         os.system("sleep 0.1")  # never switches
                     lock.check()
                     assert not lock.lost.wait(0.01)
-                    threading.Timer(0.01, admin.kv.delete, [lock.key]).start()
+                    (timer := threading.Timer(0.01, admin.kv.delete, [lock.key])).start()
                     assert lock.lost.wait(20)
+                    timer.join()  # the loss may be seen before the delete is answered
             refused(zraft.LockLost, hold)
     """
     run(program, patch)
