@@ -65,7 +65,10 @@ def take_snapshots(
 
 
 def _wait_for_restarts(cluster: ClusterView, names: Sequence[str], deadline: Deadline) -> bool:
-    """Wait until these nodes have caught up; return False if one is silent and not starting."""
+    """Wait until the restarted nodes have caught up; False if one is silent and not starting.
+
+    The others need no leader for their snapshots, and may be cut off from the next one.
+    """
     goal = 0
 
     def are_back(_statuses: Statuses) -> bool | NotYet:
@@ -78,6 +81,8 @@ def _wait_for_restarts(cluster: ClusterView, names: Sequence[str], deadline: Dea
             status = statuses.get(name)
             if status is None and (name not in rows or rows[name].state not in STARTING):
                 return False
+            if status is not None and status.uptime_ms > deadline.elapsed_ms:
+                continue
             if status is None or not goal or status.applied < goal:
                 return NotYet(f"{name} is starting, or has no leader")
         return True
