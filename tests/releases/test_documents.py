@@ -92,6 +92,7 @@ ON_USERS = """
     user delete app
     role delete shop
 """
+WITH_PROBLEMS = release("0.10.0")
 LISTS_OF_NAMES = ("fault crash-points", "lab list")
 """What these commands list, programs pass to others."""
 COUNTS_OF_A_SEED = re.compile(r"sim run .*\.(marks|faults|statuses)\.")
@@ -138,6 +139,9 @@ def output_of(source, directory, batches, level=NEWEST.number):
         zraft(ON_CLUSTER)
         if level >= WITH_USERS:
             zraft(ON_USERS)
+        zraft("node stop n3")
+        (status,) = run_in_turn(source, [["cluster", "status", "--json"]], directory, environ)
+        facts.update(key_paths(json.loads(status.stdout).get("problems"), "problems"))
         zraft("cluster down")
     return facts, labels
 
@@ -167,6 +171,7 @@ def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
         "kv cas a --expect 1 --set 3 exits with 5",
     }
     assert {"kv txn my.txn.responses.total", "lab list has cap"} <= old
+    assert ("problems.advice" in old) == (RELEASES.index(version) >= RELEASES.index(WITH_PROBLEMS))
     assert old_labels["zraft_up"] == {"cluster", "node"}
 
     new, new_labels = today

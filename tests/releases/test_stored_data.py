@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import runpy
 import shutil
 import subprocess
@@ -79,6 +80,8 @@ ON_CLASSES = (
     "sql Orders VALUES(1,'a')",
 )
 """The same, from level 8 on, for a cluster with a database."""
+BY_CHANCE = re.compile(r"\.(dropped|problems|unchecked)\.")
+"""Keys that a sound cluster has only on a busy machine. test_documents.py causes a problem."""
 
 
 class User:
@@ -170,7 +173,7 @@ def json_keys(user):
 def keys_of(documents, lines):
     pairs = zip(documents, lines, strict=True)
     paths = {path for document, line in pairs for path in key_paths(document, line)}
-    return {path for path in paths if ".dropped." not in path}  # these exist only after a drop
+    return {path for path in paths if not BY_CHANCE.search(path)}
 
 
 def cases():
