@@ -397,7 +397,8 @@ class Cluster(ClusterView):
             timeout_ms=timeout_ms,
             progress=progress,
         )
-        check_files(self, self.file.names)  # before commands are held
+        for warning in check_files(self, self.file.names):  # before commands are held
+            deploy.warn(warning)
         if note := move_here(self.link, self.file, self._environ):
             deploy.warn(note)
         return deploy.run(hold_only=hold_only)

@@ -628,7 +628,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     waiting_classes: list[str] = []  # on a leader: their calls wait for a migration
     early_commands: list[EarlyCommands] = []
     snapshot_verifying: bool = False  # see `GetStatus.verify`
-    snapshot_is_lost: bool = False  # whichever file `lost_file` names
+    snapshot_is_lost: bool | None = None  # whichever file `lost_file` names; None before 0.11.0
 
     @property
     def all_faults(self) -> list[FaultStatus]:

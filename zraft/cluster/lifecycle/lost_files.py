@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from zraft import clock
 from zraft.cluster.access.view import ClusterView
@@ -50,21 +50,49 @@ def stop_warnings(
     cluster: ClusterView, names: Sequence[str], *, now: bool = False
 ) -> dict[str, str]:
     """Return a warning for each of these nodes that would not start again, by name."""
-    warnings = {}
-    for one in find_lost(cluster, names, 0 if now else REPAIR_MS):
-        unless = ", unless it has finished its new snapshot" if one.snapshot_taking else ""
-        warnings[one.name] = f"{one.name} {lost_file_text(one)}{unless}"
-    return warnings
+    return {one.name: _warning(one) for one in find_lost(cluster, names, 0 if now else REPAIR_MS)}
 
 
-def check_files(cluster: ClusterView, names: Sequence[str]) -> None:
-    """Refuse to restart these nodes if one would not start again: ForeignDataError (exit 65)."""
-    if lost := find_lost(cluster, names, REPAIR_MS, verify=True):
+def restart_warnings(nodes: Iterable[NodeStatus | None]) -> list[str]:
+    """Return a warning for each of these nodes that `check_files` lets pass only in doubt."""
+    answers = filter(None, nodes)
+    return [_warning(one) for one in answers if _may_repair_late(one) and not can_start_again(one)]
+
+
+def _warning(node: NodeStatus) -> str:
+    text = f"{node.name} {lost_file_text(node)}"
+    if node.snapshot_taking:
+        return f"{text}, unless it has finished its new snapshot"
+    if _may_repair_late(node):
+        return f"{text}, unless a last snapshot makes up for that"
+    return text
+
+
+def _may_repair_late(node: NodeStatus) -> bool:
+    """Return whether the snapshot of a graceful stop, or of a deploy, may make a loss good.
+
+    Only a node with the user's code takes those. Before 0.11.0, it repairs nothing earlier, and
+    does not tell whether its stop will take one. Nor may we ask it for one unbidden: it writes by
+    path, and so perhaps into a directory that has replaced its own.
+    """
+    is_open_segment = node.lost_file.endswith(".wal") and node.counters.get("storage.segments") == 1
+    return node.snapshot_is_lost is None and bool(node.build) and not is_open_segment
+
+
+def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = False) -> list[str]:
+    """Check these nodes before a restart that stops or `kills` them; return `restart_warnings`.
+
+    Raises:
+        ForeignDataError: one would not start again (exit 65).
+    """
+    found = find_lost(cluster, names, REPAIR_MS, verify=True)
+    if lost := [one for one in found if kills or not _may_repair_late(one)]:
         node, why = lost[0], "it was left running, because its memory may hold the last copy"
         if node.snapshot_failure:
             why += f". Its new snapshot has failed: {node.snapshot_failure}"
         what = f"{node.name} {lost_file_text(node)}"
         raise ForeignDataError(what, why=why, try_=_cure(cluster, node))
+    return restart_warnings(found)
 
 
 def _cure(cluster: ClusterView, node: NodeStatus) -> tuple[str, ...]:

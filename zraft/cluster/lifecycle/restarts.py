@@ -140,7 +140,7 @@ class RollingRestart:
         # A node that has failed goes first. It may fail again, and then the others must not stop.
         self.left.sort(key=lambda name: not has_failed(rows[name]))
         _check_gateways(cluster, self.left)
-        check_files(cluster, self.left)
+        self.warnings = check_files(cluster, self.left)
         self.results: list[ActionResult] = []
         self.handovers_ms: list[int] = []
 
@@ -345,7 +345,7 @@ def kill_and_restart_all(cluster: ClusterView, act: ActFunction, timeout_ms: int
     deadline = Deadline(timeout_ms)
     names = [name for name, row in cluster.table().items() if row.desired == "up"]
     _check_gateways(cluster, names)
-    check_files(cluster, names)
+    check_files(cluster, names, kills=True)
     killed = act("kill", names, for_ms=KILLED_FOR_MS, timeout_ms=timeout_ms)
     names = [result.name for result in killed if result.failure is None]
     results = act("start", names, timeout_ms=deadline.step_ms) if names else []

@@ -245,6 +245,11 @@ def _do(
 
         if warning := stop_warning(goal.names, goal.statuses):
             run.out.warning(warning)
+    if action == "restart":
+        from zraft.cluster.lifecycle.lost_files import restart_warnings
+
+        for warning in restart_warnings(map(goal.statuses.get, goal.names)):
+            run.out.warning(warning)
     warned = _warn_of_lost_files(run, goal) if action == "stop" else []
 
     def show(step: Progress) -> None:
