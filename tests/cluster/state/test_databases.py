@@ -387,6 +387,14 @@ def test_doctor_reads_again_if_the_node_replaces_its_snapshot_meanwhile(monkeypa
         assert "are whole" in site.run("doctor")
 
 
+@pytest.mark.thorough
+def test_doctor_takes_no_stray_file_for_a_snapshot():
+    with site_of(1) as site:
+        site.fill()
+        (site.state("n1").parent / "snap/backup.snap").write_text("someone's copy")
+        assert "are whole" in site.run("doctor")
+
+
 @pytest.mark.slow
 def test_a_snapshot_rescues_files_that_were_deleted_under_a_running_node():
     with site_of(1) as site:

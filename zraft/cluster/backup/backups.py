@@ -26,6 +26,7 @@ from zraft.cluster.backup.migrations import (
     without_migration,
 )
 from zraft.cluster.backup.scratch import ScratchDirectories
+from zraft.cluster.backup.snapshot_files import snapshot_paths
 from zraft.cluster.backup.state_copies import copy_state
 from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
@@ -245,7 +246,7 @@ def has_state_files(member: Member) -> bool:
     """Return whether a member has the files of a durable machine, or a checkpoint of some."""
     if (member.directory / STATE_DIRECTORY).exists():
         return True
-    return any(map(_is_checkpoint, member.snapshot_directory.glob("*.snap")))
+    return any(map(_is_checkpoint, snapshot_paths(member.directory)))
 
 
 def _is_checkpoint(path: Path) -> bool:
@@ -261,9 +262,7 @@ def verify_state_files(member: Member, origin: BackupOrigin) -> None:
     """
     for attempts_left in reversed(range(COPY_ATTEMPTS)):
         try:
-            _verify_copy(
-                member, origin, max(member.snapshot_directory.glob("*.snap"), default=None)
-            )
+            _verify_copy(member, origin, max(snapshot_paths(member.directory), default=None))
         except StorageError as error:
             if isinstance(error, UnusableStateError) or not attempts_left:
                 raise

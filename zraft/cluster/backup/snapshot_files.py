@@ -21,6 +21,12 @@ class SnapshotListing(NamedTuple):
     error: CorruptLogError | None
 
 
+def snapshot_paths(directory: Path) -> list[Path]:
+    """Return the files in a member's directory that have a snapshot's name, oldest first."""
+    paths = (directory / SNAPSHOT_DIRECTORY).glob("*.snap")
+    return sorted(path for path in paths if parse_snapshot_name(path.name))
+
+
 def find_snapshots(directory: Path) -> list[SnapshotListing]:
     """Return the snapshot files in a member's directory, oldest first.
 
@@ -30,9 +36,8 @@ def find_snapshots(directory: Path) -> list[SnapshotListing]:
         ForeignDataError: one has a newer format.
         StorageError: the disk refused.
     """
-    paths = (directory / SNAPSHOT_DIRECTORY).glob("*.snap")
     found = []
-    for path in sorted(path for path in paths if parse_snapshot_name(path.name)):
+    for path in snapshot_paths(directory):
         try:
             found.append(SnapshotListing(directory.name, path, read_snapshot_meta(path), None))
         except CorruptLogError as error:
