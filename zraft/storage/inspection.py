@@ -140,9 +140,9 @@ def _read_consistent(directory: Path, files: Files) -> list[tuple[int, bytes]]:
         numbers = _numbers(directory, files)
         try:
             contents = [(n, files.read(directory / segment_name(n))) for n in numbers]
-        except FileNotFoundError:  # compacted between two calls
-            continue
         except OSError as error:
+            if isinstance(error, FileNotFoundError) and not Path(error.filename or "").is_symlink():
+                continue  # compacted between two calls
             raise _unreadable(directory, error) from error
         if _numbers(directory, files) == numbers:
             return contents

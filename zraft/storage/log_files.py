@@ -162,12 +162,13 @@ class WalFiles:
         with self._step("open", path):
             try:
                 fd = self._files.open(path, os.O_WRONLY)
-            except FileNotFoundError:
-                return None
+            except FileNotFoundError:  # a dangling symlink may be left, and would stop a start
+                fd = None
         try:
             self.delete(path)
         except StorageError:
-            self._files.close(fd)
+            if fd is not None:
+                self._files.close(fd)
             raise
         return fd
 

@@ -141,6 +141,7 @@ class Wal:
         self._restarts = False  # the current batch empties the log
         self._term_starts = [EntryId(0, 0)]  # where each run of entries of one term starts
         self._segments: list[tuple[int, int]] = []  # number, first index; the last one is open
+        self._sealed_ends: dict[int, int] = {}  # the offset after the seal, by segment
         self._open: _Open | None = None
         self._tail_offset = 0
         self._filled_bytes = 0  # of the open segment; the tail may have passed it
@@ -189,6 +190,8 @@ class Wal:
             data = self._steps.read(path)
             segment = read_segment(path, data, is_last=path == paths[-1], on_batch=self._on_loading)
             log.on_segment(segment, self._on_loading)
+            if segment.sealed:
+                self._sealed_ends[segment.header.number] = segment.end_offset
             if self._window is not None:
                 log.release(self._window)
             if reaches is not None:
@@ -393,6 +396,7 @@ class Wal:
         crashpoints.reach("wal.seal.before")
         self._append(BatchType.SEAL, bytearray(HEADER_BYTES) + SEAL_BODY)
         crashpoints.reach("wal.seal.synced")
+        self._sealed_ends[self._open.number] = self._tail_offset
         number = self._open.number + 1
         self._close_segment()
         self._start_segment(number)
@@ -532,6 +536,7 @@ class Wal:
         if not any(first <= needed for _, first in self._segments[1:]):
             return False
         number, _ = self._segments.pop(0)
+        del self._sealed_ends[number]
         self._spans.drop(number)
         self._deleted_fd = self._steps.delete_name(self._steps.directory / segment_name(number))
         self._steps.sync_names()
@@ -574,14 +579,14 @@ class Wal:
         return next((self._steps.directory / segment_name(number) for number in numbers), None)
 
     def check_segments(self, locate: Callable[[Path], Path]) -> None:
-        """Notice that a segment was emptied, or the open one replaced, without reading them."""
+        """Notice that a segment was cut short, or the open one replaced, without reading them."""
         assert self._open is not None, "load first"
         for number, _ in self._segments:
             with contextlib.suppress(OSError):
                 found = locate(self._steps.directory / segment_name(number)).stat()
                 is_open = number == self._open.number
                 is_replaced = is_open and not os.path.samestat(found, os.fstat(self._open.fd))
-                if is_replaced or not found.st_size:
+                if is_replaced or found.st_size < self._sealed_ends.get(number, self._tail_offset):
                     self._reader.damaged.add(number)
 
     def lost_through(self, is_gone: Callable[[Path], bool]) -> int:

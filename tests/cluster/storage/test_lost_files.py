@@ -37,6 +37,16 @@ def empty(path):
     os.truncate(path, 0)
 
 
+def cut_short(path):
+    os.truncate(path, 100_000)
+
+
+def leave_dangling(path):
+    """Stand for a file that was moved to another disk, linked, and later deleted there."""
+    (link := path.with_name("link")).symlink_to("gone")
+    link.rename(path)
+
+
 def overwrite(path):
     with path.open("r+b") as file:
         file.seek(path.stat().st_size // 2)
@@ -55,7 +65,7 @@ def test_a_deleted_or_emptied_snapshot_is_replaced_without_a_request(place):
     def taken():
         return sum(one["event"] == "snapshot.taken" for one in read_events(place.directory / "n1"))
 
-    for count, lose in enumerate((os.unlink, empty), 2):
+    for count, lose in enumerate((os.unlink, empty, leave_dangling), 2):
         lose(snapshot_of(place))
         wait_until("a new one", lambda count=count: taken() == count or None, timeout_ms=30_000)
         verify_snapshot(snapshot_of(place))
@@ -191,7 +201,13 @@ def test_no_snapshot_is_awaited_that_a_renamed_node_could_not_use(place):
 @pytest.mark.parametrize("place", [SMALL_SEGMENTS], ids=["segments"], indirect=True)
 @pytest.mark.parametrize(
     ("number", "lose", "is_killed"),
-    [(0, os.unlink, True), (1, empty, True), (1, os.unlink, False)],
+    [
+        (0, os.unlink, True),
+        (1, empty, True),
+        (1, os.unlink, False),
+        (0, cut_short, True),
+        (1, leave_dangling, True),
+    ],
 )
 def test_a_snapshot_replaces_an_older_segment(place, number, lose, is_killed):
     with zraft.Client(NAME, environ=place.environ, timeout=30) as client:
@@ -207,6 +223,20 @@ def test_a_snapshot_replaces_an_older_segment(place, number, lose, is_killed):
         cli(place, "node start n1")
     assert not older[0].exists()
     assert cli(place, "kv count large/") == "8\n"
+
+
+def test_a_newer_snapshot_replaces_a_dangling_link(place):
+    cli(place, "kv put a newer")
+    leave_dangling(snapshot_of(place))
+    cli(place, "snapshot take n1")
+    assert not place.cluster().statuses()["n1"].snapshot_failure
+    cli(place, "cluster restart --all-at-once")
+    assert cli(place, "kv get a") == "newer\n"
+
+
+def test_an_inspection_names_a_dangling_link(place):
+    leave_dangling(segment := max(place.directory.glob("n1/wal/*.wal")))
+    assert f"{segment} cannot be read" in cli(place, "node inspect n1 meta", 74)
 
 
 @pytest.mark.parametrize("is_emptied", [False, True])
