@@ -388,6 +388,25 @@ def test_doctor_reads_again_if_the_node_replaces_its_snapshot_meanwhile(monkeypa
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_doctor_rescues_the_tables_if_a_compacted_log_has_lost_its_snapshot(end):
+    with site_of(1) as site:
+        site.fill()
+        site.run("snapshot", "take", "n1")
+        rows, node = site.sql.add("last"), site.state("n1").parent
+        site.run("node", end, "n1")
+        for path in node.glob("snap/*.snap"):
+            path.unlink()
+        try:
+            site.run("doctor", node, "--new-cluster", "rescued", "--accept-loss", "-n", "1")
+            with zraft.Client("rescued", environ=site.cluster.environ, timeout=60) as client:
+                # The files of a killed node may lag behind its log.
+                assert client.proxy(Sql).count() in ({rows} if end == "stop" else {rows - 1, rows})
+        finally:
+            site.run("cluster", "down", "-C", "rescued", "--purge", "--yes")
+
+
+@pytest.mark.thorough
 def test_doctor_takes_no_stray_file_for_a_snapshot():
     with site_of(1) as site:
         site.fill()

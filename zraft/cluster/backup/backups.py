@@ -448,7 +448,7 @@ def _is_comparable(
 ) -> bool:
     """Return whether a replay from this state will reach the recorded entry, skipping none."""
     entries = log.entries
-    if not replica.applied.index < record.index <= entries.last_index:
+    if not entries.first_index - 1 <= replica.applied.index < record.index <= entries.last_index:
         return False
     has_entry = entries.terms[record.index - entries.first_index] == record.term
     return has_entry and all(skipped > record.index for skipped in skip)
