@@ -21,7 +21,7 @@ import msgspec
 
 from zraft import clock
 from zraft.cluster.supervisors.launch import child_environment
-from zraft.cluster.supervisors.ownership import Owner, last_exit_of, read_exit
+from zraft.cluster.supervisors.ownership import Owner, last_exit_of
 from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.protocol.supervisor import LastExit
 from zraft.storage.files import PRIVATE_FILE
@@ -161,13 +161,6 @@ class Child:
         return msgspec.structs.replace(
             last, wall_ms=clock.wall_time_ns() // 1_000_000, stderr_tail=self.stderr_tail()
         )
-
-    def loss_warning(self) -> str:
-        """Return a warning if this node has stopped without a file that its next start needs."""
-        written = read_exit(self._directory, self.pid)
-        if written is None or not written.lost:
-            return ""
-        return f"{self._directory.name} will not start again: {written.lost}"
 
     def stderr_tail(self) -> str:
         """Return the end of what this process wrote to its err file."""

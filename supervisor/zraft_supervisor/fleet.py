@@ -30,6 +30,7 @@ from zraft.cluster.supervisors.ownership import (
     find_starting,
     forget_exit,
     last_exit_noted,
+    read_exit,
     read_load_state,
     read_start_state,
 )
@@ -92,6 +93,14 @@ class SupervisedNode:
         """Whether another program has paused its process, with SIGSTOP."""
         runs = (self.process.state, self.process.desired) == ("running", "up")
         return runs and self.child is not None and self.child.is_stopped()
+
+    def loss_warning(self) -> str:
+        """Return a warning if this node has stopped without a file that its next start needs."""
+        last = self.process.last_exit
+        written = None if last is None else read_exit(self.directory, last.pid)
+        if written is None or not written.lost:
+            return ""
+        return f"{self.name} will not start again: {written.lost}"
 
     def read_loading(self) -> LoadState:
         """Return what its process is loading or saving, if anything."""

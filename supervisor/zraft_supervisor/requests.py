@@ -327,7 +327,7 @@ class PendingAct:
             message=message,
             failure=failure,
             power_loss=power_loss,
-            lost="" if child is None else child.loss_warning(),
+            lost="" if child is None else node.loss_warning(),
         )
 
 
@@ -432,7 +432,7 @@ class PendingDown:
         if self._fleet.alive():
             return None
         killed = [name for name, child in self._children.items() if child.killed]
-        warnings = {name: child.loss_warning() for name, child in self._children.items()}
+        warnings = {node.name: node.loss_warning() for node in self._fleet}
         return DownReply(
             stopped=[name for name in self._children if name not in killed],
             killed=killed,

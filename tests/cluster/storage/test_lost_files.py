@@ -124,6 +124,14 @@ def test_a_stop_warns_of_damage_that_it_finds_and_cannot_repair(place, stop):
     assert "kept" not in said
 
 
+def test_down_warns_of_a_node_that_has_stopped_earlier_with_a_loss(place):
+    (place.directory / "n1/mark").unlink()
+    cli(place, "node stop n1")
+    said = cli(place, "cluster down")
+    assert "warning: n1 will not start again" in said
+    assert "kept" not in said
+
+
 @pytest.mark.parametrize("restart", ["cluster restart", "node restart n1"])
 def test_a_restart_finds_damage_beforehand_and_refuses_until_it_is_repaired(place, restart):
     pids = pids_of(place)
