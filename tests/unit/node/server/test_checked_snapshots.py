@@ -10,8 +10,8 @@ from zraft.machine.snapshot_checks import LOSES_STATE, MAY_LACK_STATE
 from zraft.node.server.snapshots.writing import Stage
 
 
-def after_a_command(kind):
-    bench = ServerBench(1, machine=kind, settings=Settings(level=NEWEST.number))
+def after_a_command(kind, count=1):
+    bench = ServerBench(count, machine=kind, settings=Settings(level=NEWEST.number))
     bench.run_for(1000)
     bench.request(1, b"add")
     bench.run_for(100)
@@ -68,6 +68,48 @@ def test_a_doubt_keeps_the_log_but_refuses_no_deploy(kind, said, occasion):
     hold(bench, server)
     assert server.holds.is_ready
     assert said in server.snapshots.warning
+
+
+@pytest.mark.parametrize(
+    ("kind", "count", "lacks_segment", "failure"),
+    [
+        (Whole, 3, True, ""),
+        (Constant, 3, True, MAY_LACK_STATE),  # the others have the whole state
+        (Constant, 1, False, MAY_LACK_STATE),  # so has its log
+        (Constant, 1, True, ""),
+        (WithDigest, 1, True, LOSES_STATE),
+    ],
+)
+def test_a_doubt_refuses_a_repair_unless_it_saves_the_last_copy(
+    kind, count, lacks_segment, failure
+):
+    bench, server = after_a_command(kind, count)
+    server.snapshots.replace_lost(server.applied_index if lacks_segment else 0)
+    bench.run_for(500)
+    assert server.snapshots.failure.partition(":")[0] == failure
+    assert (server.raft.snapshot is None) == bool(failure)
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_no_doubt_refuses_a_repair_that_an_operator_asks_for(has_failed):
+    bench, server = after_a_command(Constant, 3)
+    server.snapshots.replace_lost(index := server.applied_index)
+    if has_failed:
+        bench.run_for(500)
+    server.snapshots.request()
+    bench.run_for(500)
+    assert server.raft.first_index > index
+
+
+def test_no_doubt_refuses_the_repair_at_a_stop_if_the_log_is_compacted():
+    bench, server = after_a_command(TimedAndForgetful, 3)
+    server.snapshots.compact_through(server.applied_index, bench.now_ms)
+    bench.run_for(500)
+    server.snapshots.replace_lost(0)
+    for _ in server.snapshots.save_at_stop(bench.now_ms):
+        pass
+    assert (server.snapshots.taken, server.snapshots.failure) == (2, "")
+    assert "differs" in server.snapshots.warning
 
 
 def test_an_empty_snapshot_is_checked_whoever_asks_for_it():

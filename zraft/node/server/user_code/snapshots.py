@@ -2,8 +2,9 @@
 
 settled state only   a snapshot that is to begin at another moment is deferred until then
 a clean stop         takes a last one, so that a start with other code replays no command
-a check              of a low-level machine's snapshot, if that is empty or is taken only so that
-                     no command is replayed: at a stop, in a hold, or after a start with other code
+a check              of a low-level machine's snapshot, if that is empty, repairs a lost file, or is
+                     taken only so that no command is replayed: at a stop, in a hold, or after a
+                     start with other code
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ class SettledSnapshotter(Snapshotter):
         self._run_check = run_check
         self._wants_check = False  # for the next snapshot that begins
         self._was_refused = False  # by the last check
+        self._is_repair_asked = False  # an operator waits for the repair that is under way
         self.warning = ""
         """Why the last check, which let its snapshot pass, could not show it to be whole."""
         super().__init__(env, replica, sending)
@@ -111,6 +113,24 @@ class SettledSnapshotter(Snapshotter):
         self._wants_check = True
         return super().begin_forced()
 
+    def replace_lost(self, index: int) -> None:
+        """Take a checked snapshot soon, unless one is under way."""
+        was_taking = self.is_taking
+        super().replace_lost(index)
+        if self.is_taking and not was_taking:
+            self._wants_check, self._is_repair_asked = True, False
+
+    def request(self) -> int:
+        """Take a snapshot for an operator, which no doubt refuses."""
+        self._is_repair_asked = self._is_lost
+        return super().request()
+
+    def _must_repair(self) -> bool:
+        """Return whether a file is lost, and a doubtful snapshot is better than none."""
+        needs_snapshot = self._raft.first_index > 1  # so every start has relied on one
+        is_last_copy = self._lost_index > 0 and len(self._raft.configuration.electorate) == 1
+        return self._is_lost and (needs_snapshot or is_last_copy or self._is_repair_asked)
+
     def _freeze(self) -> Iterator[Section]:
         sections, machine = super()._freeze(), self._replica.low_level_machine
         wants_check, self._wants_check = self._wants_check, False
@@ -133,7 +153,7 @@ class SettledSnapshotter(Snapshotter):
         finding, why = yield from self._run_check(partial(check_snapshot, machine))
         is_doubtful = finding is Finding.DOUBTFUL or (finding is Finding.UNCHECKED and needs_proof)
         # A deploy cannot do without its snapshot, so a mere doubt must not refuse that one.
-        needs_snapshot = self._replica.hold is not None
+        needs_snapshot = self._replica.hold is not None or (self._must_repair() and not needs_proof)
         self._was_refused = finding is Finding.LOSSY or (is_doubtful and not needs_snapshot)
         self.warning = ""
         if finding is Finding.LOSSY:
