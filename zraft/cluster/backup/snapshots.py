@@ -10,7 +10,7 @@ from typing import NamedTuple
 from zraft.cluster.access.disks import disk_of
 from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.backup.snapshot_files import SnapshotListing, find_snapshots
-from zraft.cluster.health.conditions import Statuses, leader_status, written_text
+from zraft.cluster.health.conditions import Statuses, leader_status, settled_index, written_text
 from zraft.core.model import SnapshotMeta
 from zraft.errors import NotFound, NotRunning, Unavailable, ZraftError
 from zraft.protocol.node import Accepted, TakeSnapshot
@@ -142,6 +142,8 @@ def _wait(
                 why=status.snapshot_failure,
                 try_=f"zraft logs tail {name} -e 'snapshot.*'",
             )
+        elif settled_index(status) < index and leader_status(statuses) is None:
+            return NotYet("a majority must confirm its results; start the nodes that are down")
         return NotYet("the node writes it in slices, to keep serving requests")
 
     return cluster.watch(

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from zraft import clock
 from zraft.cluster.access.view import ClusterView
+from zraft.cluster.health.conditions import settled_index
 from zraft.cluster.health.failures import (
     can_replace,
     can_start_again,
@@ -13,10 +14,12 @@ from zraft.cluster.health.failures import (
     lost_file_text,
 )
 from zraft.errors import ForeignDataError
+from zraft.machine.snapshot_checks import Finding, finding_of
 from zraft.protocol.node import GetStatus, NodeStatus
 
 REPAIR_MS = 10_000
 POLL_MS = 100
+START_OTHERS = "start the nodes that are down, if there are any"
 
 
 def find_lost(
@@ -75,8 +78,14 @@ def _may_repair_late(node: NodeStatus) -> bool:
     does not tell whether its stop will take one. Nor may we ask it for one unbidden: it writes by
     path, and so perhaps into a directory that has replaced its own.
     """
-    is_open_segment = node.lost_file.endswith(".wal") and node.counters.get("storage.segments") == 1
-    return node.snapshot_is_lost is None and bool(node.build) and not is_open_segment
+    return node.snapshot_is_lost is None and bool(node.build) and _is_repairable(node)
+
+
+def _is_repairable(node: NodeStatus) -> bool:
+    """Return whether a snapshot may make up for the lost file. None replaces the open segment."""
+    if node.lost_file.endswith(".wal"):
+        return node.counters.get("storage.segments") != 1
+    return has_lost_state(node)
 
 
 def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = False) -> list[str]:
@@ -88,26 +97,35 @@ def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = Fal
     found = find_lost(cluster, names, REPAIR_MS, verify=True)
     if lost := [one for one in found if kills or not _may_repair_late(one)]:
         node, why = lost[0], "it was left running, because its memory may hold the last copy"
-        if node.snapshot_failure:
-            why += f". Its new snapshot has failed: {node.snapshot_failure}"
+        if failure := _repair_failure(node):
+            why += f". Its new snapshot has failed: {failure}"
         what = f"{node.name} {lost_file_text(node)}"
         raise ForeignDataError(what, why=why, try_=_cure(cluster, node))
     return restart_warnings(found)
 
 
+def _repair_failure(node: NodeStatus) -> str:
+    """Return why a node's snapshot has failed, unless none would make its loss good."""
+    return node.snapshot_failure if _is_repairable(node) else ""
+
+
 def _cure(cluster: ClusterView, node: NodeStatus) -> tuple[str, ...]:
     if node.snapshot_taking:
-        return ("the same command again, when it has written its new snapshot",)
-    if node.snapshot_failure:
-        return (f"remove that cause, then: zraft snapshot take {node.name}",)
-    if has_lost_state(node):  # before 0.11.0, a node repairs nothing by itself
-        return (f"zraft snapshot take {node.name}",)
+        again = "the same command again, when it has written its new snapshot"
+        return (START_OTHERS, f"then {again}") if settled_index(node) < node.applied else (again,)
+    take, failure = f"zraft snapshot take {node.name}", _repair_failure(node)
+    if failure and finding_of(failure) is None:
+        return (f"remove that cause, then: {take}",)
+    if has_lost_state(node) and not failure:  # before 0.11.0, a node repairs nothing by itself
+        return (take,)
     statuses = cluster.statuses()
     whole = {name: one if one and can_start_again(one) else None for name, one in statuses.items()}
     if any(whole.values()) and can_replace(node.name, whole):
         return (f"zraft node stop {node.name}", f"then: zraft node replace {node.name}")
+    if finding_of(failure) is Finding.DOUBTFUL:
+        return (START_OTHERS, f"or, if the snapshot leaves out only a cache: {take}")
     return (
-        "start the nodes that are down, if there are any",
+        START_OTHERS,
         "or stop the programs that write, then: zraft backup save FILE",
         "then: zraft backup restore FILE -C NEW",
         "if too little is left for a backup: zraft kv export > FILE    saves the keys",

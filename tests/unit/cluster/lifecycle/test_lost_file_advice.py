@@ -1,0 +1,36 @@
+"""What a restart advises when it refuses to stop a node that has lost a file."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from tests.support.statuses import answer
+from zraft.cluster.lifecycle import lost_files
+from zraft.errors import ForeignDataError
+from zraft.machine.snapshot_checks import LOSES_STATE, MAY_LACK_STATE
+
+NAMES = ["n1", "n2", "n3"]
+SEGMENT = {"lost_file": "/n1/wal/1.wal", "counters": {"storage.segments": 2}}
+
+
+@pytest.mark.parametrize(
+    ("loss", "running", "advice"),
+    [
+        (SEGMENT | {"snapshot_failure": "disk full"}, 3, "remove that cause"),
+        ({"lost_file": "/n1/mark", "snapshot_failure": "disk full"}, 3, "node replace n1"),
+        (SEGMENT | {"snapshot_failure": LOSES_STATE}, 3, "node replace n1"),
+        (SEGMENT | {"snapshot_failure": MAY_LACK_STATE}, 3, "node replace n1"),
+        (SEGMENT | {"snapshot_failure": MAY_LACK_STATE}, 2, "a cache: zraft snapshot take n1"),
+        (SEGMENT | {"snapshot_taking": True, "settled_index": 8}, 1, "start the nodes"),
+    ],
+)
+def test_the_advice_fits_what_keeps_the_node_from_a_repair(loss, running, advice, monkeypatch):
+    statuses = dict.fromkeys(NAMES)
+    for name in NAMES[:running]:
+        role, more = "leader" if name == "n2" else "follower", loss if name == "n1" else {}
+        statuses[name] = answer(name, role=role, leader="n2", applied=9, voters=NAMES, **more)
+    cluster = SimpleNamespace(ask_all=lambda *_: statuses, statuses=lambda: statuses)
+    monkeypatch.setattr(lost_files, "REPAIR_MS", 0)
+    with pytest.raises(ForeignDataError) as refused:
+        lost_files.check_files(cluster, NAMES)
+    assert advice in "\n".join(refused.value.try_)
