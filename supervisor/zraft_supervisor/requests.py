@@ -432,10 +432,12 @@ class PendingDown:
         if self._fleet.alive():
             return None
         killed = [name for name, child in self._children.items() if child.killed]
-        warnings = {node.name: node.loss_warning() for node in self._fleet}
+        lost = {node.name: text for node in self._fleet if (text := node.loss_warning())}
+        for name in lost.keys() - self._children:
+            lost[name] += ", unless that was undone since its stop"
         return DownReply(
             stopped=[name for name in self._children if name not in killed],
             killed=killed,
             foreign=[node.name for node in self._fleet if node.process.state == "foreign"],
-            lost={name: warning for name, warning in warnings.items() if warning},
+            lost=lost,
         )

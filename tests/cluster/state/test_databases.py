@@ -397,8 +397,8 @@ def test_doctor_rescues_the_tables_if_a_compacted_log_has_lost_its_snapshot(end)
         site.run("node", end, "n1")
         for path in node.glob("snap/*.snap"):
             path.unlink()
+        site.run("doctor", node, "--new-cluster", "rescued", "--accept-loss", "-n", "1")
         try:
-            site.run("doctor", node, "--new-cluster", "rescued", "--accept-loss", "-n", "1")
             with zraft.Client("rescued", environ=site.cluster.environ, timeout=60) as client:
                 # The files of a killed node may lag behind its log.
                 assert client.proxy(Sql).count() in ({rows} if end == "stop" else {rows - 1, rows})

@@ -128,7 +128,7 @@ def test_down_warns_of_a_node_that_has_stopped_earlier_with_a_loss(place):
     (place.directory / "n1/mark").unlink()
     cli(place, "node stop n1")
     said = cli(place, "cluster down")
-    assert "warning: n1 will not start again" in said
+    assert "mark was deleted, unless that was undone" in said
     assert "kept" not in said
 
 
