@@ -9,6 +9,7 @@ from tests.cluster.supervised import NAME, Home, home
 from tests.releases.programs import ROOT, release, run_in_turn, unpack
 from tests.releases.test_stored_data import MACHINES, User
 from zraft import Client
+from zraft.cluster.lifecycle.lost_files import check_files
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("history")]
 
@@ -50,34 +51,49 @@ def old(request, tmp_path):
         yield OldNode(place, user, kind)
 
 
-@pytest.mark.parametrize("line", ["node restart n1", "cluster restart", "cluster deploy"])
-def test_a_restart_only_warns_if_the_stop_may_replace_the_snapshot(old, line):
-    data, lost = old.user.read(old.kind), old.lose("snap/*.snap")
-    assert old.today(line).count(f"{lost} was deleted, unless a last snapshot") == 1
+@pytest.mark.parametrize(
+    ("old", "line", "is_idle"),
+    [
+        ("all", "cluster restart", False),
+        ("all", "cluster deploy", False),
+        ("bank", "node restart n1", True),  # its stop would take no snapshot
+        ("store", "cluster restart --all-at-once", True),
+    ],
+    indirect=["old"],
+)
+def test_a_restart_has_the_snapshot_replaced_first(old, line, is_idle):
+    data = old.user.read(old.kind)
+    if is_idle:
+        old.user.zraft("snapshot take all")
+    old.lose("snap/*.snap")
+    old.today(line)
     assert old.user.read(old.kind) == data
 
 
-def test_a_deploy_only_warns_of_an_older_segment(old):
+def test_a_restart_refuses_if_that_fails(old):
+    old.lose("snap/*.snap")
+    (old.place.directory / "n1/snap/writing.tmp").mkdir()
+    assert "snapshot take n1" in old.today("cluster restart", 65)
+
+
+def test_no_snapshot_is_requested_into_a_copy_that_has_taken_the_nodes_place(old):
+    old.lose("snap/*.snap")
+    node = old.place.directory / "n1"
+    shutil.copytree(node.rename(old.place.base / "aside"), node)
+    (warning,) = check_files(old.place.cluster(), ["n1"])
+    assert "unless a last snapshot" in warning
+    assert [*node.glob("snap/*")] == []
+
+
+@pytest.mark.parametrize("line", ["node restart n1", "cluster restart", "cluster deploy"])
+def test_only_a_kill_is_refused_after_the_loss_of_an_older_segment(old, line):
     with Client(NAME, environ=old.place.environ, timeout=30) as client:
         for _ in range(5):
             client.kv.put("large", bytes(1 << 20))
         client.kv.delete("large")
     data, lost = old.user.read(old.kind), old.lose("wal/*.wal")
-    assert f"{lost} was deleted, unless a last snapshot" in old.today("cluster deploy")
-    assert old.user.read(old.kind) == data
-
-
-@pytest.mark.parametrize(
-    ("old", "line"),
-    [("all", "cluster restart --all-at-once"), ("store", "cluster restart")],
-    indirect=["old"],
-)
-def test_a_restart_that_would_take_no_snapshot_asks_for_one(old, line):
-    data = old.user.read(old.kind)
-    old.lose("snap/*.snap")
-    assert "snapshot take n1" in old.today(line, 65)
-    old.today("snapshot take n1")
-    old.today(line)
+    old.today("cluster restart --all-at-once", 65)
+    assert old.today(line).count(f"{lost} was deleted, unless a last snapshot") == 1
     assert old.user.read(old.kind) == data
 
 

@@ -13,9 +13,10 @@ from zraft.cluster.health.failures import (
     has_lost_state,
     lost_file_text,
 )
+from zraft.cluster.supervisors.ownership import find_owner
 from zraft.errors import ForeignDataError
-from zraft.machine.snapshot_checks import Finding, finding_of
-from zraft.protocol.node import GetStatus, NodeStatus
+from zraft.machine.snapshot_checks import finding_of
+from zraft.protocol.node import GetStatus, NodeStatus, TakeSnapshot
 
 REPAIR_MS = 10_000
 POLL_MS = 100
@@ -75,8 +76,7 @@ def _may_repair_late(node: NodeStatus) -> bool:
     """Return whether the snapshot of a graceful stop, or of a deploy, may make a loss good.
 
     Only a node with the user's code takes those. Before 0.11.0, it repairs nothing earlier, and
-    does not tell whether its stop will take one. Nor may we ask it for one unbidden: it writes by
-    path, and so perhaps into a directory that has replaced its own.
+    does not tell whether its stop will take one.
     """
     return node.snapshot_is_lost is None and bool(node.build) and _is_repairable(node)
 
@@ -95,13 +95,26 @@ def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = Fal
         ForeignDataError: one would not start again (exit 65).
     """
     found = find_lost(cluster, names, REPAIR_MS, verify=True)
-    if lost := [one for one in found if kills or not _may_repair_late(one)]:
+    if asked := [one.name for one in found if _needs_request(cluster, one)]:
+        cluster.ask_all(asked, TakeSnapshot())
+        found = find_lost(cluster, names, REPAIR_MS)
+    failed = [one for one in found if one.name in asked and one.snapshot_failure]
+    if lost := failed or [one for one in found if kills or not _may_repair_late(one)]:
         node, why = lost[0], "it was left running, because its memory may hold the last copy"
         if failure := _repair_failure(node):
             why += f". Its new snapshot has failed: {failure}"
         what = f"{node.name} {lost_file_text(node)}"
         raise ForeignDataError(what, why=why, try_=_cure(cluster, node))
     return restart_warnings(found)
+
+
+def _needs_request(cluster: ClusterView, node: NodeStatus) -> bool:
+    """Return whether a node before 0.11.0 should be asked to replace its snapshot."""
+    if node.snapshot_is_lost is not None or not has_lost_state(node):
+        return False
+    # It writes by path, so only its lock proves that no restored copy has taken that place.
+    is_local = cluster.file.member(node.name) is not None
+    return is_local and find_owner(cluster.directory / node.name).pid == node.pid
 
 
 def _repair_failure(node: NodeStatus) -> str:
@@ -122,8 +135,6 @@ def _cure(cluster: ClusterView, node: NodeStatus) -> tuple[str, ...]:
     whole = {name: one if one and can_start_again(one) else None for name, one in statuses.items()}
     if any(whole.values()) and can_replace(node.name, whole):
         return (f"zraft node stop {node.name}", f"then: zraft node replace {node.name}")
-    if finding_of(failure) is Finding.DOUBTFUL:
-        return (START_OTHERS, f"or, if the snapshot leaves out only a cache: {take}")
     return (
         START_OTHERS,
         "or stop the programs that write, then: zraft backup save FILE",

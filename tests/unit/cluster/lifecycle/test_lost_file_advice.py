@@ -20,7 +20,7 @@ SEGMENT = {"lost_file": "/n1/wal/1.wal", "counters": {"storage.segments": 2}}
         ({"lost_file": "/n1/mark", "snapshot_failure": "disk full"}, 3, "node replace n1"),
         (SEGMENT | {"snapshot_failure": LOSES_STATE}, 3, "node replace n1"),
         (SEGMENT | {"snapshot_failure": MAY_LACK_STATE}, 3, "node replace n1"),
-        (SEGMENT | {"snapshot_failure": MAY_LACK_STATE}, 2, "a cache: zraft snapshot take n1"),
+        (SEGMENT | {"snapshot_failure": MAY_LACK_STATE}, 2, "start the nodes"),
         (SEGMENT | {"snapshot_taking": True, "settled_index": 8}, 1, "start the nodes"),
     ],
 )

@@ -10,6 +10,11 @@ from zraft.machine.snapshot_checks import LOSES_STATE, MAY_LACK_STATE
 from zraft.node.server.snapshots.writing import Stage
 
 
+class UsesFiles(Stub):
+    def restore(self, chunks):
+        raise OSError
+
+
 def after_a_command(kind, count=1):
     bench = ServerBench(count, machine=kind, settings=Settings(level=NEWEST.number))
     bench.run_for(1000)
@@ -71,19 +76,17 @@ def test_a_doubt_keeps_the_log_but_refuses_no_deploy(kind, said, occasion):
 
 
 @pytest.mark.parametrize(
-    ("kind", "count", "lacks_segment", "failure"),
+    ("kind", "lacks_segment", "failure"),
     [
-        (Whole, 3, True, ""),
-        (Constant, 3, True, MAY_LACK_STATE),  # the others have the whole state
-        (Constant, 1, False, MAY_LACK_STATE),  # so has its log
-        (Constant, 1, True, ""),
-        (WithDigest, 1, True, LOSES_STATE),
+        (Whole, False, ""),
+        (Constant, False, MAY_LACK_STATE),
+        (Constant, True, ""),  # the others may have lost the same segment
+        (WithDigest, True, LOSES_STATE),
+        (UsesFiles, True, MAY_LACK_STATE),  # an empty snapshot saves nothing
     ],
 )
-def test_a_doubt_refuses_a_repair_unless_it_saves_the_last_copy(
-    kind, count, lacks_segment, failure
-):
-    bench, server = after_a_command(kind, count)
+def test_a_doubt_refuses_a_repair_while_the_log_is_whole(kind, lacks_segment, failure):
+    bench, server = after_a_command(kind, 3)
     server.snapshots.replace_lost(server.applied_index if lacks_segment else 0)
     bench.run_for(500)
     assert server.snapshots.failure.partition(":")[0] == failure
@@ -93,12 +96,16 @@ def test_a_doubt_refuses_a_repair_unless_it_saves_the_last_copy(
 @pytest.mark.parametrize("has_failed", [False, True])
 def test_no_doubt_refuses_a_repair_that_an_operator_asks_for(has_failed):
     bench, server = after_a_command(Constant, 3)
-    server.snapshots.replace_lost(index := server.applied_index)
+    server.snapshots.replace_lost(0)
     if has_failed:
         bench.run_for(500)
     server.snapshots.request()
     bench.run_for(500)
-    assert server.raft.first_index > index
+    assert (server.snapshots.taken, server.snapshots.failure) == (1, "")
+
+    server.snapshots.replace_lost(0)  # nobody has asked for this one
+    bench.run_for(500)
+    assert server.snapshots.failure.startswith(MAY_LACK_STATE)
 
 
 def test_no_doubt_refuses_the_repair_at_a_stop_if_the_log_is_compacted():
@@ -120,10 +127,6 @@ def test_an_empty_snapshot_is_checked_whoever_asks_for_it():
 
 
 def test_an_empty_snapshot_that_cannot_be_checked_keeps_the_log():
-    class UsesFiles(Stub):
-        def restore(self, chunks):
-            raise OSError
-
     bench, server = after_a_command(UsesFiles)
     server.snapshots.request()
     bench.run_for(500)

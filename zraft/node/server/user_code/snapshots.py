@@ -127,9 +127,8 @@ class SettledSnapshotter(Snapshotter):
 
     def _must_repair(self) -> bool:
         """Return whether a file is lost, and a doubtful snapshot is better than none."""
-        needs_snapshot = self._raft.first_index > 1  # so every start has relied on one
-        is_last_copy = self._lost_index > 0 and len(self._raft.configuration.electorate) == 1
-        return self._is_lost and (needs_snapshot or is_last_copy or self._is_repair_asked)
+        has_whole_log = self._raft.first_index == 1 and not self._lost_index
+        return self._is_lost and (not has_whole_log or self._is_repair_asked)
 
     def _freeze(self) -> Iterator[Section]:
         sections, machine = super()._freeze(), self._replica.low_level_machine
