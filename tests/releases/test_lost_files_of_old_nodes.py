@@ -9,7 +9,7 @@ from tests.cluster.supervised import NAME, Home, home
 from tests.releases.programs import ROOT, release, run_in_turn, unpack
 from tests.releases.test_stored_data import MACHINES, User
 from zraft import Client
-from zraft.cluster.lifecycle.lost_files import check_files
+from zraft.cluster.lifecycle import lost_files
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("history")]
 
@@ -66,13 +66,21 @@ def test_a_restart_has_the_snapshot_replaced_first(old, line, is_idle):
     if is_idle:
         old.user.zraft("snapshot take all")
     old.lose("snap/*.snap")
-    old.today(line)
+    assert "not start again" not in old.today(line)
     assert old.user.read(old.kind) == data
 
 
-def test_a_restart_refuses_if_that_fails(old):
+@pytest.mark.parametrize("old", ["bank"], indirect=True)
+def test_if_that_fails_only_an_idle_node_is_refused(old):
     old.lose("snap/*.snap")
-    (old.place.directory / "n1/snap/writing.tmp").mkdir()
+    (obstacle := old.place.directory / "n1/snap/writing.tmp").mkdir()
+    (warning,) = lost_files.check_files(old.place.cluster(), ["n1"])
+    assert "unless a last snapshot" in warning
+
+    obstacle.rmdir()
+    old.today("snapshot take n1")
+    old.lose("snap/*.snap")
+    obstacle.mkdir()
     assert "snapshot take n1" in old.today("cluster restart", 65)
 
 
@@ -80,7 +88,7 @@ def test_no_snapshot_is_requested_into_a_copy_that_has_taken_the_nodes_place(old
     old.lose("snap/*.snap")
     node = old.place.directory / "n1"
     shutil.copytree(node.rename(old.place.base / "aside"), node)
-    (warning,) = check_files(old.place.cluster(), ["n1"])
+    (warning,) = lost_files.check_files(old.place.cluster(), ["n1"])
     assert "unless a last snapshot" in warning
     assert [*node.glob("snap/*")] == []
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from zraft import clock
 from zraft.cluster.access.view import ClusterView
@@ -24,20 +24,26 @@ START_OTHERS = "start the nodes that are down, if there are any"
 
 
 def find_lost(
-    cluster: ClusterView, names: Sequence[str], wait_ms: int, *, verify: bool = False
+    cluster: ClusterView,
+    names: Sequence[str],
+    wait_ms: int,
+    *,
+    verify: bool = False,
+    awaited: Sequence[str] = (),
 ) -> list[NodeStatus]:
     """Return those of these nodes that would not start again. Wait for their repairs.
 
     With `verify`, they first read their snapshots, however long that takes, to find damage that
-    they do not know of.
+    they do not know of. The repairs of the `awaited` nodes may take as long as they advance.
     """
     request, deadline_ms = GetStatus(verify=verify, repair=True), clock.now_ms() + wait_ms
     statuses: dict[str, NodeStatus] = {}
     while True:
         for name, reply in cluster.ask_all(names, request).items():
             if isinstance(reply, NodeStatus):
+                is_writing = name in awaited and _slices(reply) > _slices(statuses.get(name, reply))
                 statuses[name] = reply
-                if verify and reply.snapshot_verifying:
+                if is_writing or (verify and reply.snapshot_verifying):
                     deadline_ms = clock.now_ms() + wait_ms
         names = [
             name
@@ -50,17 +56,15 @@ def find_lost(
         clock.pause(POLL_MS)
 
 
+def _slices(node: NodeStatus) -> int:
+    return node.counters.get("snapshot.slices", 0)
+
+
 def stop_warnings(
     cluster: ClusterView, names: Sequence[str], *, now: bool = False
 ) -> dict[str, str]:
     """Return a warning for each of these nodes that would not start again, by name."""
     return {one.name: _warning(one) for one in find_lost(cluster, names, 0 if now else REPAIR_MS)}
-
-
-def restart_warnings(nodes: Iterable[NodeStatus | None]) -> list[str]:
-    """Return a warning for each of these nodes that `check_files` lets pass only in doubt."""
-    answers = filter(None, nodes)
-    return [_warning(one) for one in answers if _may_repair_late(one) and not can_start_again(one)]
 
 
 def _warning(node: NodeStatus) -> str:
@@ -89,7 +93,7 @@ def _is_repairable(node: NodeStatus) -> bool:
 
 
 def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = False) -> list[str]:
-    """Check these nodes before a restart that stops or `kills` them; return `restart_warnings`.
+    """Check these nodes before a restart that stops or `kills` them; return warnings of doubts.
 
     Raises:
         ForeignDataError: one would not start again (exit 65).
@@ -97,15 +101,21 @@ def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = Fal
     found = find_lost(cluster, names, REPAIR_MS, verify=True)
     if asked := [one.name for one in found if _needs_request(cluster, one)]:
         cluster.ask_all(asked, TakeSnapshot())
-        found = find_lost(cluster, names, REPAIR_MS)
-    failed = [one for one in found if one.name in asked and one.snapshot_failure]
+        found = find_lost(cluster, names, REPAIR_MS, awaited=asked)
+    # A stop's checkpoint may fit where a full snapshot did not. But a stop is no help if the
+    # snapshot is stuck, or if the node is idle.
+    failed = [
+        one
+        for one in found
+        if one.name in asked and (one.snapshot_taking or one.applied == one.snapshot_index)
+    ]
     if lost := failed or [one for one in found if kills or not _may_repair_late(one)]:
         node, why = lost[0], "it was left running, because its memory may hold the last copy"
         if failure := _repair_failure(node):
             why += f". Its new snapshot has failed: {failure}"
         what = f"{node.name} {lost_file_text(node)}"
         raise ForeignDataError(what, why=why, try_=_cure(cluster, node))
-    return restart_warnings(found)
+    return [*map(_warning, found)]
 
 
 def _needs_request(cluster: ClusterView, node: NodeStatus) -> bool:

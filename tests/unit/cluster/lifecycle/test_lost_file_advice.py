@@ -1,4 +1,4 @@
-"""What a restart advises when it refuses to stop a node that has lost a file."""
+"""How long a restart waits for a node that has lost a file, and what its refusal advises."""
 
 from types import SimpleNamespace
 
@@ -34,3 +34,21 @@ def test_the_advice_fits_what_keeps_the_node_from_a_repair(loss, running, advice
     with pytest.raises(ForeignDataError) as refused:
         lost_files.check_files(cluster, NAMES)
     assert advice in "\n".join(refused.value.try_)
+
+
+@pytest.mark.parametrize("advances", [False, True])
+def test_a_requested_snapshot_is_awaited_for_as_long_as_it_advances(advances, monkeypatch):
+    pauses_ms = []
+
+    def ask_all(_names, _request):
+        if sum(pauses_ms) > 3 * lost_files.REPAIR_MS:
+            return {"n1": answer("n1")}
+        lost = {"lost_file": "/n1/snap/1.snap", "first_index": 2, "snapshot_taking": True}
+        counters = {"snapshot.slices": len(pauses_ms) if advances else 0}
+        return {"n1": answer("n1", counters=counters, **lost)}
+
+    clock = SimpleNamespace(now_ms=lambda: sum(pauses_ms), pause=pauses_ms.append)
+    monkeypatch.setattr(lost_files, "clock", clock)
+    cluster = SimpleNamespace(ask_all=ask_all)
+    found = lost_files.find_lost(cluster, ["n1"], lost_files.REPAIR_MS, awaited=["n1"])
+    assert len(found) == (0 if advances else 1)

@@ -245,10 +245,11 @@ def _do(
 
         if warning := stop_warning(goal.names, goal.statuses):
             run.out.warning(warning)
-    if action == "restart":
-        from zraft.cluster.lifecycle.lost_files import restart_warnings
+    lost = [name for name in goal.names if (one := goal.statuses.get(name)) and one.lost_file]
+    if action == "restart" and lost:
+        from zraft.cluster.lifecycle.lost_files import check_files
 
-        for warning in restart_warnings(map(goal.statuses.get, goal.names)):
+        for warning in check_files(goal.cluster, lost):  # `act` only refuses
             run.out.warning(warning)
     warned = _warn_of_lost_files(run, goal) if action == "stop" else []
 
