@@ -140,7 +140,9 @@ def test_a_node_that_is_loading_stops_a_restored_one(place):
         control.act("start", ["n1"], timeout_ms=1)
         ended = lambda: control.table()["n2"].state == "fatal" or None  # noqa: E731
         wait_until("the end of n2", ended, timeout_ms=30_000)
-        assert control.table()["n1"].progress.startswith("loading its snapshot")
+        # It may have answered even earlier, while it was checking that file.
+        loads = lambda: "loading its snapshot" in control.table()["n1"].progress or None  # noqa: E731
+        wait_until("n1 is still loading", loads, timeout_ms=30_000)
         assert "peer n1 knows" in control.table()["n2"].last_exit.stderr_tail
         cluster.kill("n1")
 
