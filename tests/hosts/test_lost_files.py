@@ -1,4 +1,4 @@
-"""With one host lost, the other two repair their deleted files, and every result stands."""
+"""With one host lost, the other two repair their lost files, and every result stands."""
 
 import os
 import sys
@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from tests.cluster.harness import wait_until
+from tests.cluster.storage.test_lost_files import cut_short, leave_dangling
 from tests.hosts.clusters import HostCluster
 from tests.hosts.network import hosts
 from tests.hosts.test_deploy import ENVIRON, ROOT, WAIT_S, Calls, install
@@ -43,8 +44,10 @@ def test_the_last_two_members_repair_their_segments_and_snapshots_under_writes()
             n1, n2 = a.cluster_directory() / "n1", b.cluster_directory() / "n2"
             first, _, *_ = sorted(n1.glob("wal/*.wal"))
             _, middle, _, *_ = sorted(n2.glob("wal/*.wal"))
-            for lost in (first, middle, *n1.glob("snap/*.snap")):
-                lost.unlink()
+            for snapshot in n1.glob("snap/*.snap"):
+                snapshot.unlink()
+            cut_short(first)
+            leave_dangling(middle)
 
             def are_repaired():
                 nodes = a.json("cluster status")["nodes"][:2]
@@ -56,6 +59,6 @@ def test_the_last_two_members_repair_their_segments_and_snapshots_under_writes()
                 a.zraft(f"node start {node}")
             calls.check(1, ["n1", "n2"])
 
-            c.power_on()  # nobody has the entries that it lacks
+            c.power_on()  # the other logs are compacted, so it needs a snapshot
             c.zraft("cluster up", timeout_s=WAIT_S)
             calls.check(1, ["n1", "n2", "n3"])
