@@ -86,14 +86,14 @@ def _may_repair_late(node: NodeStatus) -> bool:
 
 
 def _is_repairable(node: NodeStatus) -> bool:
-    """Return whether a snapshot may make up for the lost file. None replaces the open segment."""
+    """Return whether a snapshot may make up for the lost file; never for the open segment."""
     if node.lost_file.endswith(".wal"):
         return node.counters.get("storage.segments") != 1
     return has_lost_state(node)
 
 
 def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = False) -> list[str]:
-    """Check these nodes before a restart that stops or `kills` them; return warnings of doubts.
+    """Check these nodes before a restart that stops or `kills` them; return warnings.
 
     Raises:
         ForeignDataError: one would not start again (exit 65).

@@ -103,7 +103,7 @@ def test_no_doubt_refuses_a_repair_that_an_operator_asks_for(has_failed):
     bench.run_for(500)
     assert (server.snapshots.taken, server.snapshots.failure) == (1, "")
 
-    server.snapshots.replace_lost(0)  # nobody has asked for this one
+    server.snapshots.replace_lost(0)  # an automatic repair, without a request
     bench.run_for(500)
     assert server.snapshots.failure.startswith(MAY_LACK_STATE)
 

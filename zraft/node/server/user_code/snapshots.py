@@ -121,7 +121,7 @@ class SettledSnapshotter(Snapshotter):
             self._wants_check, self._is_repair_asked = True, False
 
     def request(self) -> int:
-        """Take a snapshot for an operator, which no doubt refuses."""
+        """Take a snapshot for an operator. A repair then goes on after a doubtful check."""
         self._is_repair_asked = self._is_lost
         return super().request()
 
