@@ -18,6 +18,7 @@ OPERATIONS = (
     "read",
     "pread",
     "size",
+    "link_count",
     "pwrite",
     "start_writing",
     "truncate",

@@ -25,6 +25,7 @@ from zraft.system.filesystem import sync_directory as sync_directory
 from zraft.system.filesystem import write_all as write_all
 
 PAGE_BYTES = mmap.PAGESIZE
+FREE_BYTES = 4 << 20  # per call: 2 ms. Deleting 125 MB in one call took 40 to 65 ms
 
 
 WHAT_TO_TRY = {
@@ -99,6 +100,19 @@ def release_cache(files: Files, fd: int, synced_bytes: int) -> None:
     """
     if synced_bytes >= PAGE_BYTES:
         files.start_writing(fd, 0, synced_bytes - synced_bytes % PAGE_BYTES)
+
+
+def free_end(files: Files, fd: int, *, own_links: int) -> bool:
+    """Free the end of a large file that is being deleted; return False if the rest can go at once.
+
+    `own_links` is the number of names that the caller has yet to unlink.
+    """
+    size_bytes = files.size(fd)
+    # A truncation would also damage the file under any other name, such as a user's hard link.
+    if size_bytes <= FREE_BYTES or files.link_count(fd) > own_links:
+        return False
+    files.truncate(fd, size_bytes - FREE_BYTES)
+    return True
 
 
 def sync_rename(files: Files, source: Path, target: Path) -> None:

@@ -18,6 +18,7 @@ from zraft.storage.files import (
     PRIVATE_FILE,
     DiskStep,
     Files,
+    free_end,
     io_error,
     release_cache,
     sync_directory,
@@ -28,7 +29,6 @@ from zraft.storage.segment import parse_segment_name, segment_name
 
 SLICE_BYTES = 256 << 10
 NEXT_NAME = "next.tmp"
-FREE_BYTES = 4 << 20  # of a deleted segment, freed per call
 _ZEROS = bytes(SLICE_BYTES)
 
 
@@ -175,10 +175,7 @@ class WalFiles:
     def free_piece(self, fd: int) -> bool:
         """Free space at the end of a deleted file; return False when nothing is left."""
         with self._step("free", self.directory):
-            size_bytes = self._files.size(fd)
-            if size_bytes > FREE_BYTES:
-                self._files.truncate(fd, size_bytes - FREE_BYTES)
-        return size_bytes > FREE_BYTES
+            return free_end(self._files, fd, own_links=0)
 
     def close_file(self, fd: int) -> None:
         """Close a descriptor."""

@@ -13,8 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from zraft.storage.base import Identity
-from zraft.storage.files import OS_FILES, SUFFIX_TEMPORARY, Files, sync_directory
-from zraft.storage.snapshots.files import FREE_BYTES
+from zraft.storage.files import OS_FILES, SUFFIX_TEMPORARY, Files, free_end, sync_directory
 
 STATE_DIRECTORY = "state"
 
@@ -106,9 +105,6 @@ class StateDirectories:
         except PermissionError:  # the machine has made it read-only
             return False
         try:
-            size_bytes = self._files.size(fd)
-            if size_bytes > FREE_BYTES:
-                self._files.truncate(fd, size_bytes - FREE_BYTES)
-            return size_bytes > FREE_BYTES
+            return free_end(self._files, fd, own_links=1)
         finally:
             self._files.close(fd)

@@ -49,6 +49,10 @@ class Files(Protocol):
         """Return how many bytes a file has."""
         ...
 
+    def link_count(self, fd: int) -> int:
+        """Return how many hard links a file has; 0 once its last name is deleted."""
+        ...
+
     def pwrite(self, fd: int, data: bytes | memoryview, offset: int) -> int:
         """Write at `offset`; return how many bytes were written, possibly fewer than given."""
         ...
@@ -106,6 +110,10 @@ def _size(fd: int) -> int:
     return os.fstat(fd).st_size
 
 
+def _link_count(fd: int) -> int:
+    return os.fstat(fd).st_nlink
+
+
 def _start_writing(fd: int, offset: int, count: int) -> None:
     # On POSIX_FADV_DONTNEED, Linux starts to write dirty pages and drops only clean ones. A file
     # system may ignore the advice; only the later sync decides about durability.
@@ -126,6 +134,7 @@ class OsFiles:
     read = staticmethod(_read)
     pread = staticmethod(os.pread)
     size = staticmethod(_size)
+    link_count = staticmethod(_link_count)
     pwrite = staticmethod(os.pwrite)
     start_writing = staticmethod(_start_writing)
     truncate = staticmethod(os.ftruncate)

@@ -7,9 +7,9 @@ import pytest
 
 from zraft.cluster.backup.scratch import scratch_path
 from zraft.errors import StorageError
-from zraft.storage.files import OS_FILES
+from zraft.storage.files import FREE_BYTES, OS_FILES
 from zraft.storage.scratch import PREFIX, Scratch, remove_abandoned
-from zraft.storage.snapshots.files import FREE_BYTES, SnapshotDirectory, kept_whole
+from zraft.storage.snapshots.files import SnapshotDirectory, kept_whole
 
 
 def test_a_second_owner_waits_and_finds_it_empty(tmp_path):

@@ -152,7 +152,7 @@ def check(found: Recovered, store: SnapshotStore, payloads: list[bytes], new_ind
 @pytest.fixture(autouse=True)
 def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(files, "SYNC_BYTES", 1000)
-    monkeypatch.setattr(files, "FREE_BYTES", 2000)
+    monkeypatch.setattr("zraft.storage.files.FREE_BYTES", 2000)
 
 
 @pytest.mark.slow

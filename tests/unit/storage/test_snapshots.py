@@ -101,7 +101,7 @@ def test_the_newer_one_replaces_the_older() -> None:
 
 def test_what_was_replaced_is_freed_in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     """A large file that is deleted at once stands the loop still; a start deletes what is left."""
-    monkeypatch.setattr(files, "FREE_BYTES", 1000)
+    monkeypatch.setattr("zraft.storage.files.FREE_BYTES", 1000)
     disk = new_snapshot_disk()
     store = open_store(disk)
     old = take(store, meta_at(50))

@@ -28,7 +28,6 @@ from tests.support.wal_logs import (
     start_term,
 )
 from zraft.core.model import Entries, HardState
-from zraft.storage import log_files
 from zraft.storage import wal as wal_module
 from zraft.storage.wal import AHEAD_BYTES, CALLS_TO_SYNC, Wal
 from zraft.testing.sim.env.disk import Stopped
@@ -407,7 +406,7 @@ def test_load_makes_names_durable_too() -> None:
 
 def test_a_segment_is_freed_in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     """First its name goes, durably; what it took up is freed by later calls, and closed."""
-    monkeypatch.setattr(log_files, "FREE_BYTES", 1000)
+    monkeypatch.setattr("zraft.storage.files.FREE_BYTES", 1000)
     disk = new_disk()
     grow(disk, 18)
     wal, _ = open_log(disk)

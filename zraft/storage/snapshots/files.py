@@ -16,6 +16,7 @@ from zraft.storage.files import (
     SUFFIX_TEMPORARY,
     DiskStep,
     Files,
+    free_end,
     release_cache,
     sync_directory,
     sync_rename,
@@ -24,7 +25,6 @@ from zraft.storage.files import (
 from zraft.storage.snapshots.format import parse_snapshot_name
 
 SYNC_BYTES = 1 << 20  # written between two syncs
-FREE_BYTES = 4 << 20  # per call: 2 ms. Deleting 125 MB in one call took 40 to 65 ms
 
 
 @contextlib.contextmanager
@@ -36,8 +36,10 @@ def kept_whole(path: Path) -> Iterator[None]:
         yield
 
 
-def _is_kept_whole(path: Path) -> bool:
+def _must_stay_whole(path: Path) -> bool:
     try:
+        if path.is_symlink():  # its target is not ours to delete
+            return True
         with path.open("r+b") as file:
             _lock(file.fileno(), shared=False)
     except OSError as error:
@@ -98,14 +100,13 @@ class SnapshotDirectory:
     def free_piece(self, path: Path, locate: Callable[[Path], Path] = Path) -> bool:
         """Free space at the end of a file that was set aside; return whether there is more."""
         with DiskStep("free", path):
-            fd = self.files.open(path, os.O_WRONLY)
-            try:
-                size_bytes = self.files.size(fd)
-                if size_bytes > FREE_BYTES and not _is_kept_whole(locate(path)):
-                    self.files.truncate(fd, size_bytes - FREE_BYTES)
-                    return True
-            finally:
-                self.files.close(fd)
+            if not _must_stay_whole(locate(path)):
+                fd = self.files.open(path, os.O_WRONLY)
+                try:
+                    if free_end(self.files, fd, own_links=1):
+                        return True
+                finally:
+                    self.files.close(fd)
         self.delete(path)
         return False
 

@@ -163,6 +163,11 @@ class SimulatedDisk:
         assert isinstance(file, _File)
         return len(file.seen)
 
+    def link_count(self, fd: int) -> int:
+        """Return 1, or 0 if an open file has lost its name. This disk has no other links."""
+        path, file = self._fds[fd]
+        return int(self._find(path) is file)
+
     def pwrite(self, fd: int, data: bytes | memoryview, offset: int) -> int:
         """Write to the visible content of a file."""
         path, file = self._fds[fd]
