@@ -105,7 +105,8 @@ def release_cache(files: Files, fd: int, synced_bytes: int) -> None:
 def free_end(files: Files, fd: int, *, own_links: int) -> bool:
     """Free the end of a large file that is being deleted; return False if the rest can go at once.
 
-    `own_links` is the number of names that the caller has yet to unlink.
+    Deleting gigabytes in one call would cause an election. `own_links` is the number of names that
+    the caller has yet to unlink.
     """
     size_bytes = files.size(fd)
     # A truncation would also damage the file under any other name, such as a user's hard link.
@@ -113,6 +114,18 @@ def free_end(files: Files, fd: int, *, own_links: int) -> bool:
         return False
     files.truncate(fd, size_bytes - FREE_BYTES)
     return True
+
+
+def free_end_by_name(files: Files, path: Path) -> bool:
+    """Like `free_end`, for a file that is not unlinked yet. `path` must not be a symlink."""
+    try:
+        fd = files.open(path, os.O_WRONLY)
+    except PermissionError:  # a read-only file can still be unlinked
+        return False
+    try:
+        return free_end(files, fd, own_links=1)
+    finally:
+        files.close(fd)
 
 
 def sync_rename(files: Files, source: Path, target: Path) -> None:

@@ -158,11 +158,14 @@ class WalFiles:
             self._files.unlink(path)
 
     def delete_name(self, path: Path) -> int | None:
-        """Unlink a file; return a descriptor that keeps its space, or None if it did not exist."""
+        """Unlink a file; return a descriptor that keeps its space.
+
+        Return None if the file is missing, a dangling symlink, or read-only.
+        """
         with self._step("open", path):
             try:
                 fd = self._files.open(path, os.O_WRONLY)
-            except FileNotFoundError:  # a dangling symlink may be left, and would stop a start
+            except (FileNotFoundError, PermissionError):  # its name must go all the same
                 fd = None
         try:
             self.delete(path)

@@ -8,12 +8,11 @@ Only a rename fills or empties a machine's directory, so a crash never leaves ha
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from zraft.storage.base import Identity
-from zraft.storage.files import OS_FILES, SUFFIX_TEMPORARY, Files, free_end, sync_directory
+from zraft.storage.files import OS_FILES, SUFFIX_TEMPORARY, Files, free_end_by_name, sync_directory
 
 STATE_DIRECTORY = "state"
 
@@ -91,20 +90,9 @@ class StateDirectories:
             names = None if self._locate(path).is_symlink() else files.listdir(path)
         except NotADirectoryError:
             names = None
-            while self._shorten(path):
+            while free_end_by_name(files, path):
                 yield
         for name in names or ():
             yield from self._delete(path / name)
         (files.unlink if names is None else files.rmdir)(path)
         yield
-
-    def _shorten(self, path: Path) -> bool:
-        """Free the end of a large file: to delete gigabytes at once would cause an election."""
-        try:
-            fd = self._files.open(path, os.O_WRONLY)
-        except PermissionError:  # the machine has made it read-only
-            return False
-        try:
-            return free_end(self._files, fd, own_links=1)
-        finally:
-            self._files.close(fd)

@@ -1,6 +1,8 @@
 """Large files are freed in pieces, but never at the cost of another name for the same bytes."""
 
+import errno
 import os
+import stat
 
 import pytest
 
@@ -21,6 +23,15 @@ class RecordingFiles(OsFiles):
     def truncate(self, fd, size_bytes):
         self.sizes.append(size_bytes)
         os.ftruncate(fd, size_bytes)
+
+
+class UnprivilegedFiles(OsFiles):
+    """Obeys a file's mode even if root runs the tests."""
+
+    def open(self, path, flags, mode=0o600):
+        if flags & os.O_WRONLY and path.exists() and not path.stat().st_mode & stat.S_IWUSR:
+            raise OSError(errno.EACCES, "Permission denied")
+        return super().open(path, flags, mode)
 
 
 def make_large(path):
@@ -77,9 +88,11 @@ def test_a_file_with_one_name_is_freed_in_pieces(tmp_path, make):
     assert not os.path.lexists(path)
 
 
+@pytest.mark.parametrize("mode", [0o600, 0o400], ids=["writable", "read-only"])
 @pytest.mark.parametrize("link", [os.link, move_and_symlink])
-def test_a_file_with_another_name_stays_whole(tmp_path, make, link):
-    path, delete = make(tmp_path, OsFiles())
+def test_a_file_with_another_name_stays_whole(tmp_path, make, link, mode):
+    path, delete = make(tmp_path, UnprivilegedFiles())
+    path.chmod(mode)
     link(path, tmp_path / "kept")
     delete()
     assert (tmp_path / "kept").stat().st_size == SIZE_BYTES

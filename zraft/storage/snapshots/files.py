@@ -16,7 +16,7 @@ from zraft.storage.files import (
     SUFFIX_TEMPORARY,
     DiskStep,
     Files,
-    free_end,
+    free_end_by_name,
     release_cache,
     sync_directory,
     sync_rename,
@@ -100,13 +100,8 @@ class SnapshotDirectory:
     def free_piece(self, path: Path, locate: Callable[[Path], Path] = Path) -> bool:
         """Free space at the end of a file that was set aside; return whether there is more."""
         with DiskStep("free", path):
-            if not _must_stay_whole(locate(path)):
-                fd = self.files.open(path, os.O_WRONLY)
-                try:
-                    if free_end(self.files, fd, own_links=1):
-                        return True
-                finally:
-                    self.files.close(fd)
+            if not _must_stay_whole(locate(path)) and free_end_by_name(self.files, path):
+                return True
         self.delete(path)
         return False
 
