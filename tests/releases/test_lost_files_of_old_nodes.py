@@ -71,7 +71,13 @@ def test_a_restart_has_the_snapshot_replaced_first(old, line, is_idle):
 
 
 @pytest.mark.parametrize("old", ["bank"], indirect=True)
-def test_if_that_fails_only_an_idle_node_is_refused(old):
+def test_if_that_fails_a_node_without_a_database_is_refused(old):
+    old.lose("snap/*.snap")
+    (old.place.directory / "n1/snap/writing.tmp").mkdir()
+    assert "snapshot take n1" in old.today("node restart n1", 65)
+
+
+def test_if_that_fails_a_node_with_a_database_is_refused_only_when_idle(old):
     old.lose("snap/*.snap")
     (obstacle := old.place.directory / "n1/snap/writing.tmp").mkdir()
     (warning,) = lost_files.check_files(old.place.cluster(), ["n1"])

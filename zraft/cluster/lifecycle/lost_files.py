@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from zraft import clock
 from zraft.cluster.access.view import ClusterView
@@ -14,46 +14,53 @@ from zraft.cluster.health.failures import (
     lost_file_text,
 )
 from zraft.cluster.supervisors.ownership import find_owner
-from zraft.errors import ForeignDataError
+from zraft.errors import ForeignDataError, StorageError
 from zraft.machine.snapshot_checks import finding_of
 from zraft.protocol.node import GetStatus, NodeStatus, TakeSnapshot
 
 REPAIR_MS = 10_000
 POLL_MS = 100
+LEFT_RUNNING = "it was left running, because its memory may hold the last copy"
 START_OTHERS = "start the nodes that are down, if there are any"
 
 
-def find_lost(
+def await_repairs(
     cluster: ClusterView,
     names: Sequence[str],
     wait_ms: int,
     *,
     verify: bool = False,
-    awaited: Sequence[str] = (),
-) -> list[NodeStatus]:
-    """Return those of these nodes that would not start again. Wait for their repairs.
+    patient: bool = False,
+) -> dict[str, NodeStatus]:
+    """Wait for these nodes to repair their files; return the last status of each that answered.
 
     With `verify`, they first read their snapshots, however long that takes, to find damage that
-    they do not know of. The repairs of the `awaited` nodes may take as long as they advance.
+    they do not know of. A `patient` wait includes silent nodes, and lasts while a repair advances.
     """
     request, deadline_ms = GetStatus(verify=verify, repair=True), clock.now_ms() + wait_ms
     statuses: dict[str, NodeStatus] = {}
+
+    def is_pending(node: NodeStatus | None) -> bool:
+        if node is None:
+            return patient
+        return (verify and node.snapshot_verifying) or bool(node.lost_file and node.snapshot_taking)
+
     while True:
         for name, reply in cluster.ask_all(names, request).items():
             if isinstance(reply, NodeStatus):
-                is_writing = name in awaited and _slices(reply) > _slices(statuses.get(name, reply))
+                is_writing = patient and _slices(reply) > _slices(statuses.get(name, reply))
                 statuses[name] = reply
                 if is_writing or (verify and reply.snapshot_verifying):
                     deadline_ms = clock.now_ms() + wait_ms
-        names = [
-            name
-            for name, one in statuses.items()
-            if (verify and one.snapshot_verifying) or (one.lost_file and one.snapshot_taking)
-        ]
+        names = [name for name in names if is_pending(statuses.get(name))]
         if not names or clock.now_ms() >= deadline_ms:
-            return [one for one in statuses.values() if not can_start_again(one)]
+            return statuses
         request = GetStatus()  # or a disk that damages every new file would never let this end
         clock.pause(POLL_MS)
+
+
+def _lost(statuses: Mapping[str, NodeStatus]) -> list[NodeStatus]:
+    return [one for one in statuses.values() if not can_start_again(one)]
 
 
 def _slices(node: NodeStatus) -> int:
@@ -64,7 +71,8 @@ def stop_warnings(
     cluster: ClusterView, names: Sequence[str], *, now: bool = False
 ) -> dict[str, str]:
     """Return a warning for each of these nodes that would not start again, by name."""
-    return {one.name: _warning(one) for one in find_lost(cluster, names, 0 if now else REPAIR_MS)}
+    statuses = await_repairs(cluster, names, 0 if now else REPAIR_MS)
+    return {one.name: _warning(one) for one in _lost(statuses)}
 
 
 def _warning(node: NodeStatus) -> str:
@@ -98,24 +106,67 @@ def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = Fal
     Raises:
         ForeignDataError: one would not start again (exit 65).
     """
-    found = find_lost(cluster, names, REPAIR_MS, verify=True)
-    if asked := [one.name for one in found if _needs_request(cluster, one)]:
+    statuses = await_repairs(cluster, names, REPAIR_MS, verify=True)
+    # A node answers nothing while the user's `snapshot()` runs, which may be for its repair.
+    if busy := [name for name in names if name not in statuses and _find_damage(cluster, name)]:
+        statuses |= _await_known_losses(cluster, busy, verify=True)
+    if asked := [one.name for one in _lost(statuses) if _needs_request(cluster, one)]:
         cluster.ask_all(asked, TakeSnapshot())
-        found = find_lost(cluster, names, REPAIR_MS, awaited=asked)
-    # A stop's checkpoint may fit where a full snapshot did not. But a stop is no help if the
-    # snapshot is stuck, or if the node is idle.
-    failed = [
-        one
-        for one in found
-        if one.name in asked and (one.snapshot_taking or one.applied == one.snapshot_index)
-    ]
+        statuses |= _await_known_losses(cluster, asked)
+    found = _lost(statuses)
+    failed = [one for one in found if one.name in asked and not _may_checkpoint(one)]
     if lost := failed or [one for one in found if kills or not _may_repair_late(one)]:
-        node, why = lost[0], "it was left running, because its memory may hold the last copy"
+        node, why = lost[0], LEFT_RUNNING
         if failure := _repair_failure(node):
             why += f". Its new snapshot has failed: {failure}"
         what = f"{node.name} {lost_file_text(node)}"
         raise ForeignDataError(what, why=why, try_=_cure(cluster, node))
     return [*map(_warning, found)]
+
+
+def _await_known_losses(
+    cluster: ClusterView, names: Sequence[str], *, verify: bool = False
+) -> dict[str, NodeStatus]:
+    """Wait patiently for these nodes' repairs. Refuse if one stays silent and unrepaired."""
+    statuses = await_repairs(cluster, names, REPAIR_MS, verify=verify, patient=True)
+    for name in names:
+        if name not in statuses and (damage := _find_damage(cluster, name)):
+            raise ForeignDataError(
+                f"{name} does not answer, and will not start again: {damage}",
+                why=f"{LEFT_RUNNING}. It may be busy with a new snapshot",
+                try_=(
+                    "the same command again, when it answers",
+                    f"if it hangs and a majority is healthy: zraft node stop {name}",
+                    f"then: zraft node replace {name}",
+                ),
+            )
+    return statuses
+
+
+def _find_damage(cluster: ClusterView, name: str) -> str:
+    """Return what a start would refuse in the files of a running node; empty if nothing is known.
+
+    A node that is replacing a file can look damaged for a moment, so one finding proves nothing.
+    """
+    if cluster.file.member(name) is None:
+        return ""
+    owner = find_owner(cluster.directory / name)
+    if owner.kind != "ours" or owner.stopped:  # a stop resumes a paused node, which then repairs
+        return ""
+    from zraft.storage.audit import audit_member  # few commands need it
+    from zraft.storage.directory import open_member
+
+    try:
+        damage = audit_member(open_member(cluster.directory / name)).damage
+    except StorageError:
+        return ""
+    return "" if damage is None else damage.what
+
+
+def _may_checkpoint(node: NodeStatus) -> bool:
+    """Return whether a stop may write a checkpoint, which needs less room than a full snapshot."""
+    has_database = "snapshot.lacks_files" in node.counters
+    return has_database and not node.snapshot_taking and node.applied > node.snapshot_index
 
 
 def _needs_request(cluster: ClusterView, node: NodeStatus) -> bool:

@@ -30,6 +30,7 @@ def test_the_advice_fits_what_keeps_the_node_from_a_repair(loss, running, advice
         role, more = "leader" if name == "n2" else "follower", loss if name == "n1" else {}
         statuses[name] = answer(name, role=role, leader="n2", applied=9, voters=NAMES, **more)
     cluster = SimpleNamespace(ask_all=lambda *_: statuses, statuses=lambda: statuses)
+    cluster.file = SimpleNamespace(member=lambda _name: None)
     monkeypatch.setattr(lost_files, "REPAIR_MS", 0)
     with pytest.raises(ForeignDataError) as refused:
         lost_files.check_files(cluster, NAMES)
@@ -50,5 +51,5 @@ def test_a_requested_snapshot_is_awaited_for_as_long_as_it_advances(advances, mo
     clock = SimpleNamespace(now_ms=lambda: sum(pauses_ms), pause=pauses_ms.append)
     monkeypatch.setattr(lost_files, "clock", clock)
     cluster = SimpleNamespace(ask_all=ask_all)
-    found = lost_files.find_lost(cluster, ["n1"], lost_files.REPAIR_MS, awaited=["n1"])
-    assert len(found) == (0 if advances else 1)
+    statuses = lost_files.await_repairs(cluster, ["n1"], lost_files.REPAIR_MS, patient=True)
+    assert statuses["n1"].snapshot_taking is not advances
