@@ -70,9 +70,13 @@ def test_a_restart_is_refused_until_the_repair_ends(gated, monkeypatch):
     assert user.read("bank") == data
 
 
-def test_a_hung_node_whose_files_are_whole_may_be_killed(gated):
+def test_a_hung_node_may_be_killed_only_if_its_files_are_whole(gated, monkeypatch):
     place, _, _ = gated
     cluster = place.cluster()
     cluster.ask_all(["n1"], TakeSnapshot())
     wait_until("it hangs", lambda: cluster.statuses()["n1"] is None or None, timeout_ms=30_000)
     assert lost_files.check_files(cluster, ["n1"], kills=True) == []
+
+    shutil.rmtree(place.directory / "n1/wal")
+    monkeypatch.setattr(lost_files, "REPAIR_MS", 0)
+    assert "has no wal/" in cli(place, KILL, 65)

@@ -108,7 +108,8 @@ def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = Fal
     """
     statuses = await_repairs(cluster, names, REPAIR_MS, verify=True)
     # A node answers nothing while the user's `snapshot()` runs, which may be for its repair.
-    if busy := [name for name in names if name not in statuses and _find_damage(cluster, name)]:
+    silent = [name for name in names if name not in statuses or statuses[name].snapshot_verifying]
+    if busy := [name for name in silent if _find_damage(cluster, name)]:
         statuses |= _await_known_losses(cluster, busy, verify=True)
     if asked := [one.name for one in _lost(statuses) if _needs_request(cluster, one)]:
         cluster.ask_all(asked, TakeSnapshot())
@@ -158,7 +159,9 @@ def _find_damage(cluster: ClusterView, name: str) -> str:
 
     try:
         damage = audit_member(open_member(cluster.directory / name)).damage
-    except StorageError:
+    except ForeignDataError as error:
+        return error.what
+    except StorageError:  # the node may be able to read what this user cannot
         return ""
     return "" if damage is None else damage.what
 

@@ -37,6 +37,15 @@ def test_the_advice_fits_what_keeps_the_node_from_a_repair(loss, running, advice
     assert advice in "\n".join(refused.value.try_)
 
 
+def test_a_node_that_falls_silent_while_it_reads_its_snapshot_is_judged_by_its_files(monkeypatch):
+    replies = iter([answer("n1", snapshot_verifying=True)])
+    cluster = SimpleNamespace(ask_all=lambda *_: {"n1": next(replies, None)})
+    monkeypatch.setattr(lost_files, "REPAIR_MS", 0)
+    monkeypatch.setattr(lost_files, "_find_damage", lambda *_: "a wrong checksum")
+    with pytest.raises(ForeignDataError, match=r"does not answer.*a wrong checksum"):
+        lost_files.check_files(cluster, ["n1"])
+
+
 @pytest.mark.parametrize("advances", [False, True])
 def test_a_requested_snapshot_is_awaited_for_as_long_as_it_advances(advances, monkeypatch):
     pauses_ms = []
