@@ -50,25 +50,29 @@ def renew_half(directory):
     (directory / "new.pem").replace(directory / "tls.pem")
 
 
-def view_of(file, **desired):
+def view_of(file, directory, **desired):
     rows = {name: SimpleNamespace(desired=aim, state="running") for name, aim in desired.items()}
-    return SimpleNamespace(file=file, table=lambda: rows, ask_all=lambda *_: {})
+    return SimpleNamespace(
+        file=file, directory=directory, table=lambda: rows, ask_all=lambda *_: {}
+    )
 
 
 @pytest.mark.parametrize("restart", [RollingRestart, kill_and_restart_all])
 def test_a_restart_stops_nothing_if_a_gateway_could_not_come_back(file, tmp_path, restart):
     renew_half(tmp_path)
     with pytest.raises(ConfigError, match=r"cannot use .*tls\.key"):
-        restart(view_of(file, n1="up"), lambda *_, **__: pytest.fail("it has acted"), 1_000)
+        restart(
+            view_of(file, tmp_path, n1="up"), lambda *_, **__: pytest.fail("it has acted"), 1_000
+        )
 
 
 def test_files_do_not_hold_up_a_restart_that_can_succeed(file, tmp_path):
     issue(tmp_path, "tls")  # doubtful, but usable
-    assert RollingRestart(view_of(file, n1="up"), None, 1_000).left == ["n1"]
+    assert RollingRestart(view_of(file, tmp_path, n1="up"), None, 1_000).left == ["n1"]
     renew_half(tmp_path)
-    assert RollingRestart(view_of(file, n1="down", far="up"), None, 1_000).left == ["far"]
+    assert RollingRestart(view_of(file, tmp_path, n1="down", far="up"), None, 1_000).left == ["far"]
     off = replace(file, settings={"etcd": file.settings["etcd"] | {"listen": ""}})
-    assert RollingRestart(view_of(off, n1="up"), None, 1_000).left == ["n1"]
+    assert RollingRestart(view_of(off, tmp_path, n1="up"), None, 1_000).left == ["n1"]
 
 
 @pytest.mark.parametrize(("runs", "restarted"), [(True, ["n1"]), (False, [])])
