@@ -34,14 +34,14 @@ def sending(offset):
     return status(peers=[PeerStatus("n2", True, snapshot_offset=offset)])
 
 
-def lasts(monkeypatch, timeout_ms, seen_at):
-    """Return whether a wait is still on after ten times its timeout."""
+def lasts(monkeypatch, timeout_ms, seen_at, steps=100):
+    """Return whether a wait is still on after this many steps of 100 ms."""
     step = 0
     monkeypatch.setattr(clock, "now_ms", lambda: step * 100)
     deadline = Deadline(timeout_ms)
     rows = {}
     meter = ProgressMeter(deadline, lambda: rows)
-    while step < 100 and not deadline.over:
+    while step < steps and not deadline.over:
         step += 1
         seen = seen_at(step)
         if isinstance(seen, NodeRow):
@@ -53,6 +53,10 @@ def lasts(monkeypatch, timeout_ms, seen_at):
 ADVANCES = {
     "load": lambda step: loading(7, step),
     "replay": lambda step: status(commit=1000, applied=step),
+    "a leader's backlog": lambda step: status(commit=1000, applied=step, staleness_ms=0),
+    "catching up with writes": lambda step: status(
+        commit=step * 100, applied=step * 101 - 100, staleness_ms=5_000
+    ),
     "snapshot": lambda step: status(snapshot_taking=True, counters={"snapshot.slices": step}),
     "transfer": sending,
     "scan": scanning,
@@ -86,6 +90,14 @@ def test_work_that_advances_renews_only_an_idle_timeout(monkeypatch, work):
 @pytest.mark.parametrize("activity", GOES_NOWHERE)
 def test_activity_without_an_end_renews_nothing(monkeypatch, activity):
     assert not lasts(monkeypatch, IdleTimeout(1000), GOES_NOWHERE[activity])
+
+
+@pytest.mark.parametrize("lag_at", [lambda step: int(step > 5), lambda step: 20 - step])
+def test_the_brief_lag_of_a_healthy_node_does_not_delay_a_timeout(monkeypatch, lag_at):
+    def seen_at(step):
+        return status(commit=step * 100, applied=step * 100 - lag_at(step), staleness_ms=50)
+
+    assert not lasts(monkeypatch, IdleTimeout(1000), seen_at, steps=10)
 
 
 @pytest.mark.parametrize(("wanted", "waits_ms"), [(2, 11_000), (1, 1_500)])
