@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from zraft.protocol.supervisor import NodeRow
 
 SAMPLES = 4  # per timeout: asking the supervisors takes a second if a host is silent
-RECENT_MS = 1_000  # the most staleness of a node that keeps up
+RECENT_MS = 1_000  # the most staleness of a follower that keeps up
 TRANSFER = "transfer"
 
 
@@ -108,7 +108,6 @@ class ProgressMeter:
         self._rows = rows
         self._best: dict[tuple[str, str], _Work] = {}
         self._has_sampled = False
-        self._commit = 0  # the highest commit index of the last sample
         self._due_ms = clock.now_ms() + deadline.timeout_ms // SAMPLES
 
     def observe(self, statuses: Mapping[str, NodeStatus | None]) -> None:
@@ -118,8 +117,7 @@ class ProgressMeter:
             return
         self._due_ms = clock.now_ms() + deadline.timeout_ms // SAMPLES
         answers = [status for status in statuses.values() if status is not None]
-        found = [*self._sample_replays(answers), *_work_of(answers, self._rows().values())]
-        jobs = {(work.node, work.kind): work for work in found}
+        jobs = {(work.node, work.kind): work for work in _work_of(answers, self._rows().values())}
         advanced = {key: work for key, work in jobs.items() if work.is_beyond(self._best.get(key))}
         if advanced and self._has_sampled:
             deadline.on_progress()
@@ -129,25 +127,16 @@ class ProgressMeter:
             transfers = {key: work for key, work in self._best.items() if work.kind == TRANSFER}
             self._best = jobs | transfers
 
-    def _sample_replays(self, statuses: list[NodeStatus]) -> list[_Work]:
-        earlier_commit = self._commit
-        commit = self._commit = max((status.commit for status in statuses), default=0)
-        replays = []
-        for status in statuses:
-            # While clients write, a sample often finds a healthy node a few entries behind.
-            is_recent = status.staleness_ms is not None and status.staleness_ms <= RECENT_MS
-            keeps_up = is_recent and status.applied >= earlier_commit
-            if status.applied < commit and not keeps_up:
-                replays.append(_Work(status.name, "replay", status.pid, status.applied - commit))
-        return replays
-
 
 def _work_of(statuses: list[NodeStatus], rows: Iterable[NodeRow]) -> Iterator[_Work]:
     for row in rows:
         if row.progress:
             verb = row.progress.split()[0]  # the imports have marks of their own
             yield _Work(row.name, verb, row.pid, row.progress_mark)
+    commit = max((status.commit for status in statuses), default=0)
     for status in statuses:
+        if status.applied < commit and not _keeps_up(status):
+            yield _Work(status.name, "replay", status.pid, status.applied - commit)
         if status.snapshot_taking:
             slices = status.counters.get("snapshot.slices", 0)
             yield _Work(status.name, "snapshot", status.snapshot_index, slices)
@@ -156,3 +145,10 @@ def _work_of(statuses: list[NodeStatus], rows: Iterable[NodeRow]) -> Iterator[_W
         for peer in status.peers:
             if peer.snapshot_offset is not None:
                 yield _Work(peer.name, TRANSFER, None, peer.snapshot_offset)
+
+
+def _keeps_up(status: NodeStatus) -> bool:
+    """Return whether a node lags only as briefly as a healthy one does while clients write."""
+    if status.role == "leader":  # its staleness says nothing about its backlog
+        return status.applied >= status.commit
+    return status.staleness_ms is not None and status.staleness_ms <= RECENT_MS

@@ -54,8 +54,11 @@ ADVANCES = {
     "load": lambda step: loading(7, step),
     "replay": lambda step: status(commit=1000, applied=step),
     "a leader's backlog": lambda step: status(commit=1000, applied=step, staleness_ms=0),
+    "a leader that misses every other sample": lambda step: (
+        None if step // 3 % 2 else status(commit=1000, applied=step, staleness_ms=0)
+    ),
     "catching up with writes": lambda step: status(
-        commit=step * 100, applied=step * 101 - 100, staleness_ms=5_000
+        role="follower", commit=step * 100, applied=step * 101 - 100, staleness_ms=5_000
     ),
     "snapshot": lambda step: status(snapshot_taking=True, counters={"snapshot.slices": step}),
     "transfer": sending,
@@ -95,7 +98,8 @@ def test_activity_without_an_end_renews_nothing(monkeypatch, activity):
 @pytest.mark.parametrize("lag_at", [lambda step: int(step > 5), lambda step: 20 - step])
 def test_the_brief_lag_of_a_healthy_node_does_not_delay_a_timeout(monkeypatch, lag_at):
     def seen_at(step):
-        return status(commit=step * 100, applied=step * 100 - lag_at(step), staleness_ms=50)
+        applied = step * 100 - lag_at(step)
+        return status(role="follower", commit=step * 100, applied=applied, staleness_ms=50)
 
     assert not lasts(monkeypatch, IdleTimeout(1000), seen_at, steps=10)
 
