@@ -19,6 +19,7 @@ from zraft.machine.snapshot_checks import finding_of
 from zraft.protocol.node import GetStatus, NodeStatus, TakeSnapshot
 
 REPAIR_MS = 10_000
+PATIENCE = 7  # times that: a graceful stop would let a `snapshot()` compute for over a minute
 POLL_MS = 100
 LEFT_RUNNING = "it was left running, because its memory may hold the last copy"
 START_OTHERS = "start the nodes that are down, if there are any"
@@ -129,7 +130,7 @@ def _await_known_losses(
     cluster: ClusterView, names: Sequence[str], *, verify: bool = False
 ) -> dict[str, NodeStatus]:
     """Wait patiently for these nodes' repairs. Refuse if one stays silent and unrepaired."""
-    statuses = await_repairs(cluster, names, REPAIR_MS, verify=verify, patient=True)
+    statuses = await_repairs(cluster, names, PATIENCE * REPAIR_MS, verify=verify, patient=True)
     for name in names:
         if name not in statuses and (damage := _find_damage(cluster, name)):
             raise ForeignDataError(
