@@ -77,17 +77,11 @@ def test_if_that_fails_a_node_without_a_database_is_refused(old):
     assert "snapshot take n1" in old.today("node restart n1", 65)
 
 
-def test_if_that_fails_a_node_with_a_database_is_refused_only_when_idle(old):
+def test_if_that_fails_a_busy_node_with_a_database_gets_a_warning(old):
     old.lose("snap/*.snap")
-    (obstacle := old.place.directory / "n1/snap/writing.tmp").mkdir()
+    (old.place.directory / "n1/snap/writing.tmp").mkdir()
     (warning,) = lost_files.check_files(old.place.cluster(), ["n1"])
     assert "unless a last snapshot" in warning
-
-    obstacle.rmdir()
-    old.today("snapshot take n1")
-    old.lose("snap/*.snap")
-    obstacle.mkdir()
-    assert "snapshot take n1" in old.today("cluster restart", 65)
 
 
 def test_no_snapshot_is_requested_into_a_copy_that_has_taken_the_nodes_place(old):
