@@ -79,4 +79,6 @@ def test_a_hung_node_may_be_killed_only_if_its_files_are_whole(gated, monkeypatc
 
     shutil.rmtree(place.directory / "n1/wal")
     monkeypatch.setattr(lost_files, "REPAIR_MS", 0)
+    pid = cluster.table()["n1"].pid
     assert "has no wal/" in cli(place, KILL, 65)
+    assert living(pid)

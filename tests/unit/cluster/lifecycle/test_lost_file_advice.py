@@ -61,6 +61,19 @@ def test_an_older_node_whose_database_was_not_saved_is_refused_only_when_idle(mo
     assert "snapshot take n1" in "\n".join(refused.value.try_)
 
 
+def test_a_silent_repair_may_take_a_minute(monkeypatch):
+    pauses_ms = []
+    clock = SimpleNamespace(now_ms=lambda: sum(pauses_ms), pause=pauses_ms.append)
+    monkeypatch.setattr(lost_files, "clock", clock)
+    monkeypatch.setattr(lost_files, "_find_damage", lambda *_: "no snapshot")
+
+    def ask_all(_names, _request):
+        return {"n1": answer("n1") if clock.now_ms() > 60_000 else None}
+
+    assert lost_files.check_files(SimpleNamespace(ask_all=ask_all), ["n1"]) == []
+    assert clock.now_ms() > 60_000
+
+
 def test_a_node_that_falls_silent_while_it_reads_its_snapshot_is_judged_by_its_files(monkeypatch):
     replies = iter([answer("n1", snapshot_verifying=True)])
     cluster = SimpleNamespace(ask_all=lambda *_: {"n1": next(replies, None)})
