@@ -988,6 +988,7 @@ NAMES: dict[str, dict[str, str]] = {
         "SegmentFacts": "SegmentSummary",
     },
     "zraft.storage.log_files": {
+        "FREE_BYTES": "zraft.storage.files:FREE_BYTES",
         "LogSteps": "WalFiles",
     },
     "zraft.storage.snapshots": {
@@ -998,6 +999,9 @@ NAMES: dict[str, dict[str, str]] = {
         "SnapshotStore": "zraft.storage.snapshots.store:SnapshotStore",
         "SnapshotWriter": "zraft.storage.snapshots.store:SnapshotWriter",
         "WRITING_NAME": "zraft.storage.snapshots.store:WRITING_NAME",
+    },
+    "zraft.storage.snapshots.files": {
+        "FREE_BYTES": "zraft.storage.files:FREE_BYTES",
     },
     "zraft.storage.survivors": {
         "Finding": "SurvivorComparison",
