@@ -27,6 +27,7 @@ __all__ = [
     "check_conditions",
     "electorates",
     "has_stable_members",
+    "last_contacts",
     "last_heard",
     "leader_status",
     "leadership",
@@ -144,18 +145,24 @@ def may_recover(row: NodeRow, within_ms: int) -> bool:
     return row.desired == "up" and row.state in coming
 
 
-def last_heard(name: str, statuses: Statuses) -> str:
-    """Describe the most recent contact of any peer with a node; empty if none reports one."""
-    heard = [
-        (peer.contact_ms, other)
-        for other, status in statuses.items()
-        for peer in (status.peers if status is not None else ())
+def last_contacts(name: str, statuses: Statuses) -> list[tuple[int, str, bool]]:
+    """Return how long ago which peer has heard a node, and whether that is only a lower bound."""
+    return [
+        # Until a node answers a new leader, that leader counts from its election.
+        (peer.contact_ms, other, peer.match_index == 0)
+        for other, status in _answering(statuses).items()
+        for peer in status.peers
         if peer.name == name and peer.contact_ms is not None
     ]
-    if not heard:
+
+
+def last_heard(name: str, statuses: Statuses) -> str:
+    """Describe the most recent contact of any peer with a node; empty if none reports one."""
+    if not (heard := last_contacts(name, statuses)):
         return ""
-    ago_ms, other = min(heard)
-    return f"{other} last heard {name} {ago_ms / 1000:.1f} s ago"
+    ago_ms, other, is_bound = min(heard)
+    at_least = "at least " if is_bound else ""
+    return f"{other} last heard {name} {at_least}{ago_ms / 1000:.1f} s ago"
 
 
 # ------------------------------------------------------------------------------------ conditions

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import takewhile
 from typing import Literal
 
+from zraft.cluster.health.conditions import last_contacts
 from zraft.cluster.health.failures import timeout_text
 from zraft.cluster.health.quorum import Statuses
 from zraft.inputs.text import join_and, plural
@@ -43,12 +44,7 @@ def why_silent(row: NodeRow, statuses: Statuses, wall_ms: int, silence: Silence)
 def _why_unknown(row: NodeRow, statuses: Statuses, silence: Silence) -> str:
     """Return what is known of a node on a host whose supervisor is silent or was not asked."""
     silent = "host silent" if row.is_asked else "no answer"
-    heard = [
-        (peer.contact_ms, other)
-        for other, status in statuses.items()
-        for peer in (status.peers if status is not None else ())
-        if peer.name == row.name and peer.contact_ms is not None
-    ]
+    heard = last_contacts(row.name, statuses)
     cause = {
         "listens": "takes connections but does not answer",
         "refuses": "its port refuses connections",
@@ -57,9 +53,10 @@ def _why_unknown(row: NodeRow, statuses: Statuses, silence: Silence) -> str:
     }[silence]
     if not heard:
         return f"{silent}: {cause}"
-    last_ms = min(heard)[0]
-    who = join_and([name for contact_ms, name in heard if contact_ms - last_ms < SAME_TIME_MS])
-    return f"{silent}; {who} last heard {row.name} {format_ms(last_ms)} ago: {cause}"
+    last_ms, _, is_bound = min(heard)
+    at_least = "at least " if is_bound else ""
+    who = join_and([name for contact_ms, name, _ in heard if contact_ms - last_ms < SAME_TIME_MS])
+    return f"{silent}; {who} last heard {row.name} {at_least}{format_ms(last_ms)} ago: {cause}"
 
 
 def _why_down(row: NodeRow, wall_ms: int) -> str:

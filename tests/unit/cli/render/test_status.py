@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.statuses import HOSTS, NAMES, answer, document, row, shown
 from zraft import clock
+from zraft.cluster.health.conditions import last_heard
 from zraft.cluster.health.voters import may_fail, weak_spot
 from zraft.protocol.node import FaultRule, FaultStatus, NodeStatus, PeerStatus
 from zraft.protocol.supervisor import GatewayRow, LastExit
@@ -289,6 +290,15 @@ def test_of_a_silent_host_the_others_say_when_they_heard_it() -> None:
     note = "host silent; n1 and n3 last heard n2 4.2s ago: down or cut off"
     assert doc["nodes"][1]["note"] == note
     assert shown(doc).splitlines()[3].split()[:3] == ["n2", "10.0.0.2", "?"]
+
+
+@pytest.mark.parametrize(("match_index", "time"), [(0, "at least 1.2"), (57, "1.2")])
+def test_a_new_leader_does_not_claim_to_have_heard_a_silent_host(match_index, time):
+    peer = PeerStatus("n2", connected=False, contact_ms=1200, match_index=match_index)
+    statuses = {"n2": None, "n5": answer("n5", peers=[peer])}
+    doc = document(statuses, {"n2": row("n2", state="unknown", pid=None)}, hosts=HOSTS)
+    assert f"n5 last heard n2 {time}s ago" in doc["nodes"][1]["note"]
+    assert last_heard("n2", statuses) == f"n5 last heard n2 {time} s ago"
 
 
 def test_a_machine_that_reaches_no_port_does_not_suspect_its_key() -> None:
