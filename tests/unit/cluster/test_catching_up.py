@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.cluster.test_waiting import ID_OF, VOTERS, Answers, drop
+from tests.unit.cluster.test_waiting import ID_OF, VOTERS, Answers, drop, row
 from zraft import clock
 from zraft.cli.commands.cluster.join import JOIN_TIMEOUT_MS
 from zraft.cli.commands.node.membership import TIMEOUT_MS, ProgressPrinter
@@ -98,6 +98,34 @@ def test_a_given_timeout_is_the_total_time(wait):
     with pytest.raises(Unavailable):
         wait(Scanning(), 120_000, [].append)
     assert clock.now_ms() == 120_000
+
+
+def silence_n5(cluster, build):
+    statuses = cluster.statuses
+
+    def without_n5(**_):
+        found = statuses()
+        return found | {"n1": replace(found["n1"], build=build), "n5": None}
+
+    cluster.statuses = without_n5
+    return cluster
+
+
+@pytest.mark.parametrize("build", ["", "shop"])
+def test_promoting_a_voter_that_is_down_changes_nothing_at_once(build):
+    cluster = silence_n5(Answers({"n5": row("n5")}, looks=0), build)
+    result = MembershipOperation(cluster, drop, TIMEOUT_MS).promote("n5", wait=True)
+    assert (result.role, result.changed, clock.now_ms()) == ("voter", False, 0)
+    assert result.caught_up_ms is None
+    assert result.message == "n5 was a voter already, and does not answer"
+
+
+@pytest.mark.parametrize("state", ["starting", "running", "unknown"])
+def test_a_voter_that_may_come_back_is_awaited_and_its_removal_is_not_called_an_undo(state):
+    cluster = Answers({"n5": row("n5", desired="up", state=state)}, looks=0)
+    with pytest.raises(Unavailable, match="n5 does not answer") as failed:
+        promote(silence_n5(cluster, "shop"), TIMEOUT_MS, [].append)
+    assert failed.value.try_[-1].endswith("node remove n5    only if it is to leave the cluster")
 
 
 def test_a_line_of_progress_is_printed_only_if_it_has_news():

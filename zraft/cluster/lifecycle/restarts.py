@@ -234,9 +234,12 @@ class RollingRestart:
             if self._is_held and not self._expects_any(voters - available - {name}, statuses):
                 return None
             short = {*electorate.tally(available).voters}
-            return NotYet(f"without {name} only {_names(available & short)} of {len(short)} voters")
+            why = f"without {name} only {_names(available & short)} of {len(short)} voters"
+            missing = short - available - {name}
+            return NotYet(f"{why} (not ready: {_names(missing)})" if missing else why)
 
-        self._watch(name, dispensable, partial(self._report_waiting, name, began_ms))
+        advice = f"zraft node restart {name}    only if writes may stop until it is back"
+        self._watch(dispensable, advice, partial(self._report_waiting, name, began_ms))
         return names
 
     def _expects_any(self, missing: set[str], statuses: Statuses) -> bool:
@@ -275,14 +278,14 @@ class RollingRestart:
                 return NotYet(f"{name} is comparing its results with those of the others")
             return None
 
-        self._watch(name, caught_up)
+        self._watch(caught_up, f"zraft node restart {name}    one at a time")
         elapsed_ms = self._deadline.elapsed_ms - began_ms
         self._report(RestartEvent(kind="caught-up", name=name, elapsed_ms=elapsed_ms))
 
     def _watch(
         self,
-        name: str,
         until: Callable[[Statuses], NotYet | None],
+        advice: str,
         waiting: Callable[[str], None] | None = None,
     ) -> None:
         def check(statuses: Statuses) -> NotYet | None:
@@ -296,7 +299,7 @@ class RollingRestart:
             check,
             self._deadline,
             f"only {_names(done)} restarted" if done else "no node restarted",
-            try_=("zraft cluster status", f"zraft node restart {name}    one at a time"),
+            try_=("zraft cluster status", advice),
             waiting=waiting,
         )
 

@@ -287,6 +287,10 @@ class MembershipOperation:
         """See `Cluster.promote`."""
         member_id = f"{self._cluster.reload().member_id(name):016x}"
         self._check_member(name, member_id)
+        if wait and name in self._leader.voters and self._stays_down(name):
+            self._check_alive(name)
+            self._message = f"{name} was a voter already, and does not answer"
+            wait = False
         spec = ChangeSpec(kind="promote", name=name, member_id=member_id)
         return self._join("promote", [spec], spec, learner=False, wait=wait)
 
@@ -327,7 +331,7 @@ class MembershipOperation:
             self._report(MemberEvent(kind="joined", name=name))
             if not wait:
                 break
-            caught_up_ms = self._wait_for_catch_up(name, member_id, learner=learner)
+            caught_up_ms = self._wait_for_catch_up(action, name, member_id, learner=learner)
             if caught_up_ms is not None:
                 break
         role: Literal["voter", "learner", "joining"] = "joining"
@@ -390,7 +394,9 @@ class MembershipOperation:
             return reply if reply.code == REFUSED else None
         raise error_of(reply)
 
-    def _wait_for_catch_up(self, name: str, member_id: str, *, learner: bool) -> int | None:
+    def _wait_for_catch_up(
+        self, action: MemberAction, name: str, member_id: str, *, learner: bool
+    ) -> int | None:
         """Wait for a member to catch up; return the duration, or None if it was removed.
 
         Raises:
@@ -415,7 +421,9 @@ class MembershipOperation:
                 self._check_alive(name)
             if self._is_caught_up(leader, name, peer, goal, learner=learner):
                 # The leader sees only what a member has stored. A user's code may still reject it.
-                if leader.build and (status is None or settled_index(status) < goal):
+                if leader.build and status is None:
+                    return NotYet(f"{name} does not answer")
+                if leader.build and status is not None and settled_index(status) < goal:
                     return NotYet(f"{name} has not applied and compared its entries yet")
                 self._report(MemberEvent(kind="promoted", name=name))
                 return self._deadline.elapsed_ms - began_ms
@@ -427,15 +435,19 @@ class MembershipOperation:
                 shown = event
             return NotYet(f"{name} {progress_text(event)}")
 
+        effect = "undoes it" if action == "add" else "only if it is to leave the cluster"
         return self._cluster.watch(
             caught_up,
             self._deadline,
             f"{name} has joined, but {'did not catch up' if learner else 'was not promoted'}",
             try_=(
                 f"zraft cluster wait --for learner-caught-up={name}    (it continues)",
-                f"zraft node remove {name}    undoes it",
+                f"zraft node remove {name}    {effect}",
             ),
         )
+
+    def _stays_down(self, name: str) -> bool:
+        return name in self._cluster.need_help(self._cluster.statuses(), self._deadline)
 
     def _check_alive(self, name: str) -> None:
         """Raise Unavailable if a node has failed, and its supervisor will not start it again."""

@@ -53,6 +53,19 @@ def test_no_sound_voter_stops_while_the_third_waits_for_a_snapshot():
     assert cluster.restarted == []
 
 
+@pytest.mark.parametrize(
+    ("count", "why"), [(3, "only n3 of 3 voters (not ready: n2)"), (2, "only n2 of 2 voters")]
+)
+def test_the_wait_for_a_quorum_names_who_is_missing_and_the_cost_of_going_on(count, why):
+    cluster = Scripted(count)
+    if count == 3:
+        cluster.change("n2", leader=None)
+    with pytest.raises(Unavailable) as failed:
+        cluster.rolling_restart(timeout_ms=50)
+    assert failed.value.why == f"without n1 {why}"
+    assert failed.value.try_[-1].endswith("n1    only if writes may stop until it is back")
+
+
 def test_a_node_that_has_failed_before_is_tried_first():
     cluster = Scripted(5)
     cluster.exit("n3")
