@@ -238,8 +238,11 @@ class RollingRestart:
             missing = short - available - {name}
             return NotYet(f"{why} (not ready: {_names(missing)})" if missing else why)
 
-        advice = f"zraft node restart {name}    only if writes may stop until it is back"
-        self._watch(dispensable, advice, partial(self._report_waiting, name, began_ms))
+        self._watch(
+            dispensable,
+            try_=f"zraft node restart {name}    only if writes may stop until it is back",
+            waiting=partial(self._report_waiting, name, began_ms),
+        )
         return names
 
     def _expects_any(self, missing: set[str], statuses: Statuses) -> bool:
@@ -278,14 +281,14 @@ class RollingRestart:
                 return NotYet(f"{name} is comparing its results with those of the others")
             return None
 
-        self._watch(caught_up, f"zraft node restart {name}    one at a time")
+        self._watch(caught_up, try_=f"zraft node restart {name}    one at a time")
         elapsed_ms = self._deadline.elapsed_ms - began_ms
         self._report(RestartEvent(kind="caught-up", name=name, elapsed_ms=elapsed_ms))
 
     def _watch(
         self,
         until: Callable[[Statuses], NotYet | None],
-        advice: str,
+        try_: str,
         waiting: Callable[[str], None] | None = None,
     ) -> None:
         def check(statuses: Statuses) -> NotYet | None:
@@ -299,7 +302,7 @@ class RollingRestart:
             check,
             self._deadline,
             f"only {_names(done)} restarted" if done else "no node restarted",
-            try_=("zraft cluster status", advice),
+            try_=("zraft cluster status", try_),
             waiting=waiting,
         )
 
