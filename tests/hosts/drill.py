@@ -222,9 +222,13 @@ class Drill:
             by_address.get(address, self.a).zraft(command, timeout_s=180)
 
     def resolve(self, problem):
-        """Follow the advice, and check that the problem ends, and can still be read."""
-        key = problem["code"], problem["subject"]
+        """Follow the advice, and check that the problem ends."""
         self.follow(problem)
+        self.expect_end(problem)
+
+    def expect_end(self, problem):
+        """Check that a problem ends, and can still be read. a's supervisor must not restart."""
+        key = problem["code"], problem["subject"]
         eventually(f"{key} ends", lambda: self.events(*key)[-1] == "problem.ended")
         self.wait_for_only()
         self.wait_for_a_write()

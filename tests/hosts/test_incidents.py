@@ -21,6 +21,7 @@ from tests.hosts.disks import ext4
 from tests.hosts.drill import DISK_MIB, SETTINGS, eventually, new_drill
 from tests.hosts.network import PROGRAM, hosts
 from tests.releases.programs import COMMAND, RELEASES, python, unpack
+from tests.support.advice import commands_in
 from zraft import clock
 
 pytestmark = [
@@ -528,8 +529,9 @@ def test_an_upgrade_is_half_finished(drill):
 def test_a_setting_differs(drill):
     drill.restart_c(f"env ZRAFT_STORE_MAX_BYTES=5MiB {PROGRAM}")
     problem = drill.expect("settings-differ", "cluster")
-    drill.restart_c(f"env ZRAFT_STORE_MAX_BYTES=4MiB {PROGRAM}")
-    drill.resolve(problem)
+    for _, command in commands_in(problem["advice"]):  # c is the host with the wrong value
+        drill.c.run(f"env ZRAFT_STORE_MAX_BYTES=4MiB {PROGRAM} {command}")
+    drill.expect_end(problem)
 
 
 # The etcd API
