@@ -123,6 +123,15 @@ def test_the_architecture_lists_every_package() -> None:
     assert set(re.findall(r"^\| `zraft/(\w+)/` ", text, re.MULTILINE)) == packages
 
 
+def test_the_tests_of_each_package_are_where_the_architecture_says() -> None:
+    text = (ROOT / "docs/ARCHITECTURE.md").read_text("utf-8")
+    rows = re.findall(r"^\| `(?:zraft/)?(\w+)/\S*` \|.*\|(.*)\|$", text, re.MULTILINE)
+    assert len(rows) > 15, "the pattern no longer fits the page"
+    folders = [f"unit/{package}" for package, _ in rows]
+    folders += [folder for _, further in rows for folder in re.findall(r"`(.+?)`", further)]
+    assert [name for name in folders if not any(ROOT.glob(f"tests/{name}/**/*.py"))] == []
+
+
 def test_the_table_of_exit_codes_agrees_with_the_errors() -> None:
     text = (ROOT / "docs/reference/exit-codes.md").read_text("utf-8")
     rows = {int(code): row for code, row in re.findall(r"^\| (\d+) \|.*\|(.*)\|$", text, re.M)}
