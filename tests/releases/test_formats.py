@@ -87,7 +87,8 @@ def test_the_verified_digest_of_0_8_0_is_read(tmp_path):
     assert (file.verified, file.build, file.unchecked_index) == ((9, 2, 2**64 - 1), BUILD, 5)
 
 
-def test_the_last_release_reads_the_report_of_a_node_that_is_ahead(last_release):
+def test_0_10_0_reads_the_report_of_a_node_that_is_ahead(tmp_path):
+    old = python(unpack(release("0.10.0"), tmp_path))
     (report,) = (message for message in EXAMPLES if type(message) is DigestReport)
     digests = DigestsAndTail(report.digests, ReportTail(start_term=7), (("Till", 2),))
     frame = encode(report._replace(digests=digests))
@@ -95,4 +96,4 @@ def test_the_last_release_reads_the_report_of_a_node_that_is_ahead(last_release)
 from zraft.protocol import wire
 print(wire.decode_message(*wire.decode_header({frame!r})).tail.start_term)
 """
-    assert subprocess.check_output([*last_release, "-c", program]) == b"7\n"
+    assert subprocess.check_output([*old, "-c", program]) == b"7\n"
