@@ -165,6 +165,8 @@ MODULES = {
     "zraft.cluster.last_backup": "zraft.cluster.backup.last_backup",
     "zraft.cluster.launch": "zraft.cluster.supervisors.launch",
     "zraft.cluster.leadership": "zraft.cluster.members.leadership",
+    "zraft.cluster.lifecycle.deploy": "zraft.cluster.deploy.rolling_deploy",
+    "zraft.cluster.lifecycle.holding": "zraft.cluster.deploy.holding",
     "zraft.cluster.listing": "zraft.cluster.lifecycle.listing",
     "zraft.cluster.logfiles": "zraft.cluster.logs.files",
     "zraft.cluster.membership": "zraft.cluster.members.membership",
@@ -665,8 +667,8 @@ NAMES: dict[str, dict[str, str]] = {
         "OLDEST_LINUX": "zraft.system:OLDEST_LINUX",
         "check_place": "check_data_dir",
     },
-    "zraft.cluster.lifecycle.deploy": {
-        "DeployEvent": "zraft.cluster.lifecycle.holding:DeployEvent",
+    "zraft.cluster.deploy.rolling_deploy": {
+        "DeployEvent": "zraft.cluster.deploy.holding:DeployEvent",
     },
     "zraft.cluster.lifecycle.restarts": {
         "Act": "ActFunction",

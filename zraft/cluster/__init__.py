@@ -6,6 +6,7 @@ backup/            snapshots; saving, verifying and restoring backups
 logs/              reading, merging and filtering event logs
 provision/         setting up clusters on several hosts: bootstrap, join, keys, services
 control            `Cluster`: the entry point for every operation
+deploy/            changing the user's code in a running cluster
 lifecycle/         starting, restarting and listing clusters
 injection/         injecting and healing faults
 members/           changes of membership and of leadership

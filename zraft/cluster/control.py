@@ -25,18 +25,18 @@ from zraft._version import __version__
 from zraft.cluster.access.advising import advising
 from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform, check_restartable
+from zraft.cluster.deploy.holding import DeployEvent
+from zraft.cluster.deploy.preflight import check_restart
+from zraft.cluster.deploy.rolling_deploy import Deploy, DeployResult
 from zraft.cluster.health.conditions import Leadership, check_conditions, leadership
 from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.health.problems.codes import Problem
 from zraft.cluster.injection.faults import TRACK_MS, Faults
 from zraft.cluster.injection.renewal import stop_renewing
 from zraft.cluster.lifecycle import aliases
-from zraft.cluster.lifecycle.deploy import Deploy, DeployResult
 from zraft.cluster.lifecycle.environments import move_here
-from zraft.cluster.lifecycle.holding import DeployEvent
 from zraft.cluster.lifecycle.listing import ClusterSummary, list_clusters
 from zraft.cluster.lifecycle.lost_files import check_files, stop_warnings
-from zraft.cluster.lifecycle.preflight import check_restart
 from zraft.cluster.lifecycle.restarts import (
     RestartEvent,
     RestartResult,
@@ -381,7 +381,7 @@ class Cluster(ClusterView):
             Unavailable: no leader, no quorum during a restart, or not in time (exit 6).
             ZraftError: a node did not start again, with that node's exit code.
         """
-        from zraft.cluster.lifecycle.trial import try_migrations  # few commands need it
+        from zraft.cluster.deploy.trial import try_migrations  # few commands need it
 
         def replace(name: str, is_learner: bool, timeout_ms: int) -> MemberResult:
             return self._members(timeout_ms).replace(

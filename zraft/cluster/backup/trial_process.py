@@ -1,4 +1,4 @@
-"""The child process of `zraft.cluster.lifecycle.trial`: it migrates a backup, and discards it."""
+"""The child process of `zraft.cluster.deploy.trial`: it migrates a backup, and discards it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from zraft.cluster.access.host_settings import with_host_settings
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.backup.backups import COPY_ATTEMPTS, copy_snapshot, origin_of
 from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
-from zraft.cluster.lifecycle.trial import TrialJob
+from zraft.cluster.deploy.trial import TrialJob
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.machine.base import Ctx, stamp_of, stamped

@@ -2,13 +2,8 @@
 
 up            the `up` operation: start the nodes and wait for a leader
 restarts      rolling and full restarts
-deploy        changing the code of the classes: hold, repair, restart, release
-image_deploy  the same, before and after a platform restarts the nodes with a new image
-holding       the hold, which both take
-trial         trying a migration on a copy of the state
-preflight     trying the installed classes on every host
 lost_files    finding the nodes that could not start again
-class_check   the process that tries them on one host
+class_check   the process that tries the installed classes on one host
 installed     what that process checks
 kept_lines    the lines that a class must keep in a rollback
 bytecode      deleting caches that hide an edit from Python

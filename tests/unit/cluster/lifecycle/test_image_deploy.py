@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from tests.unit.cluster.lifecycle.test_deploy_steps import CHECKED, Deployed
-from zraft.cluster.lifecycle import image_deploy
+from zraft.cluster.deploy import image_deploy
+from zraft.cluster.deploy.trial import try_migrations
 from zraft.cluster.lifecycle.readiness import wait_for_objects
-from zraft.cluster.lifecycle.trial import try_migrations
 from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.machine.holds import MAX_HOLD_MS
 from zraft.protocol.node import Accepted, EarlyCommands, HoldClasses, HoldStatus

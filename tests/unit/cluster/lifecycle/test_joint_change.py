@@ -14,7 +14,7 @@ from zraft.protocol.supervisor import NodeRow
 @pytest.fixture
 def cluster(monkeypatch):
     """n5 leads. n3 and n4 are taking the places of n1 and n2."""
-    monkeypatch.setattr("zraft.cluster.lifecycle.deploy.GRACE_MS", 1)
+    monkeypatch.setattr("zraft.cluster.deploy.rolling_deploy.GRACE_MS", 1)
     cluster = Deployed(5)
     cluster.everywhere(voters=["n3", "n4", "n5"], outgoing=["n1", "n2", "n5"])
     return cluster

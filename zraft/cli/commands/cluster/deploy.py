@@ -21,7 +21,7 @@ from zraft.transport.deadlines import Deadline, IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster, DeployEvent, DeployResult, RestartEvent
-    from zraft.cluster.lifecycle.image_deploy import StepResult
+    from zraft.cluster.deploy.image_deploy import StepResult
 
 FINISH_MS = IdleTimeout(600_000)
 REOPEN_MS = 1_000
@@ -105,7 +105,7 @@ def deploy(
 
 def _run_step(run: CommandContext, name: str) -> int:
     """Run --check, --prepare or --finish."""
-    from zraft.cluster.lifecycle.image_deploy import ImageDeploy
+    from zraft.cluster.deploy.image_deploy import ImageDeploy
 
     told: set[str] = set()
 
@@ -163,7 +163,7 @@ def _open_unless_first_start(run: CommandContext, deadline: Deadline) -> Cluster
 
 
 def _unchecked(run: CommandContext, deadline: Deadline) -> StepResult:
-    from zraft.cluster.lifecycle.image_deploy import StepResult
+    from zraft.cluster.deploy.image_deploy import StepResult
 
     run.out.warning(UNCHECKED)
     return StepResult(

@@ -18,10 +18,7 @@ from zraft import clock
 from zraft.cluster.access.contexts import may_ask_supervisors
 from zraft.cluster.access.host_settings import with_host_settings
 from zraft.cluster.access.view import ClusterView, NotYet
-from zraft.cluster.health.conditions import Statuses, leader_status, members, unmet
-from zraft.cluster.health.objects import failed_migrations
-from zraft.cluster.lifecycle.class_check import run_check
-from zraft.cluster.lifecycle.holding import (
+from zraft.cluster.deploy.holding import (
     UNDO_MS,
     DeployEvent,
     HoldingOperation,
@@ -30,8 +27,11 @@ from zraft.cluster.lifecycle.holding import (
     check_snapshots,
     follows,
 )
-from zraft.cluster.lifecycle.preflight import compare_working_copy
-from zraft.cluster.lifecycle.trial import try_migrations
+from zraft.cluster.deploy.preflight import compare_working_copy
+from zraft.cluster.deploy.trial import try_migrations
+from zraft.cluster.health.conditions import Statuses, leader_status, members, unmet
+from zraft.cluster.health.objects import failed_migrations
+from zraft.cluster.lifecycle.class_check import run_check
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import Machine
 from zraft.errors import ConfigError, ControlError, Unavailable, ZraftError

@@ -23,6 +23,17 @@ import msgspec
 
 from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.checks.refusals import check_restartable
+from zraft.cluster.deploy.holding import (
+    UNDO_MS,
+    HoldingOperation,
+    Progress,
+    TakenOver,
+    check_snapshots,
+    follows,
+    is_half_replaced,
+    needs_start,
+)
+from zraft.cluster.deploy.preflight import AskHosts, check_deploy, check_hosts
 from zraft.cluster.health.conditions import (
     Statuses,
     has_stable_members,
@@ -43,17 +54,6 @@ from zraft.cluster.health.objects import (
     object_states,
 )
 from zraft.cluster.health.quorum import Electorate, missing_links
-from zraft.cluster.lifecycle.holding import (
-    UNDO_MS,
-    HoldingOperation,
-    Progress,
-    TakenOver,
-    check_snapshots,
-    follows,
-    is_half_replaced,
-    needs_start,
-)
-from zraft.cluster.lifecycle.preflight import AskHosts, check_deploy, check_hosts
 from zraft.cluster.lifecycle.restarts import ActFunction, RollingRestart
 from zraft.cluster.members.membership import MemberResult
 from zraft.errors import ConfigError, ControlError, Unavailable, ZraftError
