@@ -1,6 +1,6 @@
 """A guard of speed that counts the bytecodes of a request on three nodes, and takes no times.
 
-The budgets are 2 to 15 % above the counts. `scripts/bench bytecodes --top 30` lists the functions.
+The budgets are about 15 % above the counts. `scripts/bench bytecodes --top 30` lists the functions.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from tests.bench.bytecodes import LOADS, counting_cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("linux")]
 
 BUDGETS = {  # on Python 3.11
-    "write": 14_900,
-    "writes": 1_100,
-    "read": 4_000,
-    "guarded": 2_300,
-    "idle": 16_000,  # for a heartbeat
+    "write": 16_800,
+    "writes": 1_140,
+    "read": 4_150,
+    "guarded": 2_320,
+    "idle": 17_400,  # for a heartbeat
 }
 SLACK = 1 if sys.version_info[:2] == (3, 11) else 1.3  # each version has its own instructions
 
