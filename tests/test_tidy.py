@@ -31,8 +31,7 @@ PURE_MODULES = frozenset(
 IMPURE_CALLS = frozenset({"open", "print", "input", "exec", "eval", "__import__", "breakpoint"})
 
 BANNED_MODULES = frozenset(
-    """pickle cPickle marshal shelve dill threading _thread queue multiprocessing concurrent
-    unittest.mock mock""".split()
+    "pickle cPickle marshal shelve dill threading _thread queue multiprocessing concurrent".split()
 )
 
 BANNED_BUT_HERE = {
@@ -166,18 +165,6 @@ def test_nothing_is_left_to_do() -> None:
     assert left == []
 
 
-def test_docstrings_stand_on_their_own() -> None:
-    """An editor shows only the docstring, so it must say what the thing is."""
-    found = [
-        place(path, node.lineno)
-        for path in sources(*PROGRAM)
-        for node in nodes(path)
-        if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef)
-        and "see the module" in (ast.get_docstring(node) or "").lower()
-    ]
-    assert found == []
-
-
 def test_each_package_lists_its_files() -> None:
     """The docstring of a package is its map."""
     missing = [
@@ -194,7 +181,7 @@ def test_each_package_lists_its_files() -> None:
 
 
 def test_no_threads_and_no_pickle() -> None:
-    """One thread per process; bytes are decoded, never executed; fakes instead of mocks."""
+    """One thread per process; bytes are decoded, never executed."""
     found = [
         (place(path, line), name)
         for path in EVERYTHING

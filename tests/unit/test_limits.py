@@ -2,7 +2,7 @@
 
 The numbers are those of the manual, not the constants of the code. Limits on time, memory and
 connections need their own scenarios, and are tested with the part that enforces them;
-`test_limits_page.py` says where.
+`test_limits_page.py` compares their figures with the page.
 """
 
 import functools

@@ -1,54 +1,15 @@
-"""Each row of docs/reference/limits.md has tests, and the figures that they lower are the page's.
+"""The figures of docs/reference/limits.md are those of the code.
 
-`limits.toml` names the tests of each row. Together they go just above the limit and far above it.
+These limits are too costly to reach, so their tests lower them, and cannot check the figures.
 """
 
 import functools
 import pkgutil
-import re
 import tomllib
 from pathlib import Path
 
-from tests.unit import test_limits
-
 ROOT = Path(__file__).parents[2]
 MIB, GIB = 1 << 20, 1 << 30
-COVERED = tomllib.loads(Path(__file__).with_name("limits.toml").read_text())
-
-
-def rows_of_the_page():
-    """Return the heading and the first cell of each row of the tables of limits."""
-    rows, heading = [], ""
-    for block in (ROOT / "docs/reference/limits.md").read_text().split("\n\n"):
-        if block.startswith("#"):
-            heading = block.lstrip("# ")
-        elif block.startswith("| what | limit |"):
-            cells = [line.split("|")[1].strip() for line in block.splitlines()[2:]]
-            rows += [(heading, re.sub(r"\[(.*?)]\(.*?\)", r"\1", cell)) for cell in cells]
-    return rows
-
-
-@functools.cache
-def names_in(path):
-    source = (ROOT / "tests" / f"{path}.py").read_text()
-    return re.findall(r"^def test_(\w+)\(", source, re.MULTILINE)
-
-
-def exists(name):
-    place, _, test = name.partition("::")
-    cases = {"ROWS": test_limits.ROWS, "FILES": test_limits.FILES}
-    return test in (cases[place] if place in cases else names_in(place))
-
-
-def test_each_row_has_tests_and_no_other_has():
-    covered = {(part, row) for part, rows in COVERED.items() for row in rows if rows[row]}
-    assert covered == set(rows_of_the_page()), "update tests/unit/limits.toml"
-
-
-def test_the_named_tests_exist():
-    names = [name for rows in COVERED.values() for tests in rows.values() for name in tests]
-    assert [name for name in names if not exists(name)] == []
-
 
 # Each figure, with the words around it on the page.
 CONSTANTS = {

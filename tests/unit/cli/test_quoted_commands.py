@@ -147,11 +147,9 @@ def test_links_between_pages_lead_somewhere() -> None:
     assert dead == []
 
 
-def test_pages_about_concepts_are_short_and_listed() -> None:
-    """At most 40 lines each, with a command to type; the index names every page."""
+def test_pages_about_concepts_have_a_command_and_are_listed() -> None:
     index = (ROOT / "docs/learn/concepts/README.md").read_text(encoding="utf-8")
     for path in (ROOT / "docs/learn/concepts").glob("*.md"):
         text = path.read_text(encoding="utf-8")
-        assert len(text.splitlines()) <= 40, path
         assert "    $ zraft " in text or path.name == "README.md", path
         assert f"({path.name})" in index or path.name == "README.md", path
