@@ -1,4 +1,4 @@
-"""The settings of a cluster, for a backup that is saved on a machine without a node."""
+"""The settings of other hosts, for a backup or a deploy from a machine without a node."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import msgspec
 
 from zraft.cluster.access.contexts import is_context
 from zraft.cluster.access.view import ClusterView
-from zraft.cluster.supervisors.remote import host_of
+from zraft.cluster.supervisors.remote import host_of, other_hosts
 from zraft.errors import ControlError
+from zraft.machine.object_settings import split_names
 from zraft.protocol.node import GetStatus, NodeStatus
 from zraft.protocol.supervisor import GetSettings, SettingsReply
 from zraft.topology.paths import ClusterFile
@@ -41,3 +42,18 @@ def with_host_settings(view: ClusterView, node: str) -> ClusterFile:
             try_="on a host of the cluster: zraft backup save FILE",
         )
     return view.file
+
+
+def classes_by_host(view: ClusterView) -> dict[str, list[str]]:
+    """Return the classes that each host which answers would load at its next start."""
+    hosts = {host.supervisor: host.name for host in other_hosts(view.file)}
+    with ControlSockets(view.directory) as sockets:
+        answers = sockets.ask_supervisors(dict.fromkeys(hosts, GetSettings())).finish(ASK_MS)
+    found = {view.file.host: view.file.settings} if view.file.members else {}
+    for endpoint, host in hosts.items():
+        if isinstance(reply := answers.get(endpoint), SettingsReply):
+            found[host] = reply.settings
+    return {
+        host: split_names(str(settings.get("machine", {}).get("objects", "")))
+        for host, settings in found.items()
+    }

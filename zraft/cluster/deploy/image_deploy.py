@@ -16,7 +16,7 @@ import msgspec
 
 from zraft import clock
 from zraft.cluster.access.contexts import may_ask_supervisors
-from zraft.cluster.access.host_settings import with_host_settings
+from zraft.cluster.access.host_settings import classes_by_host, with_host_settings
 from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.deploy.holding import (
     UNDO_MS,
@@ -27,9 +27,11 @@ from zraft.cluster.deploy.holding import (
     check_snapshots,
     follows,
 )
+from zraft.cluster.deploy.host_checks import REPLICAS_VARIABLE, check_replicas, check_same_classes
 from zraft.cluster.deploy.preflight import compare_working_copy
 from zraft.cluster.deploy.trial import try_migrations
 from zraft.cluster.health.conditions import Statuses, leader_status, members, unmet
+from zraft.cluster.health.failures import cannot_replay, has_diverged, has_stopped_for_its_code
 from zraft.cluster.health.objects import failed_migrations
 from zraft.cluster.lifecycle.class_check import run_check
 from zraft.cluster.supervisors.record import recorded_config
@@ -40,7 +42,7 @@ from zraft.machine.holds import MAX_HOLD_MS
 from zraft.machine.levels import WITH_ROLLOUTS
 from zraft.machine.object_settings import split_names
 from zraft.protocol.node import ControlFailure, NodeStatus
-from zraft.protocol.supervisor import CheckClasses, ClassesReply
+from zraft.protocol.supervisor import CheckClasses, ClassesReply, NodeRow
 from zraft.topology.paths import read_cluster
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline
@@ -93,6 +95,7 @@ class ImageDeploy(HoldingOperation):
                 try_="on a host of the cluster: zraft key add LABEL --role admin",
             )
         self._environ = environ
+        self._named = split_names(environ.get("ZRAFT_MACHINE_OBJECTS", ""))
         self._image = ClassesReply()
         self._build = ""
         self._has_asked_for_hold = False
@@ -104,13 +107,17 @@ class ImageDeploy(HoldingOperation):
         self._try_migrations(leader, self._deadline.step_ms)
         return self._result(self._leader())
 
-    def prepare(self) -> StepResult:
-        """Check the image, and hold the commands unless the nodes run its build."""
+    def prepare(self, repair: Callable[[], list[str]] = list) -> StepResult:
+        """Check the image, and hold the commands unless the nodes run its build.
+
+        `repair` runs `deploy --hold`, and returns the nodes that it has repaired.
+        """
         # A renewed hold could not be given up any more, and would not expire.
         self._present = [*members(self._leader(), self._cluster.statuses())]
         is_free = self._give_up_untouched_hold()
         try:
-            return self._result(self._prepare())
+            leader = self._prepare()
+            return self._result(self._resume_rollout(leader, repair))
         except (ZraftError, KeyboardInterrupt, SystemExit) as error:
             if self._has_asked_for_hold:
                 is_free = self._give_up_untouched_hold()
@@ -123,7 +130,12 @@ class ImageDeploy(HoldingOperation):
 
         `deploy` runs an ordinary deploy, and returns the nodes that it has restarted.
         """
-        self._load(self._follow(self._hosts_classes, self._deadline), against="")
+        settings = self._follow(self._hosts_classes, self._deadline)
+        try:
+            self._compare_hosts()
+        except ConfigError as error:  # --prepare has missed a host that was down
+            self.warn("; ".join([error.what, *error.try_, "then: zraft cluster deploy"]))
+        self._load(settings, against="")
         self._follow(self._all_run_image, self._deadline)
         with contextlib.suppress(Unavailable):
             self._follow(self._is_complete, Deadline(min(RELEASE_MS, self._deadline.left_ms)))
@@ -153,7 +165,11 @@ class ImageDeploy(HoldingOperation):
 
     def _check_image(self) -> NodeStatus:
         settings = self._watch(self._hosts_classes, self._deadline, "the image was not checked")
+        self._compare_hosts()
         leader = self._leader()
+        if replicas := self._environ.get(REPLICAS_VARIABLE):
+            voters = (one for one in self._cluster.file.elsewhere if one.name in leader.voters)
+            check_replicas(replicas, {one.name: one.host for one in voters})
         self._load(settings, against=leader.name)
         for warning in compare_working_copy(Build(self._image.build)):
             self.warn(warning)
@@ -171,9 +187,12 @@ class ImageDeploy(HoldingOperation):
                     return recorded_config(file).machine
         return NotYet("no supervisor answers; a firewall must let this job reach all ports")
 
+    def _compare_hosts(self) -> None:
+        with self._deadline.paused():  # a host that is down takes the whole wait
+            check_same_classes(classes_by_host(self._cluster), self._named)
+
     def _load(self, settings: Machine, *, against: str) -> None:
-        named = split_names(self._environ.get("ZRAFT_MACHINE_OBJECTS", ""))
-        if added := [name for name in named if name not in split_names(settings.objects)]:
+        if added := [name for name in self._named if name not in split_names(settings.objects)]:
             raise ConfigError(
                 f"ZRAFT_MACHINE_OBJECTS names {added[0]}, which the hosts would not load",
                 why=f"they keep the classes that they have: {settings.objects or 'none'}",
@@ -252,6 +271,22 @@ class ImageDeploy(HoldingOperation):
             self.warn(f"{name} is down or cut off, so restarts may pause keys and locks too")
         check_snapshots(statuses, present)
         self._present = present
+
+    def _resume_rollout(self, leader: NodeStatus, repair: Callable[[], list[str]]) -> NodeStatus:
+        """Repair nodes that got the image without a hold: the platform only waits for them."""
+        if leader.hold is None or not any(map(_has_other_results, self._cluster.table().values())):
+            return leader
+        try:
+            with self._deadline.paused():
+                self._restarted = repair()
+        except ZraftError as error:  # its host may have a third image, which the platform replaces
+            advice = "if the rollout waits for it: zraft cluster deploy --hold"
+            self.warn(f"a node was not repaired ({error.what}); {advice}")
+        # After `repair`, the hold names no build, so that it can end without a further restart of
+        # those nodes. If they lack this image, the platform restarts them anyway.
+        if self._build not in self._running_builds():
+            self._hold()
+        return self._leader()
 
     def _give_up_untouched_hold(self) -> bool:
         """Let the old code go on, unless a node may have restarted; return if nothing is held."""
@@ -343,6 +378,10 @@ class ImageDeploy(HoldingOperation):
     def _lacks_version(self, status: NodeStatus) -> bool:
         in_force = _versions(status)
         return any(in_force.get(name, 0) < newest for name, newest in self._image.versions.items())
+
+
+def _has_other_results(row: NodeRow) -> bool:
+    return has_diverged(row) or (has_stopped_for_its_code(row) and cannot_replay(row.last_exit))
 
 
 def _versions(status: NodeStatus) -> dict[str, int]:

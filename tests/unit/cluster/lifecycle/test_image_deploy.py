@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from tests.unit.cluster.lifecycle.test_deploy_steps import CHECKED, Deployed
 from zraft.cluster.deploy import image_deploy
+from zraft.cluster.deploy.host_checks import check_replicas, check_same_classes
 from zraft.cluster.deploy.trial import try_migrations
 from zraft.cluster.lifecycle.readiness import wait_for_objects
 from zraft.errors import ConfigError, StorageError, Unavailable
@@ -134,3 +135,70 @@ def test_a_failed_migration_is_named_after_a_start_and_mended_rows_need_a_plain_
     assert not cluster.job().prepare().is_held
     with pytest.raises(ConfigError, match=r"correct the rows, then: .*cluster deploy\n"):
         cluster.job().finish(list)
+
+
+def test_hosts_with_different_classes_get_no_hold_and_finish_names_them(cluster, monkeypatch):
+    classes = {"a": ["shop:Till", "mail:Box"], "b": ["mail:Box", "shop:Till"], "c": ["shop:Till"]}
+    monkeypatch.setattr(image_deploy, "classes_by_host", lambda _: classes)
+    advice = "on c: zraft cluster up --object mail:Box"
+    for step in cluster.job().check, cluster.job().prepare:
+        with pytest.raises(ConfigError) as refusal:
+            step()
+        assert refusal.value.why == "c lacks mail:Box"
+    assert cluster.steps == []
+    cluster.everywhere(build=CHECKED, objects={"Till": 2})
+    assert advice in cluster.job().finish(list).warnings[0]
+
+
+@pytest.mark.parametrize(("wanted", "host"), [("new:Till", "a"), ("old:Till", "b")])
+def test_a_class_that_moves_is_advised_under_the_name_of_the_release(wanted, host):
+    with pytest.raises(ConfigError) as refusal:
+        check_same_classes({"a": ["old:Till"], "b": ["new:Till"]}, [wanted])
+    assert refusal.value.why == f"{host} lacks {wanted}"
+
+
+@pytest.mark.parametrize(
+    ("hosts", "needed"),
+    [
+        ("db-7-0.db-7.default.svc db-7-1.db-7.default.svc db-7-2.db-7.default.svc", 3),
+        ("db-0.db.default.svc db-1.db.default.svc db-4.db.default.svc", 5),
+        ("db-0.db.default.svc db-1.db.default.svc vm-9.example", 2),
+        ("10.0.0.1 10.0.0.2 10.0.0.2", 2),
+    ],
+)
+def test_the_pods_must_include_the_last_one_with_a_voter(hosts, needed):
+    voters = {f"n{number}": host for number, host in enumerate(hosts.split(), 1)}
+    for enough in needed, needed + 2:
+        check_replicas(str(enough), voters)
+    with pytest.raises(ConfigError, match=f"set replicas to {needed};"):
+        check_replicas(str(needed - 1), voters)
+    with pytest.raises(ConfigError, match="ZRAFT_REPLICAS is 'three'"):
+        check_replicas("three", voters)
+
+
+@pytest.mark.parametrize(("build", "then"), [(CHECKED, []), ("another", ["hold"])])
+def test_a_node_that_got_an_image_without_a_hold_is_repaired_after_the_trials(cluster, build, then):
+    def repair():
+        cluster.steps.append("repair")
+        cluster.rows["n1"] = replace(cluster.rows["n1"], state="running")
+        cluster.change("n1", build=build)
+        return ["n1"]
+
+    cluster.stop_for_the_edit("n1")
+    assert cluster.job().prepare(repair).restarted == ["n1"]
+    assert cluster.steps == ["trial", "hold", "trial", "repair", *then]
+
+
+def test_a_failed_repair_does_not_keep_a_corrected_image_out(cluster):
+    def repair():
+        raise ConfigError("the class does not fit")
+
+    cluster.stop_for_the_edit("n1")
+    result = cluster.job().prepare(repair)
+    assert result.is_held
+    assert "deploy --hold" in result.warnings[-1]
+
+
+def test_a_node_that_is_down_for_another_reason_is_left_alone(cluster):
+    cluster.exit("n1", code=74)
+    assert cluster.job().prepare(lambda: ["n1"]).restarted == []

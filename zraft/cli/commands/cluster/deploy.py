@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -122,9 +123,13 @@ def _run_step(run: CommandContext, name: str) -> int:
                 )
             elif (found := _open_unless_first_start(run, deadline)) is None:
                 result = _unchecked(run, deadline)
+            elif name == "check":
+                result = ImageDeploy(found, run.environ, deadline.timeout_ms, show).check()
             else:
-                step = ImageDeploy(found, run.environ, deadline.timeout_ms, show)
-                result = step.check() if name == "check" else step.prepare()
+                hold = partial(found.deploy, hold_only=True, progress=show)
+                result = ImageDeploy(found, run.environ, deadline.timeout_ms, show).prepare(
+                    lambda: hold(timeout_ms=deadline.timeout_ms).repaired
+                )
     except KeyboardInterrupt:
         run.out.message(f"\nTo go on: zraft cluster deploy --{name}{run.safe_suffix}")
         raise
@@ -163,9 +168,12 @@ def _open_unless_first_start(run: CommandContext, deadline: Deadline) -> Cluster
 
 
 def _unchecked(run: CommandContext, deadline: Deadline) -> StepResult:
+    from zraft.cluster.deploy.host_checks import REPLICAS_VARIABLE
     from zraft.cluster.deploy.image_deploy import StepResult
 
     run.out.warning(UNCHECKED)
+    if REPLICAS_VARIABLE in run.environ:  # the chart has been installed before
+        run.out.warning("if the first install has failed, repeat it after: helm uninstall RELEASE")
     return StepResult(
         build="",
         tried_migrations=[],
