@@ -1,6 +1,7 @@
 """The Helm chart: in step with the plain manifests, and accepted by Helm and a real API server."""
 
 import json
+import re
 import shlex
 import shutil
 import tarfile
@@ -12,7 +13,7 @@ from tests.conformance.etcdctl import environment
 from tests.conformance.kubernetes import open_kubernetes
 from tests.conformance.processes import attempt, background, output_of
 from tests.deploy.platforms import CHART, render_chart, yaml_in
-from tests.deploy.playing import DEPLOY, pod_of, recipe
+from tests.deploy.playing import DEPLOY, PAGES, pod_of, recipe
 from tests.support.etcd_server import etcd
 from zraft import __version__
 from zraft.cluster.provision.hosts_file import new_entries
@@ -21,6 +22,7 @@ from zraft.cluster.provision.keys_directory import write_keys
 pytestmark = [pytest.mark.slow, pytest.mark.needs("helm")]
 PLAIN = DEPLOY / "kubernetes"
 JOBS = "/apis/batch/v1/namespaces/default/jobs"
+GRACE_S = 30  # between SIGTERM and SIGKILL, by default
 NOON = "2020-01-01T12:00:00Z"
 
 
@@ -83,7 +85,24 @@ def test_values_reach_the_hosts_and_the_jobs_as_they_were_written(tmp_path):
         assert (env["A"], env["B"], env["ZRAFT_BUILD_TAG"]) == ("1000000000", "false", 'é: "1"')
 
 
-@pytest.mark.parametrize("wrong", ["imgae=x", "objects={bank}", "backup.keepDays=0", "hold=no"])
+def test_the_first_hook_ends_before_the_timeout_of_the_guide():
+    def deadline_s(*flags):
+        (job,) = (one for one in render_chart(*flags) if one["metadata"]["name"] == "zraft-prepare")
+        return job["spec"]["activeDeadlineSeconds"]
+
+    (minutes,) = {*re.findall(r"--wait --timeout (\d+)m", PAGES["helm"])}
+    assert deadline_s() + GRACE_S < int(minutes) * 60
+    assert deadline_s("--set-json", "prepareDeadlineSeconds=2000000") == 2_000_000
+
+
+def test_values_that_an_older_chart_lacked_have_their_defaults():
+    assert render_chart("--set", "httpAddress=null,prepareDeadlineSeconds=null") == render_chart()
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    ["imgae=x", "objects={bank}", "backup.keepDays=0", "hold=no", "httpAddress=0.0.0.0:80"],
+)
 def test_the_schema_refuses_a_wrong_value(wrong):
     done = attempt(["helm", "template", CHART, "--set", wrong])
     assert done.returncode

@@ -11,6 +11,7 @@ x-container: &container
   image: ${IMAGE:?name your image in the file .env}
   security_opt: ["no-new-privileges:true"]
 
+# Add the variables that your classes read here, so that hosts and jobs import the same code.
 x-code: &code
   ZRAFT_MACHINE_OBJECTS: ${OBJECTS-}
   ZRAFT_BUILD_TAG: ${BUILD_TAG:-${IMAGE}}

@@ -12,7 +12,7 @@ objects: []
 env:
   ZRAFT_STORE_MAX_BYTES: 256MiB
 
-# As many as the hosts file has hosts.
+# As many as the hosts file has hosts. The first hook refuses a number that would stop a voter.
 replicas: 3
 # Of each host, and of each job.
 resources:
@@ -22,9 +22,13 @@ resources:
 storage:
   size: 10Gi
   className: ""  # the default class
+# Where the probes and the metrics listen. Set "::" if a pod's first or only address is IPv6.
+httpAddress: 0.0.0.0
 
 # false checks a new image without holding the commands. That is safe only with `version=`.
 hold: true
+# The first hook ends after this long, even if it has not started. Keep it a minute below Helm's --timeout.
+prepareDeadlineSeconds: 840
 
 backup:
   schedule: "0 3 * * *"  # empty: no backups

@@ -62,6 +62,9 @@ containers:
       {{- if .backups }}
       - name: KEEP_DAYS
         value: {{ quote .chart.Values.backup.keepDays }}
+      {{- else }}
+      - name: ZRAFT_REPLICAS  # not a flag, which an older image would refuse
+        value: {{ quote .chart.Values.replicas }}
       {{- end }}
     volumeMounts:
       - name: admin

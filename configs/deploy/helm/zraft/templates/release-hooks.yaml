@@ -16,6 +16,11 @@ metadata:
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
+  {{- if eq .name "prepare" }}
+  # Helm leaves a job that has timed out, which would hold the commands once its image arrives.
+  {{- /* With --reuse-values, the values may be those of a chart that lacked this one. */}}
+  activeDeadlineSeconds: {{ $.Values.prepareDeadlineSeconds | default 840 | int }}
+  {{- end }}
   template:
     metadata:
       labels:

@@ -1,3 +1,5 @@
+{{- /* With --reuse-values, the values may be those of a chart that lacked this one. */}}
+{{- $http := .Values.httpAddress | default "0.0.0.0" -}}
 # Hosts with one node each. They form the cluster with the hosts file.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -40,7 +42,7 @@ spec:
             - --host
             - $(POD_NAME).{{ .Release.Name }}.$(POD_NAMESPACE).svc
             - --http
-            - 0.0.0.0:21099
+            - {{ printf (contains ":" $http | ternary "[%s]:21099" "%s:21099") $http | quote }}
             {{- if .Values.restore }}
             - --no-create
             {{- end }}
