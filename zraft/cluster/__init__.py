@@ -5,7 +5,7 @@ doctor/            the checks of `zraft doctor`
 backup/            snapshots; saving, verifying and restoring backups
 logs/              reading, merging and filtering event logs
 provision/         setting up clusters on several hosts: bootstrap, join, keys, services
-control            `Cluster`: the entry point for every operation
+control            `Cluster`: starting, controlling and observing a cluster
 deploy/            changing the user's code in a running cluster
 lifecycle/         starting, restarting and listing clusters
 injection/         injecting and healing faults
