@@ -225,8 +225,8 @@ def pages(directory: Path) -> dict[Path, str]:
     for part in results.keys() & page.AXES:
         texts[directory / DATA / f"{part}.svg"] = page.picture(part, results[part])
     if "headlines" in blocks and directory.samefile(ROOT / "docs"):
-        readme = ROOT / "README.md"
-        texts[readme] = page.filled(readme.read_text("utf-8"), {"headlines": blocks["headlines"]})
+        readme, words = ROOT / "README.md", page.headlines_in_words(results)
+        texts[readme] = page.filled(readme.read_text("utf-8"), {"headlines": words})
     return texts
 
 

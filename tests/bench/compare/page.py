@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from tests.bench.compare.class_loads import COMMANDS, QUERIES, STATEMENTS
 from tests.bench.compare.contenders import Sample
-from tests.bench.compare.deployed import HEADLINES
+from tests.bench.compare.deployed import ALL_CPU, GET, GETS, HEADLINES, PUT, PUTS
 from tests.bench.compare.encrypted import OF_RELEASE, WAYS
 from tests.bench.compare.noise import spread
 from tests.bench.compare.rounds import Result, Samples
@@ -95,7 +95,7 @@ def section(part: str, result: Result) -> str:
 
 
 def headlines(results: Mapping[str, Result]) -> str:
-    """Return the summary of the page and the README. It only repeats cells of the parts' tables."""
+    """Return the summary of the page on performance. It only repeats cells of the parts' tables."""
     result = results["deployed"]
     rows = {title: results[part].figures[row] for title, (part, row) in HEADLINES.items()}
     note = (
@@ -103,6 +103,32 @@ def headlines(results: Mapping[str, Result]) -> str:
         " The CPU counts all servers' processes, without the delays."
     )
     return f"{_beside_etcd(rows, has_ranges=False)}\n\n{note}"
+
+
+def headlines_in_words(results: Mapping[str, Result]) -> str:
+    """Return the README's lines: a few cells of the tables, each with what limits it."""
+
+    def cell(title: str, contender: str) -> str:
+        part, row = HEADLINES[title]
+        return figure(median(results[part].figures[row][contender]))
+
+    def both(title: str, unit: str) -> str:
+        return f"{cell(title, 'gateway')} {unit} (etcd: {cell(title, 'etcd')})"
+
+    deployed, idle = results["deployed"], both(ALL_CPU.format("when idle"), "% of a core")
+    failover_ms = median(results["tcp-failover"].times_ms["idle"])
+    return f"""\
+- **Under the same load generator,** with one call at a time, zraft's etcd API serves
+  {both(PUT, "puts/s")} and {both(GET, "gets/s")}. Round trips and syncs are the main limit.
+- **With 64 calls in flight,** it serves {both(PUTS, "puts/s")} and {both(GETS, "gets/s")}.
+  The two shared cores are then a limit too.
+- **zraft's own Python client** does not go through that API. With 64 in flight on those cores,
+  it reaches {cell(PUTS, "client")} puts/s and {cell(GETS, "client")} gets/s.
+- **An idle cluster** with that API uses {idle}. It sends twice as many heartbeats as etcd.
+- **A failover** after `kill -9` of an idle leader takes {failover_ms:.0f} ms. A leader that hangs
+  costs an election timeout, which is 150 to 300 ms by default.
+
+The last two are without the delays. This is zraft {deployed.version} and {_etcd_of(deployed)}."""
 
 
 def _local(result: Result) -> str:

@@ -45,6 +45,16 @@ def test_the_headlines_name_the_transport_and_their_ratios_fit_their_figures() -
     assert "| 30 | 10 | 3.00 (0.50–3.00) |" in page.section("deployed", result)
 
 
+def test_the_readme_compares_with_etcd_only_under_the_same_load_generator() -> None:
+    cells = {"gateway": [11], "etcd": [22], "client": [33], "etcd from Python": [777]}
+    figures = {row: cells for _, row in page.HEADLINES.values()}
+    result = Result(figures=figures, times_ms={"idle": [5]})
+    text = page.headlines_in_words(dict.fromkeys([*page.HEADLINE_PARTS, "tcp-failover"], result))
+    assert "11 puts/s (etcd: 22)" in text
+    assert "33 puts/s" in text
+    assert "777" not in text
+
+
 @pytest.mark.parametrize(
     ("rounds", "objection"),
     [([94, 100, 106], ""), ([70, 100, 130], "the spread is 20%"), ([100, 100], "3 rounds")],
