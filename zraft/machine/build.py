@@ -17,7 +17,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.machine.own_modules import file_of, is_given
+from zraft.machine.own_modules import file_of, imported_modules, is_given, namespace_of
 
 MAX_NAMED = 6  # differences in one message
 TAG_VARIABLE = "ZRAFT_BUILD_TAG"
@@ -87,7 +87,7 @@ def imported_build(class_modules: Collection[str], earlier_modules: Collection[s
     users_packages = {name.partition(".")[0] for name in class_modules}
     parts: dict[str, str] = {}
     libraries: dict[str, list[str]] = {}
-    for name, module in sorted(sys.modules.copy().items()):
+    for name, module in sorted(imported_modules().items()):
         package = name.partition(".")[0]
         if is_given(package) or (file := file_of(module)) is None:
             continue
@@ -107,7 +107,7 @@ def imported_build(class_modules: Collection[str], earlier_modules: Collection[s
 
 def imported_files() -> list[Path]:
     """Return the files of all modules that this process has imported, except for Python's own."""
-    modules = sys.modules.copy().items()
+    modules = imported_modules().items()
     own = (module for name, module in modules if name.split(".")[0] not in sys.stdlib_module_names)
     return [*filter(None, map(file_of, own))]
 
@@ -126,10 +126,10 @@ def _version_of(package: str) -> str:
     file = file_of(module)
     if file is None:
         return ""
-    version = object.__getattribute__(module, "__dict__").get("__version__")
+    version = namespace_of(module).get("__version__")
     if isinstance(version, str):
         return version
-    directory = file.parents[1] if file.stem == "__init__" else file.parent
+    directory = file.parent.parent if file.stem == "__init__" else file.parent
     return _installed_versions(directory).get(package.lower(), "")
 
 

@@ -22,7 +22,7 @@ from contextlib import suppress
 from types import FrameType
 from typing import Any, NamedTuple, NoReturn
 
-from zraft.machine.own_modules import is_own_module, own_modules
+from zraft.machine.own_modules import is_own_module, namespace_of, own_modules
 
 # Libraries call the last three in the middle of an update of their own.
 _UNINTERRUPTED = frozenset({"__enter__", "__exit__", "__del__", "__hash__", "__eq__", "__lt__"})
@@ -61,8 +61,8 @@ class Interrupter:
     def load_sources(self, class_modules: Collection[str]) -> None:
         """Read the user's code now, because an installation may change its files at any time."""
         self._packages = {name.partition(".")[0] for name in class_modules}
-        for module in own_modules(class_modules).values():
-            self._sources[module.__file__ or ""] = _source_of(vars(module))
+        for namespace in map(namespace_of, own_modules(class_modules).values()):
+            self._sources[namespace["__file__"]] = _source_of(namespace)
 
     def request(self, reason: str, frame: FrameType | None) -> None:
         """Call this from a signal's handler, and again at each signal until it has struck."""

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection
+from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
+from typing import Any
 
 _LIBRARY_DIRECTORIES = frozenset({"site-packages", "dist-packages"})
 
@@ -15,13 +17,21 @@ _OWN_PACKAGES = frozenset(
 )
 
 
+def imported_modules() -> dict[str, ModuleType]:
+    """Return the modules that have a file. Libraries put other things into `sys.modules` too."""
+    return {
+        name: module
+        for name, module in sys.modules.copy().items()
+        if isinstance(name, str) and file_of(module)
+    }
+
+
 def own_modules(class_modules: Collection[str]) -> dict[str, ModuleType]:
     """Return the imported modules in the packages of the classes, and those that are no library."""
     users_packages = {name.partition(".")[0] for name in class_modules}
     modules = {}
-    for name, module in sys.modules.copy().items():
-        file = file_of(module)
-        if file and name != "__main__" and is_own_module(name, str(file), users_packages):
+    for name, module in imported_modules().items():
+        if name != "__main__" and is_own_module(name, str(file_of(module)), users_packages):
             modules[name] = module
     return modules
 
@@ -42,8 +52,15 @@ def is_given(package: str) -> bool:
 
 def file_of(module: object) -> Path | None:
     """Return the file of an entry of `sys.modules`, if it has one."""
-    if not isinstance(module, ModuleType):
-        return None
-    # An ordinary lookup would make a lazy module import more, or run its `__getattr__`.
-    file = object.__getattribute__(module, "__dict__").get("__file__")
-    return Path(file) if isinstance(file, str) else None
+    file = namespace_of(module).get("__file__")
+    return Path(file) if isinstance(file, str) and "\0" not in file else None
+
+
+def namespace_of(module: object) -> dict[str, Any]:
+    """Return the attributes of an entry of `sys.modules`; none if it is no module."""
+    # A proxy may raise anything when asked for its class, and cffi's `lib` only claims this one.
+    with suppress(Exception):
+        if isinstance(module, ModuleType):
+            # An ordinary lookup would make a lazy module import more, or run its `__getattr__`.
+            return {**object.__getattribute__(module, "__dict__")}
+    return {}

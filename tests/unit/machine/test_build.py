@@ -3,10 +3,13 @@
 import importlib
 import sqlite3
 import sys
+from types import ModuleType
 
 import pytest
 
-from zraft.machine.build import Build, imported_build
+from zraft.cluster.lifecycle.bytecode import drop_stale_bytecode
+from zraft.machine.build import Build, imported_build, imported_files
+from zraft.machine.own_modules import own_modules
 
 FILES = {
     "built_app.py": "from built_fees import FEE\nimport built_library\n",
@@ -96,3 +99,46 @@ def test_changes_are_listed_up_to_a_limit():
     )
     many = Build({f"module m{number}": "#1" for number in range(10)})
     assert many.changes_since(Build({})).endswith("module m5 is now imported, and 4 more")
+
+
+class ClaimsToBeAModule:
+    __slots__ = ()
+    __class__ = ModuleType
+
+
+class UnboundProxy:
+    def __getattribute__(self, name):
+        raise RuntimeError("working outside of a request")
+
+
+class LazyModule(ModuleType):
+    def __getattribute__(self, name):
+        raise ImportError("an optional dependency is missing")
+
+
+def with_file(file, kind=ModuleType):
+    module = kind("odd")
+    module.__file__ = file
+    return module
+
+
+@pytest.mark.parametrize(
+    ("name", "make", "counts"),
+    [
+        ("odd", ClaimsToBeAModule, False),
+        ("odd", UnboundProxy, False),
+        ("odd", lambda: None, False),
+        ("odd", lambda: with_file("a\0.py"), False),
+        (7, lambda: with_file("/odd.py"), False),
+        ("odd", lambda: with_file("__init__.py"), True),
+        ("odd", lambda: with_file("/odd.py", LazyModule), True),
+    ],
+)
+def test_no_entry_of_sys_modules_stops_a_search(monkeypatch, name, make, counts):
+    earlier = set(sys.modules)
+    with monkeypatch.context() as patch:
+        patch.setitem(sys.modules, name, make())
+        assert imported_build([], earlier).modules == [name] * counts
+        assert (name in own_modules([])) == counts
+        assert imported_files()
+        drop_stale_bytecode(["odd"])

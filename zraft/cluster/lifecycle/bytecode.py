@@ -7,22 +7,23 @@ would then run the old code, while its build describes the new source.
 
 from __future__ import annotations
 
-import sys
 import warnings
 from collections.abc import Iterable
 from contextlib import suppress
-from importlib.machinery import SourceFileLoader
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from pathlib import Path
+
+from zraft.machine.own_modules import imported_modules, namespace_of
 
 
 def drop_stale_bytecode(module_names: Iterable[str]) -> None:
     """Delete the outdated caches of all that is imported of these modules' packages, if allowed."""
     packages = {name.partition(".")[0] for name in module_names}
-    for name, module in sys.modules.copy().items():
-        spec = getattr(module, "__spec__", None) if name.partition(".")[0] in packages else None
-        if spec is not None and spec.cached and isinstance(spec.loader, SourceFileLoader):
+    for name, module in imported_modules().items():
+        spec = namespace_of(module).get("__spec__") if name.partition(".")[0] in packages else None
+        if isinstance(spec, ModuleSpec) and isinstance(spec.loader, SourceFileLoader):
             with suppress(OSError):
-                if _is_stale(spec.loader):
+                if spec.cached and _is_stale(spec.loader):
                     Path(spec.cached).unlink()
 
 
