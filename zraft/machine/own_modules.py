@@ -19,10 +19,12 @@ _OWN_PACKAGES = frozenset(
 
 def imported_modules() -> dict[str, ModuleType]:
     """Return the modules that have a file. Libraries put other things into `sys.modules` too."""
+    # It differs in each kind of process, and multiprocessing gives it the second name __mp_main__.
+    program = sys.modules.get("__main__")
     return {
         name: module
         for name, module in sys.modules.copy().items()
-        if isinstance(name, str) and file_of(module)
+        if isinstance(name, str) and module is not program and file_of(module)
     }
 
 
@@ -31,7 +33,7 @@ def own_modules(class_modules: Collection[str]) -> dict[str, ModuleType]:
     users_packages = {name.partition(".")[0] for name in class_modules}
     modules = {}
     for name, module in imported_modules().items():
-        if name != "__main__" and is_own_module(name, str(file_of(module)), users_packages):
+        if is_own_module(name, str(file_of(module)), users_packages):
             modules[name] = module
     return modules
 

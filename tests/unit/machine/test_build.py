@@ -142,3 +142,11 @@ def test_no_entry_of_sys_modules_stops_a_search(monkeypatch, name, make, counts)
         assert (name in own_modules([])) == counts
         assert imported_files()
         drop_stale_bytecode(["odd"])
+
+
+def test_another_name_for_the_running_program_is_no_part_of_the_users_code(monkeypatch):
+    earlier, program = set(sys.modules) - {"__mp_main__"}, with_file("/program.py")
+    monkeypatch.setitem(sys.modules, "__main__", program)
+    monkeypatch.setitem(sys.modules, "__mp_main__", program)
+    assert imported_build([], earlier).modules == []
+    assert program not in own_modules([]).values()
