@@ -13,9 +13,7 @@ bytecodes   the bytecodes that a request costs
 counted     its nodes and client, which count on a shared clock
 gateway_cpu the etcd gateway's own processor time for a put
 gateway_bytecodes  its bytecodes for the most frequent calls
-etcd_snapshot  the cost of `etcdctl snapshot save`, beside etcd's
 etcd_watches   the cost of many watches, beside etcd's
-lists       the cost of one large list, beside etcd's
 watch       watch latency and cost
 jobs        jobs per second of a queue, beside RQ on Redis
 viewer      the cost of a dashboard viewer

@@ -12,10 +12,8 @@ from tests.bench import (
     etcd_watches,
     idle,
     jobs,
-    lists,
     memory,
     put,
-    queue_commands,
     viewer,
     watch,
 )
@@ -33,9 +31,7 @@ def main() -> int:
         ("bars", bars, "start, failover and throughput against thresholds; exit 8 on a miss"),
         ("bytecodes", bytecodes, "the bytecodes that a request costs, by process and function"),
         ("jobs", jobs, "jobs per second of a queue, beside RQ on Redis"),
-        ("queue", queue_commands, "the time of each command of zraft queue with 100,000 jobs"),
         ("watch", watch, "delay of events, and what watchers cost the nodes"),
-        ("list", lists, "time, memory and delays of one large list, on zraft and on etcd"),
         ("etcd-watches", etcd_watches, "processor time of 10,000 watches, beside etcd's"),
         (
             "compare",

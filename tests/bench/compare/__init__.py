@@ -3,25 +3,21 @@
 command      the command line, and the list of parts
 rounds       options, results and alternating rounds
 noise        the spread of the rounds, and when it is too large to publish
-page         tables and charts, and the headlines that are derived from them
+page         tables, and the headlines that are derived from them
 
 The parts:
 deployed     client and gateway over encrypted tcp, against etcd: with delays, and on loopback
-rates        zraft's own client against peers and other commits, and how it scales
+rates        zraft's own client against peers and other commits
 gateway      the etcd gateway against etcd: rates and memory
-users        a limited user against root, at the gateway
 kubernetes   kube-apiserver on zraft and etcd
 classes      calls of a class and a database, against a release and PySyncObj
 bank         their classes
 class_loads  their loads, with the zraft of any commit
 database     a class whose state is SQLite
-rows         that class, and the same in memory
+rows         that class
 sql_functions  the functions of SQL that zraft replaces, against the originals
 restore      a snapshot of etcd, restored and saved again by both
 large        a large store in both: snapshots, scans, backups, restarts
-threads      threads that share a client
-idle         the processor time of a cluster that has nothing to do, against a release
-startup      the start of a command, a node and a cluster, against a release
 outages      restarts, failovers, handovers and snapshots
 slowness     the slowest disks and links at which both take writes
 tools        commands on large inputs, and the simulator

@@ -22,7 +22,6 @@ from tests.bench.compare import (
     database,
     deployed,
     gateway,
-    idle,
     kubernetes,
     large,
     noise,
@@ -32,10 +31,7 @@ from tests.bench.compare import (
     restore,
     slowness,
     sql_functions,
-    startup,
-    threads,
     tools,
-    users,
 )
 from tests.bench.compare.contenders import ROOT
 from tests.bench.compare.rounds import Plan, Result, Timed, untimed
@@ -67,27 +63,14 @@ PARTS = {
     "loopback": Part(deployed.loopback),
     "peers": Part(rates.peers),
     "gateway": Part(gateway.gateway),
-    "users": Part(users.users),
-    "sessions": Part(rates.sessions),
     "tcp": Part(rates.tcp),
-    "long": Part(rates.long),
-    "nodes": Part(rates.nodes),
-    "sizes": Part(rates.sizes),
-    "keys": Part(rates.keys),
-    "failover": Part(outages.failover),
     "tcp-failover": Part(partial(outages.failover, transport="tcp"), rounds=2),
     "slowness": Part(slowness.slowness, rounds=1),
-    "startup": Part(startup.startup, rounds=15),
-    "idle": Part(idle.idle),
-    "threads": Part(threads.threads),
-    "bulk": Part(tools.bulk, rounds=1),
     "logs": Part(tools.logs, rounds=1),
     "checker": Part(tools.checker, rounds=1),
     "restore": Part(restore.restore, rounds=3),
     "large": Part(large.large, rounds=3),
-    "tenfold": Part(large.tenfold, rounds=1),
     "classes": Part(classes.classes),
-    "database": Part(database.database),
     "tables": Part(database.tables, rounds=1),
     "functions": Part(sql_functions.functions),
     "memory": Part(gateway.memory, rounds=1),
@@ -96,6 +79,7 @@ PARTS = {
     "cost": Part(rates.cost, is_on_page=False),
     "bare": Part(rates.bare, is_on_page=False),
     "up": Part(outages.up, is_on_page=False),
+    "failover": Part(outages.failover, is_on_page=False),
     "handover": Part(outages.handover, is_on_page=False),
     "rolling": Part(outages.rolling, is_on_page=False),
     "snapshot": Part(outages.snapshot, rounds=1, is_on_page=False),
@@ -214,7 +198,7 @@ def read_results(directory: Path) -> dict[str, Result]:
 
 
 def pages(directory: Path) -> dict[Path, str]:
-    """Return both pages and the pictures with the saved results; for docs/, also the README."""
+    """Return both pages with the saved results; for docs/, also the README."""
     results, texts = read_results(directory), {}
     blocks = page.blocks_of_manual(results)
     for name, block in blocks.items():
@@ -222,8 +206,6 @@ def pages(directory: Path) -> dict[Path, str]:
         if path not in texts:
             texts[path] = path.read_text("utf-8") if path.exists() else f"# {path.stem.title()}\n"
         texts[path] = page.filled(texts[path], {name: block})
-    for part in results.keys() & page.AXES:
-        texts[directory / DATA / f"{part}.svg"] = page.picture(part, results[part])
     if "headlines" in blocks and directory.samefile(ROOT / "docs"):
         readme, words = ROOT / "README.md", page.headlines_in_words(results)
         texts[readme] = page.filled(readme.read_text("utf-8"), {"headlines": words})

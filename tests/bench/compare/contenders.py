@@ -30,6 +30,7 @@ from zraft.errors import ConfigError
 
 ROOT = BUILD.parent
 NODES = 3
+KEYS = 1000
 WARM_UP = 1_000
 STEP_MS = 60_000
 
@@ -159,22 +160,21 @@ def zraft(
     source: Path = ROOT,
     nodes: int = NODES,
     transport: str = "ipc",
-    keys: int = 1000,
     age: int = WARM_UP,
     settings: Settings | None = None,
 ) -> Iterator[Measure]:
-    """Run the nodes and the client of `source`, after `age` writes. All loads use `keys` keys."""
+    """Run the nodes and the client of `source`, after `age` writes."""
     with (
         cluster_of(source, place, nodes, transport, settings) as pids,
         start_generators(NAME, 1, environ_of(source, place)) as generators,
     ):
-        succeeded(generators.run(Load(count=age, keys=keys, outstanding=1000)))
+        succeeded(generators.run(Load(count=age, keys=KEYS, outstanding=1000)))
         done = age
 
         def measure(load: Load) -> Sample:
             nonlocal done
             nodes_s, generator_s = cpu_seconds(pids), cpu_seconds(generators.pids)
-            tally = succeeded(generators.run(replace(load, keys=keys, first=done)))
+            tally = succeeded(generators.run(replace(load, keys=KEYS, first=done)))
             nodes_s = cpu_seconds(pids) - nodes_s
             generator_s = cpu_seconds(generators.pids) - generator_s
             done += len(tally.latencies)

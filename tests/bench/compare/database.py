@@ -1,4 +1,4 @@
-"""The parts `database` and `tables`: a `zraft.Database` on three nodes, with rows of 1 KB."""
+"""The part `tables`: a `zraft.Database` on three nodes, with rows of 1 KB."""
 
 from __future__ import annotations
 
@@ -6,15 +6,12 @@ import asyncio
 import random
 import sqlite3
 import time
-from collections.abc import Iterable
 from contextlib import closing
-from itertools import count
 from pathlib import Path
 
 import zraft
-from tests.bench.compare.contenders import repeat_for
-from tests.bench.compare.rounds import Plan, Result, in_turns
-from tests.bench.compare.rows import InMemory, OnDisk
+from tests.bench.compare.rounds import Plan, Result
+from tests.bench.compare.rows import OnDisk
 from tests.bench.compare.shell import usage
 from tests.bench.memory import resident_mb
 from tests.bench.place import cpu_seconds
@@ -24,28 +21,10 @@ from zraft.local import LocalCluster
 
 ROWS = 2_000_000
 VALUE = random.Random(1).randbytes(1_000)
-IN_FLIGHT = 64
 BATCH_ROWS = 50
 RESTARTS = 5
 UPDATE_PAUSE_S = 0.005
 TIMEOUT_S = 600
-
-
-def database(plan: Plan) -> Result:
-    """Commands that insert a row, against the same class in memory."""
-    result = Result()
-    for _, (name, kind) in in_turns(plan, [("Database", OnDisk), ("in memory", InMemory)]):
-        with _cluster(plan, kind, plan.place.make("cluster")) as cluster:
-            cluster.proxy(kind).put(-1, VALUE)
-            pids = [*_pids(cluster).values()]
-            began_s, cpu_s = time.monotonic(), cpu_seconds(pids)
-            done = asyncio.run(_put(cluster, kind, repeat_for(plan.duration_ms)))
-            result.add(
-                f"commands/s, {IN_FLIGHT} in flight", name, done / (time.monotonic() - began_s)
-            )
-            each_us = 1e6 * (cpu_seconds(pids) - cpu_s) / len(pids) / done
-            result.add("CPU of a node per command, µs", name, each_us)
-    return result
 
 
 def tables(plan: Plan) -> Result:
@@ -54,7 +33,7 @@ def tables(plan: Plan) -> Result:
     result, full = Result(), f"{rows * len(VALUE) / 1e6:,.0f} MB of rows"
     for _ in range(plan.rounds):
         directory = plan.place.make("cluster")
-        with _cluster(plan, OnDisk, directory) as cluster:
+        with _cluster(plan, directory) as cluster:
             _note_memory(result, "empty", cluster)
             _note_restarts(result, "empty", cluster)
             term = _term(cluster)
@@ -101,8 +80,8 @@ def _sqlite_backup_s(plan: Plan, directory: Path) -> float:
     return elapsed_s
 
 
-def _cluster(plan: Plan, kind: type, directory: Path) -> LocalCluster:
-    return zraft.start(objects=[kind], directory=directory, environ=plan.place.environ())
+def _cluster(plan: Plan, directory: Path) -> LocalCluster:
+    return zraft.start(objects=[OnDisk], directory=directory, environ=plan.place.environ())
 
 
 def _pids(cluster: LocalCluster) -> dict[str, int]:
@@ -132,17 +111,6 @@ def _note_restarts(result: Result, column: str, cluster: LocalCluster) -> None:
         cpus_s.append(cpu_seconds([_pids(cluster)[node]]))
     result.add("a restart, s", column, median(times_s))
     result.add("its CPU, s", column, median(cpus_s))
-
-
-async def _put(cluster: LocalCluster, kind: type, turns: Iterable[object]) -> int:
-    async def work() -> None:
-        for _ in turns:
-            await proxy.put(next(keys), VALUE)
-
-    async with cluster.async_client(timeout=TIMEOUT_S) as client:
-        proxy, keys = client.proxy(kind), count()
-        await asyncio.gather(*(work() for _ in range(IN_FLIGHT)))
-    return next(keys)
 
 
 async def _fill(cluster: LocalCluster, rows: int) -> None:

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from tests.bench.compare import h2load, slow
 from tests.bench.compare.contenders import STEP_MS, check_out, version_at, versions
 from tests.bench.compare.encrypted import CONTENDERS, Running, Traffic, start
-from tests.bench.compare.idle import SETTLE_MS
 from tests.bench.compare.rounds import Plan, Result, in_turns
 from tests.bench.compare.slow import Delays
 from tests.bench.cpu import threads_cpu_ns
@@ -31,6 +30,7 @@ from zraft.events.sampling import STEADY_NS
 
 CPU_FACTOR = 3  # how many times longer the rows of CPU are measured
 WARM_UP_MS = 250
+SETTLE_MS = 5000  # the nodes fill their logs with zeros, and exchange their first digests
 _PUT = Load(outstanding=1, keys=1)  # h2load cannot vary its key
 _GET = replace(_PUT, read_share=1)
 _LARGE = {"outstanding": 16, "size_bytes": 16_384}

@@ -1,4 +1,4 @@
-"""The parts `large` and `tenfold`: what operators do with a large store, in zraft and in etcd.
+"""The part `large`: what operators do with a large store, in zraft and in etcd.
 
 Each store is filled once. In each round its follower restarts, misses writes to 5 % of the keys,
 and catches up from a snapshot. `etcdctl snapshot save` follows those writes, so no file is reused.
@@ -65,11 +65,6 @@ def large(plan: Plan) -> Result:
     row = f"longest step of a snapshot with {history_mib} MiB of history, CPU ms"
     result.add(row, "zraft", _longest_step_ms(keys, history_mib))
     return result
-
-
-def tenfold(plan: Plan) -> Result:
-    """The same with ten times the keys."""
-    return large(plan._replace(scale=10 * plan.scale))
 
 
 def _round(pair: Pair, keys: int, number: int, path: Path) -> Iterator[tuple[str, float]]:

@@ -1,4 +1,4 @@
-"""Tables and charts for the terminal, the manual and the README.
+"""Tables for the terminal, the manual and the README.
 
 Only the lines between `<!-- compare NAME -->` and `<!-- end -->` of a page are generated.
 Comparisons with a release appear only on the terminal.
@@ -22,16 +22,13 @@ from tests.bench.compare.deployed import ALL_CPU, GET, GETS, HEADLINES, PUT, PUT
 from tests.bench.compare.encrypted import OF_RELEASE, WAYS
 from tests.bench.compare.noise import spread
 from tests.bench.compare.rounds import Result, Samples
-from zraft.bench.plot import Chart, figure, svg
+from zraft.bench.plot import figure
 
 T = TypeVar("T")
 
-AXES = {"nodes": "nodes", "sizes": "bytes per value", "keys": "keys"}
-"""The parts that have a chart, and the label of its x axis."""
-
-BASELINES = {"before": "before", "cost": "release", "nodes": "3", "sizes": "256"}
+BASELINES = {"before": "before", "cost": "release"}
 """The contender that a part's others are compared with. The default is etcd, else the first."""
-RELATIVE = {"users", "sessions", "tcp", "long", *AXES}
+RELATIVE = {"tcp"}
 """These parts repeat loads of `peers` at another time, so only their ratios tell something new."""
 HEADINGS = {
     "per_s": "per second",
@@ -243,20 +240,6 @@ def verdict_on_classes(result: Result) -> str:
     )
 
 
-def picture(part: str, result: Result) -> str:
-    """Return how rate and cost change along the axis of a part, as SVG."""
-    ticks = [*next(iter(result.samples.values()))]
-    charts = []
-    for title, field in ("relative rate", "per_s"), ("relative CPU of all nodes", "nodes_us"):
-        lines = {}
-        for load, contenders in result.samples.items():
-            values = _values(contenders, field)
-            baseline = values[_baseline(part, result.samples)]
-            lines[load] = [median(_ratios(found, baseline)) for found in values.values()]
-        charts.append(Chart(title, AXES[part], ticks, lines))
-    return svg(charts)
-
-
 def filled(page: str, blocks: Mapping[str, str]) -> str:
     """Return the page with new blocks. One without markers in the page is appended."""
     for name, block in blocks.items():
@@ -317,7 +300,7 @@ def _relative(part: str, samples: Samples) -> str:
             for name in contenders
             if name != baseline
         ]
-    return _table(["load", AXES.get(part, "ratio"), "rate", "p99", "CPU of nodes"], rows)
+    return _table(["load", "ratio", "rate", "p99", "CPU of nodes"], rows)
 
 
 def _ratio_cells(contenders: Mapping[str, Sequence[Sample]], name: str, baseline: str) -> list[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from functools import partial
 
 from msgspec.structs import replace
@@ -14,7 +14,6 @@ from tests.bench.compare.contenders import (
     NODES,
     ROOT,
     Contender,
-    Measure,
     bare_loop,
     check_out,
     version_at,
@@ -23,16 +22,11 @@ from tests.bench.compare.contenders import (
 )
 from tests.bench.compare.rounds import Entrant, Plan, Result, alternate, reads, writes
 from tests.bench.compare.servers import start_etcd
-from tests.bench.place import Place, open_place
+from tests.bench.place import open_place
 from tests.cluster.harness import STEADY
 from zraft.bench.generator import Load
-from zraft.storage.snapshots.format import parse_snapshot_name
 
-NODE_COUNTS = (1, 3, 5, 7, 9)
-SIZES_BYTES = (16, 256, 4096, 65_536)
-KEY_COUNTS = (10**3, 10**4, 10**5, 10**6)
 STEADY_AGE = 250_000  # writes, after which the history is full and a snapshot was taken
-LONG_FACTOR = 10  # how many times longer the loads of the part `long` run
 CONTROL = "control"
 LARGE_WRITES = "writes × 64, 64 KiB"
 
@@ -114,67 +108,9 @@ def bare(plan: Plan, *, nodes: int = NODES, loads: Mapping[str, Load] | None = N
     return alternate(plan, [("bare loop", theirs, loads), ("zraft", ours, loads)])
 
 
-def long(plan: Plan) -> Result:
-    """Runs that are long enough to include snapshots."""
-    loads, plan = writes(1000), plan._replace(duration_ms=LONG_FACTOR * plan.duration_ms)
-    snapshot_indices: list[int] = []
-
-    @contextlib.contextmanager
-    def with_snapshots(place: Place) -> Iterator[Measure]:
-        with zraft(place) as measure:
-            yield measure
-            names = (parse_snapshot_name(path.name) for path in place.data.rglob("*"))
-            snapshot_indices.append(max((name[0] for name in names if name), default=0))
-
-    entrants: list[Entrant] = [("zraft", with_snapshots, loads)]
-    if versions("etcd", "h2load"):
-        entrants.append(("etcd", partial(gateway.contender, start_etcd), loads))
-    result = alternate(plan, entrants)
-    result.notes.append(
-        f"Each load ran for {plan.duration_ms / 1000:g} s. In every round, zraft took snapshots up "
-        f"to index {min(snapshot_indices):,} or later."
-    )
-    return result
-
-
-def sessions(plan: Plan) -> Result:
-    """Plain writes, and writes in a session."""
-    plain = writes(1, 64, 1000)
-    named = {title: replace(load, in_session=True) for title, load in plain.items()}
-    return alternate(plan, [("plain", zraft, plain), ("in a session", zraft, named)])
-
-
 def tcp(plan: Plan) -> Result:
     """Unix sockets, and tcp on loopback, which is encrypted."""
     loads = writes(1, 64, 1000) | reads(1, 128)
     return alternate(
         plan, [(name, partial(zraft, transport=name), loads) for name in ("ipc", "tcp")]
     )
-
-
-def nodes(plan: Plan) -> Result:
-    """Clusters of 1 to 9 nodes."""
-    return alternate(
-        plan, [(str(count), partial(zraft, nodes=count), writes(64)) for count in NODE_COUNTS]
-    )
-
-
-def sizes(plan: Plan) -> Result:
-    """Values of 16 B to 64 KiB."""
-    ((title, load),) = writes(64).items()
-    return alternate(
-        plan,
-        [(f"{size:,}", zraft, {title: replace(load, size_bytes=size)}) for size in SIZES_BYTES],
-    )
-
-
-def keys(plan: Plan) -> Result:
-    """Stores of up to a million keys, each written once. The smallest one is new in each round."""
-    loads = writes(64, 1000)
-    entrants: list[Entrant] = [(f"{KEY_COUNTS[0]:,}", zraft, loads)]
-    with contextlib.ExitStack() as stack:
-        for count in reversed(KEY_COUNTS[1:]):
-            tell(f"writing {count:,} keys first")
-            filled = _lasting(plan, stack, partial(zraft, keys=count, age=count))
-            entrants.insert(1, (f"{count:,}", filled, loads))
-        return alternate(plan, entrants)

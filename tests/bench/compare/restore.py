@@ -5,6 +5,7 @@ Before it saves, a fifth of the keys are overwritten, so that the store has a hi
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
@@ -17,7 +18,6 @@ from tests.bench.compare.pairs import etcdctl
 from tests.bench.compare.rounds import Plan, Result, in_turns
 from tests.bench.compare.shell import type_command
 from tests.bench.cpu import children_cpu_s
-from tests.bench.etcd_snapshot import cpu_s, fill
 from tests.bench.memory import resident_mb
 from tests.bench.place import NAME, Place, open_place
 from tests.conformance import programs
@@ -28,9 +28,11 @@ from tests.support.etcd_server import Etcd, bounds, etcd
 from zraft import Client
 from zraft.cluster.control import Cluster
 from zraft.errors import NotRunning
+from zraft.etcd.rpc.messages import pb
 
 KEYS = 500_000
 VALUE_BYTES = 200
+TXN_PUTS = 100
 CHANGED_ONE_IN = 5
 RESTORE, MEMORY = "restoring etcd's file, CPU s", "peak memory of that node, MB"
 SAVE, RESTART = "`etcdctl snapshot save`, CPU s", "a restart from a snapshot, CPU s"
@@ -44,7 +46,7 @@ def restore(plan: Plan) -> Result:
     programs.etcdctl()
     keys, path = plan.scaled(KEYS), plan.place.data / "snapshot.db"
     with etcd(place=plan.place.data) as server, GrpcClient(server.url) as client:
-        fill(client, keys, VALUE_BYTES)
+        _fill(client, keys)
         _save(server.url, path)
     size = (
         f"{keys:,} values of {VALUE_BYTES:,} B, in a file of {path.stat().st_size / 1e6:,.0f} MB."
@@ -75,11 +77,11 @@ def _zraft(source: Path, place: Place, path: Path, keys: int) -> Rows:
         ]
         node = counted_node()
         family = [node.parent(), *node.parent().children()]
-        yield RESTORE, children_cpu_s() - before_s + cpu_s(family)
+        yield RESTORE, children_cpu_s() - before_s + _cpu_s(family)
         yield MEMORY, resident_mb(node.pid)[1]
         yield SAVE, _change_and_save(place, url, keys, family)
         run(["node", "restart", "n1"])
-        yield RESTART, cpu_s([counted_node()])
+        yield RESTART, _cpu_s([counted_node()])
     finally:
         with suppress(NotRunning):
             Cluster.open(NAME, place.environ()).down(purge=True)
@@ -95,21 +97,37 @@ def _etcd(place: Place, path: Path, keys: int) -> Rows:
     before_s = children_cpu_s()
     with etcd(snapshot=path, place=place.data) as server:
         node = counted_node(server)
-        yield RESTORE, children_cpu_s() - before_s + cpu_s([node])
+        yield RESTORE, children_cpu_s() - before_s + _cpu_s([node])
         yield MEMORY, resident_mb(node.pid)[1]
         yield SAVE, _change_and_save(place, server.url, keys, [node])
     with etcd(snapshot=place.data / "again.db", place=place.data) as server:
-        yield RESTART, cpu_s([counted_node(server)])
+        yield RESTART, _cpu_s([counted_node(server)])
 
 
 def _change_and_save(place: Place, url: str, keys: int, servers: list[psutil.Process]) -> float:
     """Return the processor time of the save, with that of etcdctl."""
     with GrpcClient(url) as client:
-        fill(client, keys // CHANGED_ONE_IN, VALUE_BYTES)  # it draws the same keys again
-    before_s = children_cpu_s() + cpu_s(servers)
+        _fill(client, keys // CHANGED_ONE_IN)  # it draws the same keys again
+    before_s = children_cpu_s() + _cpu_s(servers)
     _save(url, place.data / "again.db")
-    return children_cpu_s() + cpu_s(servers) - before_s
+    return children_cpu_s() + _cpu_s(servers) - before_s
 
 
 def _save(url: str, path: Path) -> None:
     output_of(etcdctl(url, "snapshot", "save", str(path)), env=environment(), timeout=600)
+
+
+def _fill(client: GrpcClient, keys: int) -> None:
+    """Put keys whose order differs from that of their revisions."""
+    rng = random.Random(1)
+    for first in range(0, keys, TXN_PUTS):
+        txn = pb.TxnRequest()
+        for _ in range(min(TXN_PUTS, keys - first)):
+            key = b"/bench/%016x" % rng.getrandbits(64)
+            txn.success.add(request_put={"key": key, "value": rng.randbytes(VALUE_BYTES)})
+        client.call(txn)
+
+
+def _cpu_s(processes: list[psutil.Process]) -> float:
+    """Return the processor time of processes, and of their children that have ended."""
+    return sum(sum(process.cpu_times()[:4]) for process in processes)

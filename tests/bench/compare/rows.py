@@ -1,4 +1,4 @@
-"""One class twice: with its rows in SQLite, and in memory. The nodes import this module."""
+"""A class with its rows in SQLite. The nodes import this module."""
 
 from typing import ClassVar
 
@@ -19,11 +19,3 @@ class OnDisk(zraft.Database):
     @zraft.query
     def last(self) -> int | None:
         return self.db.execute("SELECT max(id) FROM items").fetchone()[0]
-
-
-class InMemory(zraft.Replicated):
-    items: dict[int, bytes]
-
-    @zraft.command
-    def put(self, key: int, value: bytes) -> None:
-        self.items[key] = value

@@ -17,23 +17,12 @@ from tests.cluster.harness import STEADY
 from zraft import Client
 from zraft.bench.cluster_load import ClusterLoad
 
-COUNTS = (20_000, 200_000)  # of keys, or of operations
+COUNTS = (20_000, 200_000)  # of operations
 TRACE_MB = (10, 100)
 CLIENTS = 10
 OPERATIONS_PER_KEY = 200
 EDN_LINE = "{:process %s, :type :%s, :f :%s, :value [%s %s]}\n"
 LOG_LINE = "INFO jepsen.util - %s :%s :%s [%s %s]\n"
-
-
-def bulk(plan: Plan) -> Result:
-    """The commands that handle all keys."""
-    lines = ["kv scan", "kv scan --json", "kv export --file keys", "kv import keys"]
-    result = Result()
-    for keys in map(plan.scaled, COUNTS):
-        with open_cluster(plan.place, 1), ClusterLoad(NAME, environ=plan.place.environ()) as load:
-            load.put(count=keys, keys=keys, outstanding=1000, size_bytes=100)
-            _add(plan, result, f"{keys:,} keys", {f"`{line}`": line for line in lines})
-    return result
 
 
 def logs(plan: Plan) -> Result:

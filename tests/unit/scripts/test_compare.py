@@ -132,7 +132,7 @@ def test_each_machine_is_described_once_and_other_software_gets_another_name() -
     ]
 
 
-@pytest.mark.parametrize(("part", "home"), [("failover", DETAILS), ("tcp-failover", SUMMARY)])
+@pytest.mark.parametrize(("part", "home"), [("logs", DETAILS), ("tcp-failover", SUMMARY)])
 def test_a_part_changes_only_its_own_table_and_only_with_all_contenders(
     part: str, home: str, tmp_path: Path
 ) -> None:
