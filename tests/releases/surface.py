@@ -38,6 +38,9 @@ PACKAGE = Path(zraft.__file__).parent
 INTERNAL = {"zraft.core.state"}
 """Bare cores let tests look at this, but its layout is the core's own."""
 
+DECLARED_INTERNAL = re.compile(r"^ *Internal:", re.MULTILINE)
+"""A line in the docstring of a single class. So each release keeps its own declarations."""
+
 MANY = 5  # arguments of a command that takes any number
 
 PROTOCOLS = set(
@@ -46,8 +49,14 @@ PROTOCOLS = set(
 )
 
 
+def is_declared_internal(value):
+    return inspect.isclass(value) and bool(DECLARED_INTERNAL.search(str(value.__doc__)))
+
+
 def is_ours(value):
     module = getattr(value, "__module__", "")
+    if is_declared_internal(value):
+        return False
     return module.partition(".")[0] == "zraft" and module not in INTERNAL
 
 
@@ -162,6 +171,7 @@ def names_of(module):
         name
         for name, value in vars(module).items()
         if not name.startswith("_")
+        and not is_declared_internal(value)
         and (name in constants or getattr(value, "__module__", None) == module.__name__)
     ]
     return getattr(module, "__all__", defined)

@@ -101,6 +101,20 @@ def test_what_a_release_offered_is_still_there(release, tmp_path):
     assert [path for path in gone if not path.endswith(CANNOT_BE_UNDONE)] == []
 
 
+@pytest.mark.needs("history")
+def test_a_new_type_is_exported_or_declared_internal_and_a_released_one_stays(today, tmp_path):
+    """See "Keep new types internal" in docs/internals/hacking.md."""
+    old = surface(unpack(RELEASES[-1], tmp_path, *FILES))
+    names = surface(ROOT, old)["names"]
+    released = {path: names[path]["gives"] for path in old["classes"]}  # also if they have moved
+    assert [path for path, classes in released.items() if not classes] == []
+    # Examples import from modules of these packages, which offers all their names by accident.
+    by_accident = ("zraft.core.", "zraft.protocol.")
+    exported = [today["names"][one] for one in today["offered"] if not one.startswith(by_accident)]
+    exported = [one["gives"] for one in exported if "parameters" not in one]
+    assert set(today["classes"]).difference(*released.values(), *exported) == set()
+
+
 def test_the_surface_has_each_kind_of_offer_and_no_internals(today):
     assert {
         "zraft kv put --ttl with a value",
