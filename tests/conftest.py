@@ -27,7 +27,7 @@ from tests.support.costs import Costs
 from tests.support.needs import skip_or_fail
 from tests.support.ports import reserved_ports
 from tests.support.processes import with_variable
-from tests.support.tiers import PARTS, TIERS, Tiers, part_of_commit, tier_of
+from tests.support.tiers import TIERS, Tiers, tier_of
 from zraft import clock
 from zraft.node.crashes import CRASH_LOG_VARIABLE
 from zraft.system.memory import FAKE_PROC_VARIABLE
@@ -73,11 +73,6 @@ settings.load_profile("ci" if os.environ.get("CI") else "local")
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options behind `scripts/test`."""
     parser.addoption("--tier", choices=TIERS, help="run the tests up to this tier")
-    parser.addoption(
-        "--part",
-        choices=["commit", *map(str, range(1, PARTS + 1))],
-        help="with --tier, also run this part of the thorough tests",
-    )
     parser.addoption("--costs", type=Path, metavar="FILE", help="write each test's processor time")
 
 
@@ -85,9 +80,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Add the plugins, and the markers for scripts/test-portable and ZRAFT_TEST_SPREAD=1."""
     config.pluginmanager.register(Costs())
     if tier := config.getoption("tier"):
-        part = config.getoption("part")
-        part = part_of_commit() if part == "commit" else part and int(part)
-        config.pluginmanager.register(Tiers(tier, part))
+        config.pluginmanager.register(Tiers(tier))
     config.addinivalue_line("markers", "portable: CI runs it again without Linux's own calls")
     config.addinivalue_line(
         "markers", "local_paths: needs the directories of all nodes on one host"

@@ -28,7 +28,6 @@ pytestmark = [
     pytest.mark.cluster,
     pytest.mark.needs("namespaces", "prometheus", "nft", "openssl", "faketime"),
 ]
-IN_ANY_ORDER = True
 slow, thorough = pytest.mark.slow, pytest.mark.thorough
 needs_ext4 = pytest.mark.needs("loop-devices")
 

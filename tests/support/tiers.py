@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
-import zlib
 from pathlib import Path
 
 import pytest
 
 TIERS = ("quick", "slow", "thorough")
-PARTS = 16  # CI runs one such part of the thorough tests
 ROOT = Path(__file__).parents[2]
 
 VITAL = (
@@ -23,61 +20,55 @@ VITAL = (
 )
 """How the ids of the tests begin that CI always runs, whatever they cost."""
 
+SAMPLE = (
+    "tests/cluster/cli/test_cli_locks.py::test_command_has_the_lock_and_its_token_",
+    "tests/cluster/client/test_client_members.py::test_idle_clients_follow_the_members",
+    "tests/cluster/faults/test_node_faults.py::test_a_node_with_a_rotten_log_",
+    "tests/cluster/network/test_tcp.py::test_a_tcp_cluster_serves_fails_over_",
+    "tests/cluster/raft/test_isolated_leader.py::test_what_an_isolated_leader_takes_",
+    "tests/cluster/recipes/test_queue_commands.py::test_any_value_is_shown_",
+    "tests/cluster/state/test_databases.py::test_it_is_added_to_a_running_store_",
+    "tests/cluster/tools/test_tutorial.py::test_the_everyday_calls_",
+    "tests/cluster/versions/test_upgrade.py::test_a_rolling_upgrade_with_a_class_",
+    "tests/deploy/test_containers.py::test_three_pods_are_a_cluster_",
+    (
+        "tests/explore/test_planted_bugs.py"
+        "::test_the_bug_is_found_and_its_counterexample_replays[no-up-to-date-check]"
+    ),
+    "tests/hosts/test_birth_and_joins.py::test_three_commands_make_a_cluster_",
+    "tests/judge/test_nodes.py::test_a_sound_node_passes_all_stages[paper]",
+    "tests/page/test_page.py::test_the_picture_cannot_lie[20]",
+    (
+        "tests/property/test_applied_batches.py"
+        "::test_runs_equal_single_entries_and_the_release[KV-1-1]"
+    ),
+    "tests/runbook/test_lost_hosts.py::test_one_survivor_of_three_",
+    "tests/sim/test_determinism.py::test_the_same_seed_twice_",
+    "tests/stories/test_releases.py::test_with_prepare_no_row_is_wrong[rolling-1]",
+    "tests/unit/storage/test_wal_damage.py::test_one_changed_byte_of_the_last_batch_",
+)
+"""The same for one cheap thorough test of each other area."""
+
 
 def tier_of(item: pytest.Item) -> str:
-    """Return a test's highest mark, unless it is vital; one without a mark is quick."""
-    if item.nodeid.startswith(VITAL):
+    """Return a test's highest mark, unless it is vital or sampled; one without a mark is quick."""
+    if item.nodeid.startswith(VITAL + SAMPLE):
         return "slow"
     return next((tier for tier in TIERS[:0:-1] if item.get_closest_marker(tier)), TIERS[0])
 
 
-def group_of(item: pytest.Item) -> str:
-    """Return what a test is chosen by: its id, or its file if it shares a fixture with others.
-
-    So those that share a cluster start it in one part only, and keep their order. A file whose
-    tests would be too long for one part opts out with `IN_ANY_ORDER`.
-    """
-    if getattr(item.module, "IN_ANY_ORDER", False):
-        return item.nodeid
-    definitions = item._fixtureinfo.name2fixturedefs
-    shares = any(found[-1].scope == "module" for found in definitions.values())
-    return item.nodeid.partition("::")[0] if shares else item.nodeid
-
-
-def part_of(text: str) -> int:
-    """Return the part, from 1, that a test's id or a commit's hash stands for."""
-    return zlib.crc32(text.encode()) % PARTS + 1
-
-
-def part_of_commit() -> int:
-    """Return the part that this commit runs, so that successive commits cover all of them."""
-    words = ["git", "rev-parse", "HEAD"]
-    return part_of(
-        subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False).stdout
-    )
-
-
 class Tiers:
-    """A plugin that deselects what lies above a tier, except for one part of the thorough tests."""
+    """A plugin that deselects what lies above a tier."""
 
-    def __init__(self, tier: str, part: int | None) -> None:
+    def __init__(self, tier: str) -> None:
         self._tiers = TIERS[: TIERS.index(tier) + 1]
-        self._part = part
 
     def takes(self, item: pytest.Item) -> bool:
         """Return whether a test belongs to this run."""
-        tier = tier_of(item)
-        return tier in self._tiers or (tier == TIERS[-1] and part_of(group_of(item)) == self._part)
+        return tier_of(item) in self._tiers
 
     def pytest_collection_modifyitems(
         self, config: pytest.Config, items: list[pytest.Item]
     ) -> None:
         config.hook.pytest_deselected(items=[item for item in items if not self.takes(item)])
         items[:] = filter(self.takes, items)
-
-    def pytest_terminal_summary(self, terminalreporter) -> None:
-        if self._part is not None:
-            terminalreporter.write_line(
-                f"This run had part {self._part} of the {PARTS} parts of the thorough tests."
-                f" To repeat it: scripts/test --ci --part {self._part}"
-            )
