@@ -21,9 +21,10 @@ def imported_modules() -> dict[str, ModuleType]:
     """Return the modules that have a file. Libraries put other things into `sys.modules` too."""
     # It differs in each kind of process, and multiprocessing gives it the second name __mp_main__.
     program = sys.modules.get("__main__")
+    entries: dict[Any, ModuleType] = sys.modules.copy()
     return {
         name: module
-        for name, module in sys.modules.copy().items()
+        for name, module in entries.items()
         if isinstance(name, str) and module is not program and file_of(module)
     }
 
