@@ -6,6 +6,9 @@ from zraft.events.spec import EventSpec
 from zraft.events.spec import log_event as _log
 from zraft.events.spec import trace_event as _trace
 
+FAILED_QUERY = "a query raised {error}; its caller gets that error"
+"""The sentence of `apply.failed` if `query` is true."""
+
 CORE_EVENTS: dict[str, EventSpec] = {
     # ---------------------------------------------------------------------- roles and elections
     "role.changed": _log(
@@ -287,10 +290,11 @@ CORE_EVENTS: dict[str, EventSpec] = {
     ),
     "apply.failed": _log(
         "warning",
-        "index error",
+        "index error query",
         "the command at index {index} raised {error}; every node returns that error",
-        "The state machine raised an exception. The error is the replicated result, and the node"
-        " continues with the next entry.",
+        "The state machine raised an exception. A command's error is the replicated result, and the"
+        " node continues with the next entry. If `query` is true, a query failed on this node,"
+        " and `index` is the last entry that it saw.",
         "replayed",
     ),
     "machine.printed": _log(

@@ -33,6 +33,7 @@ import msgspec.json
 
 from zraft import clock
 from zraft.events.catalog import EVENTS, render_events_markdown
+from zraft.events.core import FAILED_QUERY
 from zraft.events.files import BUFFER_LINES, ErrFile, LineFile, Locate
 from zraft.events.repeats import TRACE_EVERY_NS, Describe, LogRuns, TraceRuns
 from zraft.events.sampling import (
@@ -109,6 +110,8 @@ def _add_sentence(_logger: object, _level: str, fields: dict[str, Any]) -> dict[
 
 def sentence(fields: Mapping[str, Any]) -> str:
     """Return the human-readable `msg` of an event."""
+    if fields["event"] == "apply.failed" and fields.get("query"):
+        return FAILED_QUERY.format_map(fields)
     formatted = fields
     if not _FORMATTED_FIELDS.isdisjoint(fields):
         formatted = {**fields}

@@ -49,7 +49,7 @@ class Replays:
 
     def report(self, event: str, /, **fields: object) -> None:
         """Write an event of the server."""
-        if event in _REPLAYABLE:
+        if event in _REPLAYABLE and not fields.get("query"):
             # A failure is reported at once; a new level or hold after its whole batch.
             fields |= self.mark(
                 self._next_index() if event == "apply.failed" else self._applying_from

@@ -28,9 +28,12 @@ MAX_RUN_ENTRIES = 256  # decoded at once
 MAX_RUN_BYTES = 256 << 10  # the same, plus one entry
 
 
-def report_apply_error(report: EventReporter, ctx: Ctx, error: BaseException) -> None:
+def report_apply_error(
+    report: EventReporter, replica: Replica, ctx: Ctx, error: BaseException
+) -> None:
     """Report an exception that is a bug in the state machine."""
-    report("apply.failed", index=ctx.index, error=describe_error(error))
+    is_query = ctx.index == replica.applied.index  # a command is not applied until it has ended
+    report("apply.failed", index=ctx.index, error=describe_error(error), query=is_query)
 
 
 class Applier:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
 from zraft.machine.base import StateMachine
@@ -52,9 +51,9 @@ def make_server(
 
 def _make_kernel(env: Environment, store: KV) -> Server:
     raft, report = env.raft, env.report
-    replica = Replica(
+    replica: Replica = Replica(
         store,
-        partial(report_apply_error, report),
+        lambda ctx, error: report_apply_error(report, replica, ctx, error),
         wall_time_ns=env.wall_time_ns,
         cluster_time_ms=env.cluster_time_ms,
         observer=ChangeAudit(raft.state, report),

@@ -137,7 +137,7 @@ def _make_replica(
 
     def on_error(ctx: Ctx, error: BaseException) -> None:
         if not isinstance(error, SuspectRefusal):
-            report_apply_error(env.report, ctx, error)
+            report_apply_error(env.report, replica, ctx, error)
         if is_suspect(error):
             settler.on_suspect(ctx.index)
 

@@ -240,7 +240,7 @@ class LongQueries:
         elapsed_ms = now_ms - run.began_ms
         self._report("query.long", database=run.query.name, index=run.index, elapsed_ms=elapsed_ms)
         for error in answer.errors:
-            self._report("apply.failed", index=run.index, error=error)
+            self._report("apply.failed", index=run.index, error=error, query=True)
         if answer.explanation:
             explanations.add(answer.result, answer.explanation)
         if answer.code == Code.INVALID:
