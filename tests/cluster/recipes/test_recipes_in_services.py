@@ -69,6 +69,15 @@ def test_group_with_another_error_ends_the_run(client, is_lost):
     assert len(caught.value.exceptions) == 2
 
 
+def test_asyncio_client_says_that_its_work_has_to_be_async(cluster):
+    async def main():
+        async with cluster.async_client() as client:
+            with pytest.raises(TypeError, match="write `async def`"):
+                await client.election("plain").run(lambda _: None)
+
+    asyncio.run(main())
+
+
 def test_blocking_client_refuses_work_that_it_could_not_run(client):
     async def serve(_):
         raise AssertionError("nothing can await this")

@@ -20,6 +20,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from inspect import isawaitable
 from threading import get_ident
 from types import TracebackType
 
@@ -333,7 +334,13 @@ class AsyncClient(AsyncFactories):
 
     async def run_until(self, lost: asyncio.Event, work: Callable[[], Awaitable[Result]]) -> Result:
         """Run `work`; if `lost` is set first, cancel it and raise LockLost."""
-        work_task, lost_task = asyncio.ensure_future(work()), asyncio.ensure_future(lost.wait())
+        started: object = work()
+        if not isawaitable(started):  # only a call tells: a lambda may return a coroutine
+            raise TypeError(
+                "an AsyncClient cannot run a plain `def`: write `async def`, or use zraft.Client"
+            )
+        work_task: asyncio.Future[Result]
+        work_task, lost_task = asyncio.ensure_future(started), asyncio.ensure_future(lost.wait())
         try:
             await asyncio.wait({work_task, lost_task}, return_when=asyncio.FIRST_COMPLETED)
         finally:

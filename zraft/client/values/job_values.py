@@ -73,7 +73,10 @@ def _plain_text(value: object) -> str:
     """Convert a subclass of str, such as the result of a Django template."""
     if not isinstance(value, str):
         advice = _FOR_PYDANTIC if hasattr(value, "model_dump") else ""
-        raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported{advice}")
+        name = type(value).__name__
+        if type(value).__module__ == "numpy":  # its boolean is called bool, too
+            name, advice = f"numpy.{name}", "; convert it with .tolist()"
+        raise TypeError(f"Encoding objects of type {name} is unsupported{advice}")
     return str.__str__(value)
 
 
