@@ -28,6 +28,7 @@ MODULES = {
     "zraft.cli.doctor": "zraft.cli.commands.doctor.diagnose",
     "zraft.cli.elect": "zraft.cli.commands.lock.elect",
     "zraft.cli.entries": "zraft.cli.render.entries",
+    "zraft.cli.etcdctl": "zraft.cli.guesses",
     "zraft.cli.explain": "zraft.cli.commands.explain",
     "zraft.cli.fault": "zraft.cli.commands.fault.links",
     "zraft.cli.fault_words": "zraft.cli.render.faults",
@@ -454,6 +455,9 @@ NAMES: dict[str, dict[str, str]] = {
         "Moment": "CursorContext",
         "Word": "Completion",
     },
+    "zraft.cli.commands.config": {
+        "READY_MADE": "zraft.config:READY_MADE",
+    },
     "zraft.cli.commands.dashboard": {
         "LOOK_MS": "POLL_MS",
         "place_to_serve": "dashboard_address",
@@ -494,6 +498,9 @@ NAMES: dict[str, dict[str, str]] = {
     "zraft.cli.commands.lab.verbs": {
         "LANGUAGES": "zraft.cli.shared.language:LANGUAGES",
         "Teacher": "LessonPresenter",
+    },
+    "zraft.cli.commands.lease": {
+        "LeaseGroup": "zraft.cli.options:ZraftGroup",
     },
     "zraft.cli.commands.lock.runner": {
         "LOOK_EVERY_S": "POLL_S",

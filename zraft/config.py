@@ -32,6 +32,7 @@ from zraft.inputs.settings import Settings, joined_if_list, key_format, split_by
 KIB = 1024
 MIB = 1024 * KIB
 DEFAULT_FILE = "zraft.toml"
+READY_MADE = ("default", "dev", "classroom", "wan")
 MAX_FILE_BYTES = MIB
 EXPLAIN = "zraft config init example.toml    (writes a file that explains every key)"
 RECORDED = "cluster.toml"  # the origin of a value that a cluster keeps
@@ -292,6 +293,7 @@ def load_config(
 
     Args:
         path: the TOML file to read, or the sections of one; None reads ./zraft.toml if it exists.
+            A name of `READY_MADE` stands for those settings, unless a file has that name.
         environ: the environment; only `ZRAFT_<SECTION>_…` of known sections matter.
         overrides: dotted key → value, from flags; text is read as in a file or a variable.
         recorded: the settings of the cluster, if it exists. A ./zraft.toml that sets no key does
@@ -392,6 +394,19 @@ def _nested(values: Mapping[str, Any]) -> Config:
     return msgspec.convert(tree, Config)
 
 
+def ready_made_file(name: str) -> Path:
+    """Return a file of configs/, which is inside the package, or beside it in a checkout."""
+    package = Path(__file__).parent
+    for directory in (package / "configs", package.parent / "configs"):
+        if (path := directory / f"{name}.toml").is_file():
+            return path
+    raise ConfigError(
+        f"the settings file {name}.toml is missing",
+        why=f"there is no {package / 'configs'}",
+        try_="reinstall zraft",
+    )
+
+
 def _file_or_sections(
     path: Path | Mapping[str, object] | None,
 ) -> tuple[str, Mapping[str, object]]:
@@ -399,6 +414,8 @@ def _file_or_sections(
     if isinstance(path, Mapping):
         return "settings", path
     file = path if path is not None else Path(DEFAULT_FILE)
+    if str(file) in READY_MADE and (not os.path.lexists(file) or file.is_dir()):
+        file = ready_made_file(str(file))
     has_file = path is not None or os.path.isfile(file)  # noqa: PTH113  # Path's raises on EACCES
     return name_of(file), _read_file(file) if has_file else {}
 

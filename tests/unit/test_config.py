@@ -239,6 +239,17 @@ def test_classroom_is_forty_times_slower() -> None:
         assert getattr(slow.timing, name) == 40 * getattr(normal, name)
 
 
+def test_a_ready_made_name_yields_to_a_file(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    name = Path("classroom")
+    assert load_config(name, {}, {})[0].timing.heartbeat_ms == 2000
+    name.mkdir()
+    assert load_config(name, {}, {})[0].timing.heartbeat_ms == 2000
+    name.rmdir()
+    name.write_text("[timing]\nheartbeat_ms = 7")
+    assert load_config(name, {}, {})[0].timing.heartbeat_ms == 7
+
+
 def test_only_the_classes_may_be_an_array_of_texts(tmp_path: Path) -> None:
     config, _ = load_config(write(tmp_path, '[machine]\nobjects = ["a:A", "b:B"]'), {}, {})
     assert config.machine.objects == "a:A b:B"

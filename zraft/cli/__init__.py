@@ -13,5 +13,5 @@ confirm     confirmation prompts for destructive commands
 durations   parsing and formatting durations
 parameters  units and ranges in numbers, and capitals in choices
 words       the order of the words: repeated lists, and flags behind a user's command
-etcdctl     the zraft equivalents of etcdctl commands
+guesses     what a wrong command means: other tools' verbs and flags, and typos
 """

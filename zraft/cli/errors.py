@@ -18,7 +18,7 @@ from typing import Any
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cli.output import Output, printable, to_json
+from zraft.cli.output import Output, printable, terminal_width, to_json, wrapped
 from zraft.errors import (
     EXIT_IO,
     Conflict,
@@ -116,6 +116,8 @@ def _write_error(error: ZraftError, out: Output) -> None:
     lines = [f"{head} {_indented(error.what, escape)}"]
     if error.why:
         lines.append(f"  {out.paint_err('why:', 'bold')} {_indented(error.why, escape)}")
+    width = terminal_width(out.stderr)  # the advice is not wrapped, because it is copied
+    lines = [part for line in "\n".join(lines).split("\n") for part in wrapped(line, width, 7)]
     for position, suggestion in enumerate(error.try_):
         label = out.paint_err("try:", "bold") if position == 0 else "    "
         lines.append(f"  {label} {_indented(suggestion)}")

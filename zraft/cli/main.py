@@ -154,7 +154,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if not given:
             return _welcome()
         if given[0] in {"-h", "--help"} or given == ["help"]:
-            sys.stdout.write(HELP)
+            _write_help(HELP)
             return 0
         if given == ["--version"]:
             sys.stdout.write(f"zraft {__version__}\n")
@@ -318,8 +318,24 @@ def _welcome() -> int:
     for title, commands in GROUPS.items():
         nouns = dict.fromkeys(command.split()[0] for command in commands)
         lines.append(f"  {title:20}{' '.join(nouns)}")
-    sys.stdout.write("\n".join(lines) + "; zraft --help describes all commands\n")
+    _write_help("\n".join(lines) + "; zraft --help describes all commands\n")
     return 0
+
+
+def _write_help(text: str) -> None:
+    """Write the program's help. On a terminal, a long line continues under its last column."""
+    if sys.stdout.isatty():
+        import shutil
+        import textwrap
+
+        width = shutil.get_terminal_size().columns
+        for line in text.splitlines():
+            indent = len(line) - len(line.rpartition("  ")[2])
+            sys.stdout.write(
+                textwrap.fill(line, width, subsequent_indent=" " * min(indent, width // 2)) + "\n"
+            )
+    else:
+        sys.stdout.write(text)
 
 
 def _state_root() -> Path:

@@ -21,11 +21,11 @@ from typer.main import get_command
 
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
-from zraft.cli.etcdctl import equivalent
+from zraft.cli.guesses import by_spelling, equivalent, for_flag
 from zraft.cli.output import MODES, Output
 from zraft.cli.parameters import add_parsers, convert_directly
 from zraft.cli.words import flags_behind_program, switch_before, with_lists_joined
-from zraft.errors import ControlError, Unavailable, ZraftError, did_you_mean
+from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import printable
 from zraft.topology.advice import Advisor
 from zraft.topology.paths import (
@@ -327,10 +327,7 @@ class ZraftGroup(typer.core.TyperGroup):
         word = args[0]
         if self.get_command(ctx, word) is None:
             path = ctx.command_path
-            ours = equivalent([*path.split()[1:], *args])
-            meant = (
-                [f"zraft {ours}"] if ours else [f"{path} {one}" for one in self._guess(ctx, word)]
-            )
+            meant = [f"zraft {one}" for one in self._guess(ctx, args)]
             raise ControlError(
                 f'no such command "{path} {word}"',
                 why=f'the commands of "{path}" are {", ".join(self.list_commands(ctx))}',
@@ -338,8 +335,9 @@ class ZraftGroup(typer.core.TyperGroup):
             )
         return super().resolve_command(ctx, args)
 
-    def _guess(self, ctx: Any, word: str) -> list[str]:
-        """Return the commands that a wrong word may mean: `status` is `cluster status`."""
+    def _guess(self, ctx: Any, args: list[str]) -> list[str]:
+        """Return the commands that wrong words may mean: `status` is `cluster status`."""
+        above, word = ctx.command_path.split()[1:], args[0].lower()
         known = self.list_commands(ctx)
         below = {name: self.get_command(ctx, name) for name in known}
         homes = [
@@ -347,7 +345,9 @@ class ZraftGroup(typer.core.TyperGroup):
             for name, group in below.items()
             if isinstance(group, typer.core.TyperGroup) and word in group.list_commands(ctx)
         ]
-        meant = did_you_mean(word, known)
+        if ours := equivalent([*above, word, *args[1:]]):
+            return [ours, *(home for home in homes if home != ours)]
+        meant = by_spelling(above, word, known)
         return homes or ([meant] if meant else [])
 
 
@@ -442,8 +442,8 @@ def _translate(error: typer.TyperException, command: Any, ctx: Any) -> ControlEr
         case "NoSuchOption":
             what = f'no such flag {flag} for "{path}"'
             options = (option for known in command.get_params(ctx) for option in known.opts)
-            known = sorted({option[2:] for option in options if option.startswith("--")})
-            meant = did_you_mean(flag.lstrip("-"), known)
+            known = sorted({option for option in options if option.startswith("--")})
+            meant = for_flag(path.split()[1:], flag, known)
         case "MissingParameter":
             kind = "flag" if name.startswith("-") else "argument"
             what = f'"{path}" needs the {kind} {name}'
@@ -455,10 +455,10 @@ def _translate(error: typer.TyperException, command: Any, ctx: Any) -> ControlEr
             what = re.sub(
                 r"Got unexpected extra argument\(s\) \((.*)\)", r"too many arguments: \1", message
             )
-    guess = [f"did you mean --{meant}?"] if meant else []
+    guess = [f"did you mean {meant}?"] if meant else []
     if what.startswith("too many arguments"):
         guess = ["put quotes around an argument that has spaces"]
-    if re.match(r"-\d|\S*\s", flag):  # a negative number, or SQL that begins with a comment
+    if not meant and re.match(r"-\d|\S*\s", flag):  # a negative number, or SQL with a comment
         guess = [f"{path} -- …    (what follows -- is not a flag, even if it starts with -)"]
     return ControlError(what, try_=(*guess, f"{path} --help"))
 

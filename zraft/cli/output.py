@@ -14,6 +14,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
 import select
 import signal
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -45,6 +46,9 @@ MAX_ALIGNED_WIDTH = 120
 
 _STYLE_MARK = os.urandom(8).hex()
 """Stands for `ESC [` in painted text until that is written. A user's text cannot contain it."""
+_STYLE = rf"{_STYLE_MARK}[\d;]+m"
+_WORD = r"( *)(zraft [a-z-](?:'[^']*'|.)*?(?:[,;.](?= )|(?=  | ──|$))|[^ ]+)"
+"""What stays on one line. That includes a suggested command, so that it can be copied."""
 
 _SGR = {
     "bold": "1",
@@ -123,6 +127,11 @@ class Output:
         """Return whether stdout is a terminal."""
         return self.stdout.isatty()
 
+    @property
+    def width(self) -> int:
+        """Return the columns that stdout has to fit; 0 in a pipe, or for a format such as wide."""
+        return terminal_width(self.stdout) if self.is_terminal and self.mode == "table" else 0
+
     def paint(self, text: str, style: str) -> str:
         """Return `text` in `style`, if stdout has colour. It must be written by this class."""
         return _paint(text, style) if self.color and style else text
@@ -152,6 +161,10 @@ class Output:
     def line(self, text: str = "") -> None:
         """Write one line of data. A line break in the text is escaped too."""
         self.stdout.write(displayed(text) + "\n")
+
+    def paragraph(self, text: str, *, indent: int = 2) -> None:
+        """Write one line, which a narrow terminal gets as several. `indent` is for the others."""
+        self.lines(wrapped(text, self.width, indent))
 
     def lines(self, texts: Iterable[str]) -> None:
         """Write many lines of data."""
@@ -252,36 +265,59 @@ class Output:
         header: list[Sequence[Cell]] = [[(name, "bold") for name in columns]]
         for batch in batches:
             if self.mode == "plain":
-                lines = ("\t".join(map(_text, row)) for row in batch)
+                lines = ("\t".join(map(cell_text, row)) for row in batch)
             else:
                 rows, header = [*header, *batch], []
                 for column, width in enumerate(widths):
-                    needed = {_width(_text(row[column])) for row in rows}
+                    needed = {text_width(cell_text(row[column])) for row in rows}
                     widths[column] = max([width, *(n for n in needed if n <= widest)])
                 lines = (self._aligned(row, widths) for row in rows)
             self._write_lines(lines)
 
     def _widest_aligned(self) -> int:
         """Return the widest cell that others are padded to; one long key must not wrap all rows."""
-        try:
-            columns = os.get_terminal_size(self.stdout.fileno()).columns
-        except OSError:
-            columns = 0
+        columns = terminal_width(self.stdout)
         return min(MAX_ALIGNED_WIDTH, 3 * columns // 4) or MAX_ALIGNED_WIDTH
 
     def _aligned(self, row: Sequence[Cell], widths: Sequence[int]) -> str:
         line = gap = ""  # a gap is written only if text follows it
         for cell, width in zip(row, [*widths, 0], strict=True):
-            text, style = _text(cell), "" if isinstance(cell, str) else cell[1]
+            text, style = cell_text(cell), "" if isinstance(cell, str) else cell[1]
             if text:
                 line, gap = line + gap + self.paint(text, style), ""
             gap += "  "
             if width:  # the last column has none, and its long texts are slow to measure
-                gap += " " * (width - _width(text))
+                gap += " " * (width - text_width(text))
         return displayed(line) if self.color else line
 
 
-def _width(text: str) -> int:
+def terminal_width(stream: TextIO) -> int:
+    """Return the columns of a terminal; 0 for another stream, or if the size is unknown."""
+    try:
+        return os.get_terminal_size(stream.fileno()).columns
+    except OSError:
+        return 0
+
+
+def wrapped(text: str, width: int, indent: int = 0) -> list[str]:
+    """Break painted text between words, unless `width` is 0. A longer word stays whole."""
+    if width <= indent:
+        return [text]
+    lines, used = [""], 0
+    for gap, word in re.findall(_WORD, escape_controls(text)):
+        size = text_width(re.sub(_STYLE, "", word))
+        if used > indent and used + len(gap) + size > width:
+            lines.append(" " * min(indent, max(0, width - size)))
+            used = len(lines[-1])
+        else:
+            lines[-1] += gap
+            used += len(gap)
+        lines[-1] += word
+        used += size
+    return lines
+
+
+def text_width(text: str) -> int:
     """Return how many columns of a terminal a text takes."""
     if text.isascii():
         return len(text)
@@ -294,7 +330,8 @@ def _paint(text: str, style: str) -> str:
     return f"{_STYLE_MARK}{_SGR[style]}m{text}{_STYLE_MARK}0m"
 
 
-def _text(cell: Cell) -> str:
+def cell_text(cell: Cell) -> str:
+    """Return a cell's text as it is written, without its style."""
     return escape_controls(cell if isinstance(cell, str) else cell[0])
 
 

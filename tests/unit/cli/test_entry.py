@@ -8,7 +8,6 @@ import sys
 import pytest
 
 from zraft import __version__
-from zraft.cli.etcdctl import _EQUIVALENTS
 from zraft.cli.main import NOUNS, VERBS, load_command, main
 from zraft.cli.options import for_cluster
 
@@ -22,13 +21,6 @@ def test_the_package_runs_as_the_program():
 def test_help_takes_the_name_of_a_command(words, capsys):
     assert main(["help", *words.split()]) == 0
     assert f"Usage: zraft {words} " in capsys.readouterr().out
-
-
-@pytest.mark.parametrize(("theirs", "ours"), [*_EQUIVALENTS.items(), ("put", "kv put")])
-def test_a_verb_of_etcdctl_points_to_a_command_that_exists(theirs, ours, capsys):
-    assert main(theirs.split()) == 2
-    assert f'did you mean "zraft {ours}"?' in capsys.readouterr().err
-    assert main([*ours.split(), "--help"]) == 0
 
 
 def test_the_help_has_every_command_in_a_group(capsys):

@@ -251,12 +251,14 @@ def test_explanations_come_from_where_things_are_written(
         "heartbeat": "zraft lab run heartbeat",
         "witness": "which leader it follows",
         "witnesses": "which leader it follows",
+        "split vote": "no one wins",
+        "log repair": "cannot commit them",
         "thrifty": "During a burst",
         "election.won": "A quorum voted yes.",
         "unavailable": "Exit code 6.",
         "6": "unavailable: No leader",
     }.items():
-        assert main(["explain", topic]) == 0
+        assert main(["explain", *topic.split()]) == 0
         assert text in capsys.readouterr().out
     assert main(["explain", "candidat"]) == 2
     assert "try: zraft explain candidate" in capsys.readouterr().err

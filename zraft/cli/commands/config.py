@@ -28,8 +28,6 @@ app = noun(
     ["zraft config init", "zraft config validate zraft.toml", "zraft config show --origin"],
 )
 
-READY_MADE = ("default", "dev", "classroom", "wan")
-
 
 def cluster_settings(
     run: CommandContext,
@@ -174,7 +172,7 @@ def effective_settings(
     "config show",
     examples=[
         "zraft config show --origin",
-        "zraft config show --config configs/classroom.toml",
+        "zraft config show --config classroom",
         "zraft config show --field settings.timing.election_min_ms",
     ],
 )
@@ -185,7 +183,9 @@ def show(
     ] = False,
     file: Annotated[
         Path | None,
-        typer.Option("--config", metavar="FILE", help="Read settings from this TOML file."),
+        typer.Option(
+            "--config", metavar="FILE", help="Settings: a TOML file, classroom, dev or wan."
+        ),
     ] = None,
 ) -> int:
     """Show all settings with their effective values.
@@ -247,13 +247,13 @@ def init(
     versions for what you do not change.
     """
     from zraft.cli.errors import usage_error
-    from zraft.config import DEFAULT_FILE
+    from zraft.config import DEFAULT_FILE, READY_MADE, ready_made_file
     from zraft.storage.private import sync_names
 
     if source not in READY_MADE:
         raise usage_error(f'--from: no settings "{source}"', READY_MADE, source)
     path = file or Path(DEFAULT_FILE)
-    text = _ready_made(source)
+    text = ready_made_file(source).read_text(encoding="utf-8")
     if source == "default":
         text = "\n".join(_commented(line) for line in text.splitlines()) + "\n"
     try:
@@ -278,21 +278,6 @@ def init(
 def _commented(line: str) -> str:
     is_key = bool(line) and not line.startswith(("#", "["))
     return f"#{line}" if is_key else line
-
-
-def _ready_made(name: str) -> str:
-    """Return a file of configs/, which is inside the package, or beside it in a checkout."""
-    import zraft
-
-    package = Path(zraft.__file__).parent
-    for directory in (package / "configs", package.parent / "configs"):
-        if (path := directory / f"{name}.toml").is_file():
-            return path.read_text(encoding="utf-8")
-    raise ConfigError(
-        f"the settings file {name}.toml is missing",
-        why=f"there is no {package / 'configs'}",
-        try_="reinstall zraft",
-    )
 
 
 @command(

@@ -68,6 +68,7 @@ class Topic(msgspec.Struct, frozen=True, kw_only=True):
     "explain",
     examples=[
         "zraft explain terms",
+        "zraft explain split vote",
         "zraft explain barrier",
         "zraft explain link-broken",
         "zraft explain election.won",
@@ -77,13 +78,14 @@ class Topic(msgspec.Struct, frozen=True, kw_only=True):
 )
 def explain(
     run: CommandContext,
-    topic: Annotated[
-        str,
+    words: Annotated[
+        list[str] | None,
         typer.Argument(metavar="[TOPIC]", help="An idea, a problem, an event or an error code."),
-    ] = "",
+    ] = None,
     lang: Language = None,
 ) -> int:
     """Explain an idea, problem, event, error code or exit code. Without TOPIC, list the ideas."""
+    topic = " ".join(words or ())
     topics = {one.name: one for one in all_topics()}
     is_chinese = chosen_language(lang, run.environ) == "zh"
     translated = chinese_topics(topics)

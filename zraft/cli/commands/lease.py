@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar, NoReturn
+from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
 import typer
 
 from zraft import clock
-from zraft.cli.commands.kv.options import At, Limit, RequestId, StoreGroup, parse_ttl_ms
+from zraft.cli.commands.kv.options import At, Limit, RequestId, parse_ttl_ms
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
@@ -42,23 +42,10 @@ if TYPE_CHECKING:
 RENEWALS_PER_TTL = 3
 
 
-class LeaseGroup(StoreGroup):
-    """All verbs of `zraft lease`."""
-
-    foreign: ClassVar = {
-        "keep-alive": "lease renew LEASE --keep-alive",
-        "keepalive": "lease renew LEASE --keep-alive",
-        "timetolive": "lease show LEASE",
-        "ttl": "lease show LEASE",
-        "ls": "lease list",
-    }
-
-
 app = noun(
     "lease",
     "Manage leases: keys that are put with a lease are deleted when it expires.",
     ["zraft lease grant 30s", "zraft kv put workers/w1 up --lease 1f", "zraft lease renew 1f"],
-    LeaseGroup,
 )
 
 LeaseId = Annotated[

@@ -9,6 +9,7 @@ from __future__ import annotations
 import fnmatch
 import random
 import select
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from typing import Annotated
@@ -18,22 +19,48 @@ import typer
 from zraft import clock
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK, usage_error
-from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.guesses import equivalent
+from zraft.cli.options import GLOBAL_FLAGS, CommandContext, GroupWithDefault, command, noun
+from zraft.cli.output import Output
 from zraft.cli.render.logs import LogPrinter, name_width, time_of
 from zraft.cli.render.story import StoryPrinter
+from zraft.cli.words import items
 from zraft.cluster.logs.blocks import read_new
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
 from zraft.cluster.logs.search import Filters, search
+from zraft.cluster.logs.story import PIPED_STORY, STORY
 from zraft.cluster.logs.where import LEVELS, LOG_FIELDS, parse_where
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.events.catalog import EVENTS
 from zraft.inputs.text import printable
 
+STORY_EXAMPLE = "zraft logs --story --json | jq -c '{node, event, term}'"
+
+
+class TailByDefault(GroupWithDefault):
+    """The `logs` group, whose default verb is `tail`."""
+
+    default_verb = "tail"
+
+    def with_verb(self, args: list[str]) -> list[str]:
+        """Add `tail`, unless the first argument is meant as a verb, or the help is wanted."""
+        parameters = [*self.commands[self.default_verb].params, *GLOBAL_FLAGS]
+        word = next((one.words[0] for one in items(args, parameters) if not one.flag), None)
+        if word is not None:
+            is_tail = not (
+                did_you_mean(word, [*self.commands, "help"]) or equivalent(["logs", word])
+            )
+        else:
+            is_tail = {"-h", "--help"}.isdisjoint(args) if args else sys.stdout.isatty()
+        return [self.default_verb, *args] if is_tail else args
+
+
 app = noun(
     "logs",
-    "Read the logs of all nodes and the supervisor, merged in order.",
-    ["zraft logs tail", "zraft logs tail -f", "zraft logs tail leader -l info"],
+    "Read the logs of all nodes and the supervisor, merged in order. The default command is tail.",
+    ["zraft logs", "zraft logs -f n1", "zraft logs tail leader -l info", STORY_EXAMPLE],
+    TailByDefault,
 )
 
 MAX_STORY_ROWS = 1_000  # for --since
@@ -97,6 +124,10 @@ Where = Annotated[
 ShowHeartbeats = Annotated[
     bool, typer.Option("--heartbeats", help="Show heartbeats, too; with -f, every one.")
 ]
+TellStory = Annotated[
+    bool,
+    typer.Option("--story", help="Show the main events, also with a target, --json or --field."),
+]
 
 
 class NotSeen(ZraftError):
@@ -145,12 +176,13 @@ class TraceRequests:
     examples=[
         "zraft logs tail",
         "zraft logs tail -f",
+        STORY_EXAMPLE,
         "zraft logs tail -l debug",
         "zraft logs tail n1 n5 -e 'election.*,vote.*' --term 2 --since 30s",
         "zraft logs tail -f -e election.won --where 'not pre_vote' --json",
     ],
     groups={
-        "How much": "--lines --follow",
+        "How much": "--lines --follow --story",
         "Filters": "--level --event --not-event --term --since --where --heartbeats",
     },
 )
@@ -166,14 +198,24 @@ def tail(
     since: Since = None,
     where: Where = None,
     heartbeats: ShowHeartbeats = False,
+    story: TellStory = False,
 ) -> int:
     """Show who died, who voted, who leads, what was committed, and what went wrong.
 
     With a target, a filter, --json or --field, print every line that matches instead, in order. A
     line about a received message never comes before the line about sending it. In a pipe, -n and -f
     add the other events of level info and above. --since alone is a filter only in a pipe.
+
+    --story --json prints the events that a terminal shows, each as its node has logged it.
     """
-    is_chosen = any((targets, level, event, not_event, term is not None, where, heartbeats))
+    is_filtered = any((level, event, not_event, term is not None, where, heartbeats))
+    if story and is_filtered:
+        raise ControlError(
+            "--story takes no filter but --since",
+            why="the story chooses its own events",
+            try_="leave out --story, or filter the output of --story --json with jq",
+        )
+    is_chosen = is_filtered or bool(targets)
     is_chosen |= since is not None and not run.out.is_terminal
     level = "trace" if level is None else level
     if level not in LEVELS:
@@ -192,11 +234,17 @@ def tail(
     nodes = _chosen(run, targets or [], names)
     files = open_files(run, nodes)
     window_ns = WINDOW_ELSEWHERE_NS if files.elsewhere else WINDOW_NS
-    if not is_chosen and not run.out.machine and run.out.mode != "plain":
+    if story or (not is_chosen and not run.out.machine and run.out.mode != "plain"):
+        is_piped = not (story or run.out.is_terminal)
+        teller = StoryPrinter(
+            run.out,
+            width=name_width(names),
+            story=PIPED_STORY if is_piped else STORY,
+            # With -n or -f, a pipe leads to `grep` or to a file rather than to a person.
+            with_info=is_piped and (lines is not None or follow),
+        )
         with closing(files):
-            _tell_story(
-                run, files, lines, name_width(names), window_ns if follow else None, since_ns
-            )
+            _tell_story(run, files, lines, teller, window_ns if follow else None, since_ns)
         return EXIT_OK
     printer = LogPrinter(run.out, filters, heartbeats=heartbeats, width=name_width(names))
     count = DEFAULT_LINES if lines is None and since is None else lines
@@ -215,7 +263,7 @@ def tail(
             _warn_of_search_limit(run, matches.searched_from)
         report_gaps(run, files)
         if merger is not None:
-            for _ in _polls(files, discover=nodes is None):
+            for _ in _polls(run.out, files, discover=nodes is None):
                 traces.renew()
                 printer.show(printer.select(read_new(files, merger)), fold=True)
                 printer.show(printer.select(merger.ready(clock.monotonic_ns())), fold=True)
@@ -227,14 +275,11 @@ def _tell_story(
     run: CommandContext,
     files: LogFiles,
     lines: int | None,
-    width: int,
+    printer: StoryPrinter,
     window_ns: int | None,
     since_ns: int | None,
 ) -> None:
     """Print the last rows of the story. With the window of a merger, go on to follow it."""
-    # With -n or -f, a pipe leads to `grep` or to a file rather than to a person.
-    with_info = not run.out.is_terminal and (lines is not None or window_ns is not None)
-    printer = StoryPrinter(run.out, width=width, with_info=with_info)
     most = DEFAULT_LINES if since_ns is None else MAX_STORY_ROWS
     rows = most if lines is None else lines
     traces = TraceRequests(run, wanted=window_ns is not None, folds=True)
@@ -244,7 +289,7 @@ def _tell_story(
     )
     report_gaps(run, files)
     if merger is not None:
-        for _ in _polls(files, discover=True):
+        for _ in _polls(run.out, files, discover=True):
             traces.renew()
             printer.follow(read_new(files, merger))
             printer.follow(merger.ready(clock.monotonic_ns()))
@@ -283,9 +328,9 @@ def open_files(run: CommandContext, nodes: list[str] | None) -> LogFiles:
     return open_logs(Cluster.open(run.cluster, run.environ), nodes, report)
 
 
-def _polls(files: LogFiles, *, discover: bool) -> Iterator[None]:
+def _polls(out: Output, files: LogFiles, *, discover: bool) -> Iterator[None]:
     """Yield whenever it is time to poll for new lines, until stdout is closed."""
-    reader_gone = _reader_gone()
+    reader_gone = _reader_gone(out)
     polls = 0
     while not reader_gone.poll(POLL_MS):
         polls += 1
@@ -332,7 +377,7 @@ def wait(
     names = run.cluster_file().names
     files = open_files(run, _chosen(run, targets or [], names))
     timeout_ms = run.timeout_ms(WAIT_TIMEOUT_MS)
-    reader_gone = _reader_gone()
+    reader_gone = _reader_gone(run.out)
 
     folds = not _wants_any(filters, FOLDED)
     traces = TraceRequests(run, wanted=_wants_any(filters, SAMPLED) or not folds, folds=folds)
@@ -396,13 +441,11 @@ def _ago_ns(text: str) -> int:
     return clock.monotonic_ns() - parse_duration_ms(text, "--since") * 1_000_000
 
 
-def _reader_gone() -> select.poll:
+def _reader_gone(out: Output) -> select.poll:
     """Return an object whose `poll` reports that the reader of stdout has gone."""
     gone = select.poll()
-    try:
-        gone.register(1, 0)  # POLLERR needs no flag; it means that the reader has closed the pipe
-    except OSError:
-        return select.poll()
+    with suppress(OSError):  # it has no descriptor
+        gone.register(out.stdout, 0)  # POLLERR needs no flag; it means that the pipe is closed
     return gone
 
 

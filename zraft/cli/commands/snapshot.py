@@ -205,4 +205,4 @@ def _print_snapshot(run: CommandContext, snapshot: VerifiedSnapshot) -> None:
         rows.append((f"· {part.name}", f"{part.size_bytes} bytes in {part.chunks} chunks"))
     width = max(len(label) for label, _ in rows)
     for label, text in rows:
-        run.out.line(f"{label.ljust(width)}  {text}")
+        run.out.paragraph(f"{label.ljust(width)}  {text}", indent=width + 2)

@@ -18,5 +18,6 @@ searches     the verdict of `zraft run --exhaustive`
 verdict      the verdicts of the checkers, with counterexamples
 judgement    the verdict on the answer to an exercise
 stages       the verdict on a stage of `zraft lab judge`
+tables       tables that fit a narrow terminal
 prose        line breaks for English and Chinese
 """

@@ -19,6 +19,9 @@ from zraft.cluster.logs.story import own_term
 from zraft.inputs.text import escape_controls_in_json
 
 FOLD_EVERY_NS = 5_000_000_000
+EVENT_WIDTH = 20
+NARROW = 100
+"""On a terminal with fewer columns, a message begins right after its event, and wraps under it."""
 
 _ROLES = {"follower": "FOLL", "pre-candidate": "PREC", "candidate": "CAND", "leader": "LEAD"}
 _ROLE_STYLES = {"leader": "bold green", "candidate": "bold yellow", "pre-candidate": "yellow"}
@@ -93,14 +96,20 @@ class LogPrinter:
         self._hidden = 0
 
     def _show_line(self, line: Line) -> None:
-        if self._out.field is not None:
-            value = line.fields.get(self._out.field)
-            self._out.value("" if value is None else str(value))
-        elif self._out.mode == "json":
-            text = line.raw.decode("utf-8", "replace")
-            self._out.value(escape_controls_in_json(text) if self._out.is_terminal else text)
+        if self._out.machine:
+            print_for_program(self._out, line)
         else:
             self._rows.write(line, *event_and_text(line.fields))
+
+
+def print_for_program(out: Output, line: Line) -> None:
+    """Print a line as its process has logged it, or its `--field`."""
+    if out.field is not None:
+        value = line.fields.get(out.field)
+        out.value("" if value is None else str(value))
+    else:
+        text = line.raw.decode("utf-8", "replace")
+        out.value(escape_controls_in_json(text) if out.is_terminal else text)
 
 
 class RowWriter:
@@ -114,6 +123,12 @@ class RowWriter:
     def write(self, line: Line, event: str, text: str) -> None:
         """Write one row. A pipe gets no further one, because programs count and cut them."""
         out, day = self._out, local_day(line)
+        indent = len("00:00:00.000  LEAD t123 ") + self._width
+        if 0 < out.width < NARROW:
+            event += " "
+        else:
+            event = event.ljust(EVENT_WIDTH)
+            indent += EVENT_WIDTH + 1
         row = _columns(out, line, self._width, event, text)
         if day is not None and out.mode != "plain":
             if out.is_terminal and day != self._day:
@@ -121,7 +136,7 @@ class RowWriter:
             elif not out.is_terminal and day < current_day():
                 row += f" · {day}"
             self._day = day
-        out.line(row)
+        out.paragraph(row, indent=indent)
 
 
 def _columns(out: Output, line: Line, width: int, event: str, text: str) -> str:
@@ -134,7 +149,7 @@ def _columns(out: Output, line: Line, width: int, event: str, text: str) -> str:
             f"{short_name(line.node):<{width}}",
             out.paint(f"{_ROLES.get(role, role[:4].upper()):<4}", _ROLE_STYLES.get(role, "")),
             f"{'' if term is None else f't{term}':<4}",
-            out.paint(f"{event:<20}", "red" if level == "error" else "cyan"),
+            out.paint(event, "red" if level == "error" else "cyan"),
             out.paint(text, _LEVEL_STYLES.get(level, "")),
         )
     ).rstrip()
@@ -142,7 +157,7 @@ def _columns(out: Output, line: Line, width: int, event: str, text: str) -> str:
 
 def aside(out: Output, text: str) -> None:
     """Print a remark between the lines, about those that are not shown."""
-    out.line(" " * 13 + out.paint(f"── {text} ──", "dim"))
+    out.paragraph(" " * 13 + out.paint(f"── {text} ──", "dim"), indent=16)
     out.stdout.flush()
 
 

@@ -32,10 +32,11 @@ def print_problems(problems: Sequence[Problem], out: Output) -> None:
         texts = [one["text"] for one in group]
         if len(group) > 1 and code in _IN_THE_TABLE:
             texts = [join_and(nodes)]
-        out.line(f"{out.paint(f'{severity:<7} {code}', SEVERITY_STYLES[severity])}: {texts[0]}")
+        label = out.paint(f"{severity:<7} {code}", SEVERITY_STYLES[severity])
+        out.paragraph(f"{label}: {texts[0]}", indent=8)
         for text in texts[1:]:
-            out.line(f"        {text}")
-        out.line(f"        try: {template.replace(_NODES, ' '.join(nodes))}")
+            out.paragraph(f"        {text}", indent=8)
+        out.paragraph(f"        try: {template.replace(_NODES, ' '.join(nodes))}", indent=13)
 
 
 def _template(problem: Problem) -> str:

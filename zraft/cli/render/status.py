@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -18,6 +19,7 @@ from zraft.cli.durations import format_ms
 from zraft.cli.output import Cell, Output, join_and, plural
 from zraft.cli.render.faults import cut_off, fault_document, one_line
 from zraft.cli.render.problems import print_problems
+from zraft.cli.render.tables import print_fitted
 from zraft.cluster.access.view import survey
 from zraft.cluster.health.conditions import backlog
 from zraft.cluster.health.failures import (
@@ -81,6 +83,7 @@ COLUMNS = (
     "PID",
 )
 WIDE_COLUMNS = ("BOOT", "REV", "HASH", "WAITING")
+LEAST_USEFUL_COLUMNS = ("CONTACT", "UP", "TIMER", "APPLIED", "VOTED", "PID", "LAG", "LAST")
 ROLE_STYLES = {
     "leader": "bold green",
     "candidate": "bold yellow",
@@ -292,27 +295,28 @@ def change_text(configuration: Mapping[str, Any] | None, *, has_leader: bool) ->
 def print_status(document: Mapping[str, Any], out: Output) -> None:
     """Print the headline, the table, further facts, and the problems."""
     if out.mode != "plain":
-        out.line(headline(document, out))
+        out.paragraph(headline(document, out))
     print_nodes(document["nodes"], out)
     if out.mode == "plain":
         return
+    say = partial(out.paragraph, indent=8)
     if not document["agree"]:
-        out.line(out.paint("DISAGREE", "bold red") + " " + disagreement(document))
+        say(out.paint("DISAGREE", "bold red") + " " + disagreement(document))
     if document["quorum"]["ok"]:
-        out.line(f"voters  {spare_text(document['failure_tolerance'])}")
+        say(f"voters  {spare_text(document['failure_tolerance'])}")
     for one in document["unchecked"]:
-        out.line(f"skipped {one['check']} of {join_and(one['nodes'])}: {one['why']} (not checked)")
+        say(f"skipped {one['check']} of {join_and(one['nodes'])}: {one['why']} (not checked)")
     for fault in document["faults"]:
-        out.line(f"faults  {one_line(fault)}")
+        say(f"faults  {one_line(fault)}")
     for node in document["nodes"]:
         if node["etcd"]:
-            out.line(gateway_text(node["name"], node["etcd"]))
+            say(gateway_text(node["name"], node["etcd"]))
     if (text := state_text(document["state"])) is not None:
-        out.line(text if document["state"]["equal"] else out.paint(text, "bold red"))
+        say(text if document["state"]["equal"] else out.paint(text, "bold red"))
     if document["class"] is not None:
-        out.line(f"class   {class_text(ClassVersions(**document['class']))}")
+        say(f"class   {class_text(ClassVersions(**document['class']))}")
     for state in document["objects"]:
-        out.line(f"object  {ObjectState(**state).text}")
+        say(f"object  {ObjectState(**state).text}")
     print_problems(document["problems"], out)
     advisor = Advisor.of(state_root(os.environ) / document["cluster"])
     for node in document["nodes"]:
@@ -349,7 +353,7 @@ def print_nodes(nodes: Sequence[Mapping[str, Any]], out: Output) -> None:
         if by_host:
             row.insert(1, _text(node["host"]))
         rows.append(row)
-    out.table(columns, rows)
+    print_fitted(out, columns, rows, drop=LEAST_USEFUL_COLUMNS, wrap="NOTE")
 
 
 def _row(node: Mapping[str, Any]) -> list[Cell]:

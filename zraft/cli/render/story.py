@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Iterator
-from itertools import filterfalse
 
 from zraft import clock
 from zraft.cli.output import Output, join_and
 from zraft.cli.render.log_texts import entries, event_and_text
-from zraft.cli.render.logs import RowWriter, aside, short_name, time_of
+from zraft.cli.render.logs import RowWriter, aside, print_for_program, short_name, time_of
 from zraft.cluster.logs.blocks import BEGINNING
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import Line, Merger, When
-from zraft.cluster.logs.story import COMMIT, Folder, Row
+from zraft.cluster.logs.story import COMMIT, STORY, TAKEN, Folder, Row, StoryFilters
 from zraft.cluster.logs.story_tail import find_story, is_beside_story, last_rows, lines_beside_story
 
 ENTRY_KINDS = "sessions, barriers and no-ops are entries too; list: zraft node inspect leader wal"
@@ -24,12 +23,15 @@ SEQUEL_WAITS_NS = 5_000_000_000
 class StoryPrinter:
     """Prints the end of the story, and then the rows that follow."""
 
-    def __init__(self, out: Output, *, width: int, with_info: bool = False) -> None:
+    def __init__(
+        self, out: Output, *, width: int, story: StoryFilters = STORY, with_info: bool = False
+    ) -> None:
         """`with_info` adds the other events of level info and above, between the rows."""
         self._out = out
         self._rows = RowWriter(out, width)
         self._with_info = with_info
-        self._folder = Folder()
+        self._story = story
+        self._folder = Folder(story)
         self._waiting: list[Row | Line] = []
         self._due_ns = 0
 
@@ -59,12 +61,19 @@ class StoryPrinter:
                     merger.add([line])
 
         streams = files.streams()
-        blocks, cut = find_story(streams, count, trace_limit_bytes, since_ns)
-        lines = settled(filterfalse(is_beside_story, blocks.lines()))
+        blocks, cut = find_story(self._story, streams, count, trace_limit_bytes, since_ns)
+        lines = settled(filter(self._is_for_folder, blocks.lines()))
+        if self._out.machine:
+            folded = [(line, row) for line in lines if (row := self._folder.fold(line))]
+            shown = set(last_rows([row for line, row in folded if row.first is line], count)[0])
+            self._print_unfolded(line for line, row in folded if row in shown)
+            return merger
         rows, missing = last_rows([*filter(None, map(self._folder.add, lines))], count)
         start = BEGINNING if len(rows) < count else _when(rows[0]) if rows else (settled_ns, "")
         others = settled(lines_beside_story(streams, start)) if self._with_info else ()
         self._print(heapq.merge(rows, others, key=_when))
+        if self._out.mode == "plain":
+            return merger
         if missing is not None:
             aside(self._out, f"routine until {time_of(missing.last)} is left out: a larger -n")
         known = start if missing is None else missing.last.when
@@ -79,12 +88,23 @@ class StoryPrinter:
 
     def follow(self, lines: Iterable[Line]) -> None:
         """Take new lines, and print the rows that have waited long enough for repetitions."""
+        if self._out.machine:
+            self._print_unfolded(filter(self._story.wants, lines))
+            return
         for line in lines:
             if row := self._folder.add(line):
                 self._queue(row, SEQUEL_WAITS_NS if row.is_sequel else NEW_ROW_WAITS_NS)
             elif self._with_info and is_beside_story(line):
                 self._queue(line, NEW_ROW_WAITS_NS)
         self._print_if_due()
+
+    def _is_for_folder(self, line: Line) -> bool:
+        return self._story.wants(line) or line.fields.get("event") == TAKEN
+
+    def _print_unfolded(self, lines: Iterable[Line]) -> None:
+        for line in lines:
+            print_for_program(self._out, line)
+        self._out.stdout.flush()
 
     def _queue(self, row: Row | Line, wait_ns: int) -> None:
         due_ns = clock.monotonic_ns() + wait_ns

@@ -83,7 +83,7 @@ def print_up(run: CommandContext, result: UpResult, invitation: str) -> None:
         is_joinable = bool(file.hosts or invitation)
         verb = "Created" if result.created else "Started"
         layout = _layout(result, file, is_joinable=is_joinable)
-        out.line(f'{verb} cluster "{result.name}" ({count}{layout})')
+        out.paragraph(f'{verb} cluster "{result.name}" ({count}{layout})')
         _print_started(out, result, is_joinable=is_joinable)
     if result.upgraded_from:
         out.line(
@@ -160,7 +160,7 @@ def _print_started(out: Output, result: UpResult, *, is_joinable: bool) -> None:
         out.line(f"  {started[0]}   {leader}")
     else:
         for first in range(0, len(started), NODES_PER_LINE):
-            out.line("  " + "  ".join(started[first : first + NODES_PER_LINE]))
+            out.paragraph("  " + "  ".join(started[first : first + NODES_PER_LINE]))
         out.line(f"  {leader}   {result.elapsed_ms / 1000:.1f}s")
 
 
@@ -182,7 +182,9 @@ def _print_next(run: CommandContext, result: UpResult, file: ClusterFile) -> Non
     from zraft.config import BUILT_IN_MACHINE
 
     out, s = run.out, run.suffix
-    out.line(f"Data   {home_short(result.directory)}      Logs   zraft logs tail -f{s}")
+    out.paragraph(
+        f"Data   {home_short(result.directory)}      Logs   zraft logs tail -f{s}", indent=7
+    )
     machine = file.settings.get("machine", {})
     has_store = machine.get("name", BUILT_IN_MACHINE) == BUILT_IN_MACHINE
     first = f"zraft kv put hello world{s}   ·   " if has_store else ""
@@ -191,7 +193,7 @@ def _print_next(run: CommandContext, result: UpResult, file: ClusterFile) -> Non
         out.line(f"Class  {', '.join(classes)}      After an edit   {deploy}")
         first = f"zraft call {classes[0]}{s}   ·   "
     kill = f"zraft node kill leader --wait{run.safe_suffix}"
-    out.line(f"Next   {first}{kill}   ·   zraft cluster status{s}")
+    out.paragraph(f"Next   {first}{kill}   ·   zraft cluster status{s}", indent=7)
 
 
 def home_short(path: str) -> str:

@@ -2,7 +2,7 @@
 
 The story has what happens to the cluster, and leaves out how the nodes tell each other. So a line
 belongs to it if it is a warning or an error, or if it changes who runs, who votes, who leads, what
-is committed, or what a class has printed, or if it tells that some trouble has ended.
+is committed, or what a class has printed, or if it tells of a snapshot or of the end of trouble.
 """
 
 from __future__ import annotations
@@ -22,12 +22,14 @@ from zraft.protocol.request_ids import format_write_id, parse_write_id
 
 COMMIT = "commit.advanced"
 TAKEN = "request.taken"
+SNAPSHOTS = ("snapshot.taken", "snapshot.send_begun", "snapshot.installed")
 TOLD = Filters(
     events=(
         *("process.ready", "process.exited", "process.resumed", "supervisor.stopped"),  # who runs
         *("member.*", "election.*", "vote.*"),  # who votes
         *("transfer.started", "role.changed"),  # who leads
-        *(COMMIT, "snapshot.installed", "machine.printed"),
+        *(COMMIT, "machine.printed"),
+        *SNAPSHOTS,
         "timeouts.restored",
     )
 )
@@ -57,6 +59,8 @@ class StoryFilters(Filters):
 
     def wants_event(self, event: str, level: str) -> bool:
         """Return whether lines of this event and level can belong to the story."""
+        if event in self.not_events:
+            return False
         is_told = event.startswith(STATES) or TOLD.wants_event(event, level)
         return is_told or TROUBLE.wants_event(event, level)
 
@@ -79,6 +83,8 @@ class StoryFilters(Filters):
 
 
 STORY = StoryFilters()
+PIPED_STORY = StoryFilters(not_events=("snapshot.taken", "snapshot.send_begun"))
+"""What a pipe gets without `--story`. Programs read it, so it gains no rows."""
 
 
 def is_for_folder(head: Head) -> bool:
@@ -117,7 +123,8 @@ class Row:
 class Folder:
     """Folds the lines of the story into rows. Lines must arrive in merged order."""
 
-    def __init__(self) -> None:
+    def __init__(self, story: StoryFilters) -> None:
+        self._story = story
         self._rows: deque[Row] = deque(maxlen=RECENT_ROWS)
         self._pending: deque[tuple[object, int]] = deque(maxlen=PENDING_WRITES)  # term and index
         self._states: dict[str, Row] = {}  # the last row about each subject
@@ -125,9 +132,14 @@ class Folder:
 
     def add(self, line: Line) -> Row | None:
         """Return the row that a line begins; None if it is folded, or no part of the story."""
+        row = self.fold(line)
+        return row if row is not None and row.first is line else None
+
+    def fold(self, line: Line) -> Row | None:
+        """Return the row that a line begins or joins; None if it is no part of the story."""
         if index := _written_index(line):
             self._pending.append((own_term(line), index))
-        if not STORY.wants(line):
+        if not self._story.wants(line):
             return None
         event = str(line.fields.get("event"))
         if event.startswith(STATES):
@@ -143,7 +155,7 @@ class Folder:
                 line.fields["msg"] = first.fields.get("msg")
         says = _says(line)
         writes = self._take_writes(line) if line.fields.get("event") == COMMIT else []
-        row = earlier = self._row_for(line, says)
+        row = self._row_for(line, says)
         # A row shows the time of its first line, which a reader takes for that of its first write.
         if row is None or row.is_closed or (writes and not row.writes):
             is_sequel = row is not None and (row.is_closed or row.is_sequel)
@@ -152,14 +164,14 @@ class Folder:
         row.last = line
         row.count(line)
         row.writes.extend(writes)
-        return None if row is earlier else row
+        return row
 
     def close(self) -> None:
         """Fold no more lines into the rows so far, because they are printed."""
         for row in (*self._rows, *self._states.values()):
             row.is_closed = True
 
-    def _add_state(self, line: Line, event: str) -> Row | None:
+    def _add_state(self, line: Line, event: str) -> Row:
         """Fold the processes that tell of the same beginning or end, but never two incidents."""
         subject = str([line.fields.get(name) for name in ("peer", "code", "subject")])
         row = self._states.get(subject)
@@ -168,7 +180,7 @@ class Folder:
         gap_ns = TOGETHER_NS if event.startswith("quorum.") else NOTICED_NS
         if row and row.says == says and not row.is_closed and row.is_within(gap_ns, line):
             row.counts[line.node] = 1
-            return None
+            return row
         if event == "quorum.regained":  # later pre-votes belong to another outage
             self._rows.clear()
         row = self._states[subject] = Row(line, line, says, Counter([line.node]), False)

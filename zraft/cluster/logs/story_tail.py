@@ -14,14 +14,22 @@ from typing import NamedTuple
 from zraft.cluster.logs.blocks import BackwardScan, Selection
 from zraft.cluster.logs.merge import Line, When
 from zraft.cluster.logs.search import Filters
-from zraft.cluster.logs.story import COMMIT, STATES, STORY, Row, is_for_folder
+from zraft.cluster.logs.story import (
+    COMMIT,
+    PIPED_STORY,
+    SNAPSHOTS,
+    STATES,
+    Row,
+    StoryFilters,
+    is_for_folder,
+)
 from zraft.cluster.logs.streams import Stream
 
 LINES_PER_ROW = 50
 """How many lines of each event are read from a stream, for each row that is wanted."""
 ROUTINE_SHARE = 4
 """The newest routine gets one row in this many, if single votes can make room for it."""
-ROUTINE = (COMMIT, "machine.printed", "snapshot.installed", "timeouts.")
+ROUTINE = (COMMIT, "machine.printed", *SNAPSHOTS, "timeouts.")
 DELAYS = ("loop.stalled", "storage.sync_slow")
 NOTABLE_DELAY_MS = 1000
 LANDMARKS = (
@@ -41,7 +49,11 @@ class StoryLines(NamedTuple):
 
 
 def find_story(
-    streams: Iterable[Stream], rows: int, trace_limit_bytes: int, since_ns: int | None = None
+    story: StoryFilters,
+    streams: Iterable[Stream],
+    rows: int,
+    trace_limit_bytes: int,
+    since_ns: int | None = None,
 ) -> StoryLines:
     """Find the lines of the last `rows` rows, with a limit for each event of each stream."""
     found, walk = StoryLines(Selection(), {}), BackwardScan(streams)
@@ -53,7 +65,7 @@ def find_story(
         stream, first = block.stream, block.first
         assert first is not None
         heads = Counter(block.heads)
-        wanted = [h for h in heads if STORY.wants_head(h) and counts[stream, h.event] < limit]
+        wanted = [h for h in heads if story.wants_head(h) and counts[stream, h.event] < limit]
         if wanted or stream not in found.blocks:
             found.blocks.keep(stream, block.span)
         if since_ns is not None and first.mono_ns < since_ns:
@@ -73,8 +85,8 @@ def find_story(
 
 
 def is_beside_story(line: Line) -> bool:
-    """Return whether a line has the level info or above, and is no part of the story."""
-    return INFO.wants(line) and not STORY.wants(line)
+    """Return whether a line has the level info or above, and is no part of a pipe's story."""
+    return INFO.wants(line) and not PIPED_STORY.wants(line)
 
 
 def lines_beside_story(streams: Iterable[Stream], start: When) -> Iterator[Line]:

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 import zraft
-from zraft.cli.commands.config import READY_MADE, cluster_settings, temporary_settings
+from zraft.cli.commands.config import cluster_settings, temporary_settings
 from zraft.cli.main import main
-from zraft.config import KEYS, Config, load_config
+from zraft.config import KEYS, READY_MADE, Config, load_config
 from zraft.errors import NotRunning
 
 CONFIGS = Path(__file__).parents[4] / "configs"

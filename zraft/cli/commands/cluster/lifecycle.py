@@ -19,6 +19,7 @@ from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_DEGRADED, EXIT_NO_QUORUM, EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Cell, Output, join_and
+from zraft.cli.render.tables import print_fitted
 from zraft.cli.render.up import home_short
 from zraft.errors import NotRunning
 
@@ -180,7 +181,8 @@ def list_(run: CommandContext) -> int:
             ]
             for entry in clusters
         ]
-        run.out.table(("CLUSTER", "NODES", "LEADER", "TERM", "UP", "STATE", "DIR"), rows)
+        columns = ("CLUSTER", "NODES", "LEADER", "TERM", "UP", "STATE", "DIR")
+        print_fitted(run.out, columns, rows, drop=("NODES", "DIR"), wrap="STATE")
 
     run.out.result({"schema": "zraft.cluster.list/1", "ok": True, "clusters": clusters}, human)
     return EXIT_OK

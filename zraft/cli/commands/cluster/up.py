@@ -56,7 +56,8 @@ Directory = Annotated[
     typer.Option("--dir", metavar="DIR", help="Keep the cluster's data in this directory."),
 ]
 ConfigFile = Annotated[
-    Path | None, typer.Option("--config", metavar="FILE", help="Read settings from this TOML file.")
+    Path | None,
+    typer.Option("--config", metavar="FILE", help="Settings: a TOML file, classroom, dev or wan."),
 ]
 Machine = Annotated[
     str | None,
@@ -167,7 +168,7 @@ class UpFlags(NamedTuple):
         "zraft cluster up -C exp1 -n 3 --ephemeral",
         "zraft cluster up -n 5 --dashboard",
         "zraft cluster up -n 3 --etcd",
-        "zraft cluster up --config configs/classroom.toml",
+        "zraft cluster up --config classroom",
         "zraft cluster up --host 10.0.0.1",
         "zraft cluster up -n 3 --object examples.inventory:Inventory",
         "zraft cluster up -C bank -n 3 --state-machine examples.bank:Bank",

@@ -83,17 +83,17 @@ def report_fault(
     }
 
     def human() -> None:
-        run.out.line(f"{fault.id} {what}   heal: zraft fault heal {fault.id}{run.suffix}")
+        run.out.paragraph(f"{fault.id} {what}   heal: zraft fault heal {fault.id}{run.suffix}")
         for line in words:
-            run.out.line(f"  note: {line}")
+            run.out.paragraph(f"  note: {line}")
         if fault.replaced:
-            run.out.line(f"  replaces {join_and(fault.replaced)}; to keep both, use --add")
+            run.out.paragraph(f"  replaces {join_and(fault.replaced)}; to keep both, use --add")
         if fault.missed:
-            run.out.line(
+            run.out.paragraph(
                 f"  {join_and(fault.missed)} did not answer; the fault applies as soon as they do"
             )
         if fault.silent:
-            run.out.line(f"  not in force on {join_and(fault.silent)}: {SILENT_HOSTS}")
+            run.out.paragraph(f"  not in force on {join_and(fault.silent)}: {SILENT_HOSTS}")
 
     run.out.result(document, human)
     return EXIT_OK

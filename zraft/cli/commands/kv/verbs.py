@@ -65,19 +65,6 @@ class KvGroup(StoreGroup):
         "compact": "admin",
         "resolve": "admin",
     }
-    foreign: ClassVar = {
-        "del": "kv delete KEY",
-        "delete-prefix": "kv delete --prefix PREFIX",
-        "compaction": "kv compact REVISION",
-        "set": "kv put KEY VALUE",
-        "mk": "kv cas KEY --expect-absent --set VALUE",
-        "list": "kv ls PREFIX",
-        "range": "kv scan PREFIX",
-        "exec-watch": "kv watch PREFIX -- COMMAND",
-        "lease": "lease --help",
-        "lock": "lock NAME -- COMMAND",
-        "elect": "elect NAME -- COMMAND",
-    }
 
 
 app = noun(

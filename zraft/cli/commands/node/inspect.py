@@ -26,6 +26,7 @@ from zraft.cli.render.entries import (
     describe_configuration,
     describe_entry,
 )
+from zraft.cli.render.tables import print_fitted
 from zraft.cluster.backup.snapshot_files import newest_snapshot
 from zraft.cluster.supervisors.ownership import Owner, find_owner
 from zraft.cluster.targets import resolve, views
@@ -70,7 +71,7 @@ def inspect_node(
     from zraft.cluster.control import Cluster
 
     if part not in PARTS:
-        raise usage_error(f'PART: no part "{part}"', PARTS, part)
+        raise usage_error(f'PART: no part "{part}"', PARTS, "wal" if part == "log" else part)
     if part != "wal" and (last is not None or index is not None):
         raise ControlError(
             f"--last and --index work only with wal, not with {part}",
@@ -230,7 +231,7 @@ def print_meta(document: Mapping[str, Any], disk: MemberDirectoryView, out: Outp
     width = max(len(label) for label, _ in rows)
     for label, text in rows:
         style = "bold red" if label == "recovery" and log.damage is not None else ""
-        out.line(f"{label.ljust(width)}  {out.paint(text, style)}")
+        out.paragraph(f"{label.ljust(width)}  {out.paint(text, style)}", indent=width + 2)
 
 
 def _process(owner: Owner) -> str:
@@ -356,7 +357,7 @@ def print_wal(document: Mapping[str, Any], disk: MemberDirectoryView, out: Outpu
         if out.mode == "wide":
             cells += [row["segment"], row["offset"], row["log_time_ms"]]
         rows.append([str(cell) for cell in cells])
-    out.table(columns, rows)
+    print_fitted(out, columns, rows, drop=("CRC", "BYTES"), wrap="COMMAND")
     left = len(disk.log.entries.terms) - len(rows)
     if left and out.mode != "plain":
         kept = f"{document['first_index']}..{document['last_index']}"

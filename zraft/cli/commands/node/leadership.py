@@ -64,7 +64,7 @@ def transfer_leadership(
     with run.out.working("handing leadership over"):
         change, document = measured_change(run, goal, act, wait=wait)
     document |= {"action": "transfer-leadership", "target": to or ""}
-    run.out.result(document, lambda: run.out.line(change_text(change, document, wait=wait)))
+    run.out.result(document, lambda: run.out.paragraph(change_text(change, document, wait=wait)))
     return EXIT_OK
 
 
@@ -133,11 +133,11 @@ def _force_election(
 
     def human() -> None:
         if not messages:
-            run.out.line(f'"{goal.target}" matches no node right now')
+            run.out.paragraph(f'"{goal.target}" matches no node right now')
         for name, text in messages.items():
-            run.out.line(f"{name} ({goal.described(name)}): {text or 'done'}")
+            run.out.paragraph(f"{name} ({goal.described(name)}): {text or 'done'}")
         if wait and changes:
-            run.out.line(change_text(changes[-1], document, wait=True))
+            run.out.paragraph(change_text(changes[-1], document, wait=True))
         elif changes:
             run.out.hint(f"see who leads: zraft cluster status{run.suffix}")
 

@@ -201,7 +201,7 @@ def _break(
 
     def human() -> None:
         for line in action_lines(action, goal, results, document, for_ms):
-            run.out.line(line)
+            run.out.paragraph(line)
 
     run.out.result(document, human)
     raise_failures(results)
@@ -413,10 +413,10 @@ def _repair(run: CommandContext, action: Action, goal: ResolvedTargets) -> int:
         reported = {one.name for one in caught}
         rest = [result for result in results if result.name not in reported]
         for line in caught_up_lines(caught):
-            run.out.line(line)
+            run.out.paragraph(line)
         if rest or not results:
             for line in action_lines(action, goal, rest, document, None):
-                run.out.line(line)
+                run.out.paragraph(line)
 
     run.out.result(document, human)
     raise_failures(results)
