@@ -83,6 +83,7 @@ NEEDS = {
         "apt install gcc libc6-dev iproute2; run as root, on Linux 5.19 or later",
     ),
     "chromium": Need(partial(on_path, "chromium"), "apt install chromium"),
+    "jq": Need(partial(on_path, "jq"), "apt install jq"),
     "node": Need(partial(on_path, "node"), "apt install nodejs"),
     "npm": Need(partial(on_path, "npm"), "apt install npm"),
     "systemd": Need(partial(on_path, "systemd-analyze"), "apt install systemd"),

@@ -34,12 +34,15 @@ def git_url(reader: Reader) -> str:
     return re.search(r"'(zraft\S* @ git\+\S+)/path/to/clone'", README)[1] + quote(str(ROOT))
 
 
+@pytest.mark.needs("jq")
 def test_the_first_commands_show_an_election() -> None:
     text = re.sub(r".*\$ scripts/test.*\n", "", README.partition("\n## ")[0])
     with new_reader() as reader:
         (reader.directory / "scripts").symlink_to(ROOT / "scripts")
         story = r"process.exited .*SIGKILL(?s:.*) vote for term \d+: yes(?s:.*) won the vote"
-        assert re.search(story, reader.follow(text))
+        printed = reader.follow(text)
+        assert re.search(story, printed)
+        assert '"event": "election.won"' in printed
 
 
 @pytest.mark.needs("etcdctl")
