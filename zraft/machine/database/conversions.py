@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from zraft.machine.base import CommandError
 from zraft.machine.database.scripts import Statement, statements_of
 from zraft.machine.database.tokens import name_in, tokens_of
 from zraft.machine.levels import NEWEST
@@ -21,9 +22,12 @@ def last_conversion(scripts: Mapping[int, str], version: int) -> int:
     last, effects = 0, _Effects(tables=set())
     for number in sorted(scripts):
         is_due = number > version
-        for statement in statements_of(scripts[number], number, NEWEST.number):
-            if effects.converts(statement) and is_due:
-                last = number
+        try:
+            found = [*map(effects.converts, statements_of(scripts[number], number, NEWEST.number))]
+        except (CommandError, LookupError, ValueError):  # if it cannot be read, to wait is safe
+            found = [True]
+        if is_due and any(found):
+            last = number
         if not is_due:
             effects = _Effects(effects.tables)
     return last
@@ -126,7 +130,7 @@ def _name_after(tokens: list[str], keyword: str) -> tuple[str, list[str]]:
     match rest:
         case ["IF", "NOT", "EXISTS", *after] | ["IF", "EXISTS", *after] | ["OR", _, *after]:
             rest = after
-        case ["COLUMN" | "FROM", *after]:
+        case ["COLUMN" | "FROM", *after] if keyword in {"ADD", "DROP", "RENAME", "DELETE"}:
             rest = after
         case _:
             pass

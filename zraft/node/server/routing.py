@@ -24,10 +24,12 @@ from zraft.node.server.pending import Pending
 from zraft.node.server.reads.answers import ReadAnswers
 from zraft.node.server.reads.client_confirmed import ClientConfirmedReads
 from zraft.node.server.reads.watch_answers import WatchAnswers
+from zraft.node.server.reads.watched_queries import NO_NEWS
 from zraft.node.server.requests.follow_ups import FollowUps
 from zraft.node.server.requests.tickets import (
     BODY,
     DONE,
+    FORWARDED,
     SEQUENCE,
     WATCHING,
     Ticket,
@@ -265,6 +267,10 @@ class RequestRouter:
         for ticket in self._deadlines.expired(now_ms):
             if ticket.state is WATCHING:
                 (self.queries if ticket in self.queries.pending else self.watching).expire(ticket)
+            elif ticket.state is FORWARDED and is_watched_query(ticket.request):
+                # The leader waits as long for a change, so its own "no news" comes too late.
+                self.outcomes.finish(ticket)
+                self.outcomes.answer(ticket, Code.OK, NO_NEWS)
             else:
                 self.outcomes.expire(ticket, "the deadline passed")
         if self.watching and self.watching.take_confirmation(now_ms):

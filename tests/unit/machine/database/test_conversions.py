@@ -69,3 +69,14 @@ def test_the_due_scripts_count_as_one():
     assert [last_conversion(backfill, version) for version in (1, 2, 3)] == [0, 3, 0]
     move = {1: OLD, 2: "CREATE TABLE n AS SELECT * FROM t", 3: "DROP TABLE t"}
     assert [last_conversion(move, version) for version in (1, 2)] == [3, 0]
+
+
+def test_a_table_may_be_named_column():
+    old = "CREATE TABLE column (a)"
+    assert last_conversion({1: old, 2: "DROP TABLE column"}, 1) == 0
+    assert last_conversion({1: old, 2: "UPDATE column SET a = 2 * a"}, 1) == 2
+
+
+def test_a_due_script_that_cannot_be_read_counts_as_converting():
+    scripts = {1: OLD, 2: "DROP TABLE", 3: "CREATE INDEX i ON t (a)"}
+    assert (last_conversion(scripts, 1), last_conversion(scripts, 2)) == (2, 0)

@@ -6,11 +6,15 @@ import pytest
 
 from tests.support.deploys import CENTS, FORMS, Nodes, migration
 from tests.support.objects import class_from
+from zraft.machine.holds import HELD
 from zraft.machine.levels import NEWEST
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.machine.objects.calls import encode_call
 from zraft.machine.objects.classes import newest_methods
 from zraft.node.server.user_code.gate import START_MS
+from zraft.protocol.client import Code, Consistency, Flag
+from zraft.protocol.entries import pack
+from zraft.protocol.watched_queries import QueryNews, WatchedQuery, decode_query_news
 
 pytestmark = pytest.mark.slow
 
@@ -100,3 +104,34 @@ def test_after_a_failed_migration_commands_run_and_are_named(nodes):
     assert "BUSY" not in {nodes.call("pay", 4), nodes.call("pay", 4)}
     (early,) = nodes.code_ahead(2).early.values()
     assert (early.name, early.count, early.first, early.last) == ("Till", 2, first, first + 1)
+
+
+@pytest.mark.parametrize(("leader", "call"), [(1, ("pay", 4)), (3, ("read",))])
+def test_a_refusal_names_the_migration(nodes, leader, call):
+    nodes.upgrade(CENTS, 3, 2)
+    nodes.lead(leader)
+    request = nodes.send(*call)
+    nodes.run_for(100)
+    text = nodes.only_answer(request).body.decode()
+    assert text.startswith(f"{HELD}: Till waits for its migration to version 2")
+
+
+def test_an_idle_watch_goes_on_at_a_follower_that_is_ahead(nodes):
+    def watch(seen):
+        body, flags = pack(WatchedQuery(query, seen)), Flag.QUERY | Flag.WAIT
+        request = nodes.request(
+            3, body, consistency=Consistency.LINEARIZABLE, flags=flags, deadline_ms=2000
+        )
+        nodes.run_for(2500)
+        reply = nodes.only_answer(request)
+        assert reply.code == Code.OK
+        return decode_query_news(reply.body)
+
+    nodes.upgrade(CENTS, 3)
+    query = encode_call(nodes.kind, newest_methods(nodes.kind)["read"])
+    if nodes.form.is_beside:
+        query = encode_addressed("Till", query)
+    seen = watch(b"").fingerprint
+    assert watch(seen) == QueryNews()
+    nodes.call("pay", 4)
+    assert watch(seen).fingerprint not in {b"", seen}

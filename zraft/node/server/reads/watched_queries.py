@@ -49,7 +49,7 @@ OVERRUN_POINTS = 2  # for a run that alone exceeds the slice; any other run take
 MAX_POINTS = 3 * OVERRUN_POINTS
 RETURN_MS = 1000  # for which a long run waits for watchers that have left in order to ask again
 
-_NO_NEWS = pack(QueryNews())
+NO_NEWS = pack(QueryNews())
 
 
 @dataclass(slots=True, eq=False)
@@ -147,7 +147,7 @@ class WatchedQueries:
     def expire(self, ticket: Ticket) -> None:
         """Let a watcher ask again. Its query keeps its place in the queue."""
         if ticket not in self._outbox:
-            self._reply([ticket], Code.OK, _NO_NEWS)
+            self._reply([ticket], Code.OK, NO_NEWS)
 
     def answers(self, clock_ns: Callable[[], int], *, has_leader: bool) -> list[WatchReply]:
         """Run queries for one time slice, and return replies. The caller removes their tickets.
@@ -155,7 +155,7 @@ class WatchedQueries:
         A node without a leader may be cut off. Its watchers ask again, and so find that out.
         """
         if not has_leader and self._watched:
-            self._reply([one for one in self.pending if one not in self._outbox], Code.OK, _NO_NEWS)
+            self._reply([one for one in self.pending if one not in self._outbox], Code.OK, NO_NEWS)
         if self._restores != self._replica.restores:
             self._forget_results()
         if self._index != self._replica.applied.index:

@@ -98,6 +98,15 @@ class CodeAhead:
         names = self.paused_classes(now_ms).union(filter(self.is_ahead, self._databases))
         return sorted(self._databases[name].kind.__name__ for name in names)
 
+    def describe_wait(self, name: str) -> str:
+        """Return which migration the calls of a class wait for."""
+        database, peers = self._databases[name], self._settler.reports.by_member.values()
+        needed = (dict(peer.report.needed_versions).get(name, 0) for peer in peers)
+        return (
+            f"{database.kind.__name__} waits for its migration to version"
+            f" {max([database.last_script, *needed])}, which needs the new code on all members"
+        )
+
     # What has run early
 
     def report_early(self, now_ms: int, *, at_once: bool = False) -> None:

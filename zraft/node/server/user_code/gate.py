@@ -164,7 +164,16 @@ class RequestGate:
         outcomes = self._pending.outcomes
         outcomes.finish(ticket)
         if not dispatcher.answer_if_applied(ticket):
-            outcomes.answer(ticket, Code.BUSY, HELD.encode(), delay_ms=RETRY_MS)
+            why = self._why_held(ticket.request)
+            outcomes.answer(ticket, Code.BUSY, why.encode(), delay_ms=RETRY_MS)
+
+    def _why_held(self, call: Request) -> str:
+        """Clients know this refusal by its beginning."""
+        if self._holds.may_be_holding:
+            return HELD
+        is_write = call.consistency == Consistency.WRITE
+        name = (_class_in(call.body) if is_write else _queried_class(call)) or ""
+        return f"{HELD}: {self._code_ahead.describe_wait(name)}"
 
     def stamped(self, commands: list[Command]) -> list[Command]:
         """Add this leader's wall clock to the commands for the user's code, from level 8 on."""
