@@ -1,7 +1,7 @@
 """Tells when a load has become steady, so that a sample of its routine is enough for the trace.
 
-The *routine* is what every successful request causes: its own lines, appends, their
-acknowledgements, and commits. Votes, refusals and dropped messages are no part of it.
+The *routine* is what every successful request causes: appends, their acknowledgements, and commits.
+Votes, refusals and dropped messages are no part of it. A request's own lines are in every sample.
 """
 
 STEADY_NS = 3_000_000_000
@@ -11,8 +11,8 @@ PAUSE_NS = 200_000_000
 PERIOD_NS = 2_000_000_000
 SAMPLE_NS = 200_000_000
 """The start of each period is traced. By the wall clock, so all nodes keep the same requests."""
-TAKEN_NS = 150_000_000
-"""A request that arrives later could seem unanswered, because the sample would end too soon."""
+OWN_LINES = frozenset({"request.taken", "request.answered"})
+"""By these, `zraft trace` finds a request."""
 LOAD_EVENTS = frozenset({"request.answered", "entries.appended"})
 """The signs of a load. Messages are none, because heartbeats never pause."""
 ROUTINE_FACTS = frozenset({"entries.appended", "commit.advanced"})
@@ -20,7 +20,7 @@ ROUTINE_FACTS = frozenset({"entries.appended", "commit.advanced"})
 
 def is_in_sample(event: str, wall_ns: int) -> bool:
     """Return whether to trace this event of a steady load."""
-    return wall_ns % PERIOD_NS < (TAKEN_NS if event == "request.taken" else SAMPLE_NS)
+    return event in OWN_LINES or wall_ns % PERIOD_NS < SAMPLE_NS
 
 
 class SteadyLoad:

@@ -40,19 +40,19 @@ def wait_until_sampled(shell):
 
 def test_a_tail_that_follows_shows_every_write(shell):
     leader = wait_until_sampled(shell)
-    words = "logs", "tail", leader, "-f", "-n", "0", "-e", "request.answered", "--json"
+    words = "logs", "tail", leader, "-f", "-n", "0", "-e", "entries.appended", "--json"
     with shell.background(*words) as tail:
         lines = map(json.loads, tail.stdout)
         next(lines)
         first = shell.live.status(leader).last_index + 1
-        indices = (line["index"] for line in lines if line["index"] >= first)
+        indices = (line["last_index"] for line in lines if line["last_index"] >= first)
         assert [next(indices) for _ in range(WRITES)] == [*range(first, first + WRITES)]
 
 
 def test_a_wait_sees_the_one_write_that_it_names(shell):
     leader = wait_until_sampled(shell)
-    condition = f"index == {shell.live.status(leader).last_index + WRITES}"
-    shell.run("logs", "wait", "request.taken", leader, "--where", condition, "--timeout", "120s")
+    condition = f"last_index == {shell.live.status(leader).last_index + WRITES}"
+    shell.run("logs", "wait", "entries.appended", leader, "--where", condition, "--timeout", "120s")
 
 
 def test_the_brief_status_agrees_with_the_whole_one(shell):

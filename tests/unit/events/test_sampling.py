@@ -7,7 +7,7 @@ from zraft.config import Logging
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, RequestVote
 from zraft.core.model import Entries
 from zraft.core.notices import CommitAdvanced, EntriesAppended
-from zraft.events.sampling import PAUSE_NS, PERIOD_NS, TAKEN_NS, is_in_sample
+from zraft.events.sampling import PAUSE_NS
 from zraft.events.writer import DEFAULT_EVENTS_PER_S
 
 PER_S = 25
@@ -53,11 +53,10 @@ def test_what_is_left_out_is_counted(node):
     assert sum(line.get("count", 1) for line in lines) == (node.log.last_index - 7) * LINES
 
 
-def test_a_request_that_is_in_the_sample_has_time_for_its_answer():
-    last_ns = 7 * PERIOD_NS + TAKEN_NS - 1
-    assert is_in_sample("request.taken", last_ns)
-    assert not is_in_sample("request.taken", last_ns + 1)
-    assert is_in_sample("request.answered", last_ns + 50_000_000)
+def test_a_request_keeps_its_own_lines_between_two_samples(node):
+    assert node.telemetry.takes("request.taken", is_routine=True)
+    assert node.telemetry.takes("request.answered", is_routine=True)
+    assert not node.telemetry.takes("entries.appended", is_routine=True)
 
 
 def test_no_report_of_missing_lines_follows_a_request_that_is_explained(node):

@@ -67,7 +67,7 @@ MAX_STORY_ROWS = 1_000  # for --since
 _OF_REPLICATION = ("rpc.sent", "rpc.received", "entries.appended", "commit.advanced")
 FOLDED = (*_OF_REPLICATION, "rpc.dropped")
 """The events that a node may fold, unless a viewer asks for them."""
-SAMPLED = (*_OF_REPLICATION, "request.taken", "request.answered", "request.forwarded")
+SAMPLED = (*_OF_REPLICATION, "request.forwarded")
 """Those that it only samples under a steady load."""
 DEFAULT_LINES = 40
 POLL_MS = 100
