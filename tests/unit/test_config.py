@@ -11,6 +11,7 @@ import pytest
 
 from zraft.config import KEYS, RULES, Config, load_config, to_jsonable, to_toml
 from zraft.errors import ConfigError
+from zraft.inputs.files import parse_toml
 
 CONFIGS = Path(__file__).parents[2] / "configs"
 
@@ -256,3 +257,10 @@ def test_only_the_classes_may_be_an_array_of_texts(tmp_path: Path) -> None:
     for line in ("objects = [1]", 'name = ["a:A"]'):
         with pytest.raises(ConfigError, match="is not possible"):
             load_config(write(tmp_path, f"[machine]\n{line}"), {}, {})
+
+
+def test_a_no_break_space_is_named_only_in_the_line_of_the_error():
+    with pytest.raises(ValueError, match=r"line 2.*no-break space"):
+        parse_toml("[timing]\nheartbeat_ms\u00a0= 50\n")
+    with pytest.raises(ValueError, match=r"column \d+\)$"):
+        parse_toml("# 64\u00a0MiB\nmax_bytes = 64 MiB\n")

@@ -133,9 +133,21 @@ class CommandContext(typer.Context):
         self.environ: Mapping[str, str] = os.environ
         self.cluster = self._choose_cluster()
         self.out = self._output()
+        if self.given.get("cluster") == "" and not hasattr(self.command, "list_commands"):
+            self._on_empty_cluster()
         self.no_input = "no_input" in self.given or sys.stdin is None or not sys.stdin.isatty()
         timeout = self.given.get("timeout")
         self._timeout_ms = None if timeout is None else parse_duration_ms(timeout, "--timeout")
+
+    def _on_empty_cluster(self) -> None:
+        """Refuse a purge with `-C ""`. Scripts may rely on its meaning for other commands."""
+        if self.params.get("purge"):
+            raise ControlError(
+                "-C is empty; nothing was deleted",
+                why="a variable of a script may be unset",
+                try_="name the cluster to delete; zraft cluster list shows all",
+            )
+        self.out.warning(f'-C is empty, so this uses the cluster "{self.cluster}"')
 
     def _choose_cluster(self) -> str:
         name: str = self.given.get("cluster") or selected_cluster(self.environ)

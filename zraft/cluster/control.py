@@ -178,6 +178,26 @@ def clean_up(link: Path, *, purge: bool) -> DownResult | None:
     )
 
 
+def forget_missing(link: Path) -> DownResult:
+    """Take a cluster whose directory is gone off the list; StorageError."""
+    from zraft.storage.files import DiskStep
+
+    directory = os.path.realpath(link)
+    with DiskStep("delete", link):
+        link.unlink(missing_ok=True)
+    return DownResult(
+        name=link.name,
+        directory=directory,
+        was_running=False,
+        stopped=[],
+        killed=[],
+        foreign=[],
+        purged=False,
+        elapsed_ms=0,
+        warnings=[f"{directory} does not exist: no data was deleted, only the cluster's name"],
+    )
+
+
 @advising
 class Cluster(ClusterView):
     """A handle for controlling one cluster, found by name: what `zraft node` does, from Python.

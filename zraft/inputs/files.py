@@ -143,6 +143,11 @@ def parse_toml(text: str) -> dict[str, Any]:
             raise ValueError(f"line {number} has more than {MAX_DOTS} dots")
     try:
         return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        for number, line in enumerate(text.split("\n"), 1):
+            if f"(at line {number}," in str(error) and {*line} & {*"\u00a0\u2007\u202f"}:
+                raise ValueError(f"{error}: replace its no-break space by a plain one") from None
+        raise
     except RecursionError:
         raise ValueError("its values are nested too deeply") from None
 

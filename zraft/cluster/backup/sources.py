@@ -15,6 +15,7 @@ from zraft.machine.rights.messages import SECRET_BYTES
 from zraft.storage.backups import Backup
 from zraft.storage.etcd_snapshots.database import is_database
 from zraft.storage.files import DiskStep
+from zraft.storage.snapshots.format import MAGIC
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
@@ -57,6 +58,12 @@ def read_source(
     if not skip_hash_check:
         etcd.require_hash()
     return Source(etcd.backup, etcd)
+
+
+def has_known_start(path: Path) -> bool:
+    """Return whether a file begins as a backup or a snapshot of etcd does; OSError."""
+    with path.open("rb") as file:
+        return file.read(len(MAGIC)) == MAGIC or is_database(path)
 
 
 def check_sqlite(path: Path) -> None:

@@ -17,6 +17,7 @@ from zraft.cli.stdout import reserved_stdout
 from zraft.errors import StorageError, ZraftError
 
 DASH = "-"
+HEAD_BYTES = 128 << 10  # has the second meta page of a snapshot of etcd whose first is damaged
 
 
 def writes_stdout(run: CommandContext, file: str) -> bool:
@@ -32,9 +33,19 @@ def writes_stdout(run: CommandContext, file: str) -> bool:
 
 @contextmanager
 def input_file(
-    run: CommandContext, file: str, make_scratch: Callable[[], AbstractContextManager[Path]]
+    run: CommandContext,
+    file: str,
+    make_scratch: Callable[[], AbstractContextManager[Path]],
+    *,
+    wants_sqlite: bool = False,
 ) -> Iterator[Path]:
-    """Yield the file to read. Standard input is copied, because a backup is read more than once."""
+    """Yield the file to read. Standard input is copied, because a backup is read more than once.
+
+    Of a stream of another kind, only the head is copied. The caller refuses it as it would a file.
+    """
+    from zraft.cluster.backup.restoring import is_sqlite
+    from zraft.cluster.backup.sources import has_known_start
+
     if file != DASH or not (head := _first_byte(run)):
         yield Path(file).absolute()
         return
@@ -42,8 +53,10 @@ def input_file(
         path = scratch / INPUT_COPY
         try:
             with run.out.working("reading standard input"), path.open("wb") as copy:
-                copy.write(head)
-                shutil.copyfileobj(sys.stdin.buffer, copy)
+                copy.write(head + sys.stdin.buffer.read(HEAD_BYTES))
+                copy.flush()
+                if is_sqlite(path) if wants_sqlite else has_known_start(path):
+                    shutil.copyfileobj(sys.stdin.buffer, copy)
         except OSError as error:
             raise StorageError(
                 f"cannot copy standard input to {scratch.parent}",

@@ -251,6 +251,8 @@ def restore(
     create = restore_backup if kind is None else import_database
     # An interrupted restore needs the same path again. No cluster's name has a plus sign.
     scratch = Path(f"{scratch_path(run.directory, flags.dir)}+input").absolute()
-    with input_file(run, path, lambda: scratch_directory(scratch, run.out)) as file:
+    with input_file(
+        run, path, lambda: scratch_directory(scratch, run.out), wants_sqlite=kind is not None
+    ) as file:
         create(run, file, flags, confirmed=yes)
     return EXIT_OK

@@ -6,6 +6,7 @@ deletes anything, and prints the result.
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Annotated, Any
@@ -253,9 +254,10 @@ def down(
     yes: Annotated[bool, typer.Option("--yes", help="Delete without asking.")] = False,
 ) -> int:
     """Stop all nodes, on all hosts. Keep the data, unless you pass --purge."""
-    from zraft.cluster.control import Cluster, clean_up
+    from zraft.cluster.control import Cluster, clean_up, forget_missing
     from zraft.cluster.lifecycle.aliases import owner_of
     from zraft.cluster.provision.service import is_stop_after_reload
+    from zraft.topology.paths import missing_target
 
     delete = f"zraft cluster down{' --here' * here} --purge"  # advice must never reach more hosts
     try:
@@ -264,6 +266,10 @@ def down(
         if result := clean_up(run.directory, purge=purge):
             return _print_down(run, result, delete, now=now)
         _report_strays(run)
+        if purge and (lost := missing_target(run.directory)):
+            if not yes:  # its disk may only be unmounted
+                confirm(run, f"{lost.what}. Forget that cluster", flag="--yes", again=delete)
+            return _print_down(run, forget_missing(run.directory), delete, now=now)
         raise
     if here and not purge and is_stop_after_reload(cluster.directory, run.environ):
         run.out.message("systemd is replacing the supervisor; the nodes keep running")
@@ -287,6 +293,7 @@ def down(
 def _print_down(run: CommandContext, result: DownResult, delete: str, *, now: bool) -> int:
     from zraft.transport.control import error_of
 
+    is_missing = not (result.purged or os.path.lexists(result.directory))
     document = {
         "schema": "zraft.cluster.down/1",
         "ok": not result.foreign and not result.failures,
@@ -325,7 +332,7 @@ def _print_down(run: CommandContext, result: DownResult, delete: str, *, now: bo
         elif result.lost:
             lost = join_and(result.lost)
             run.out.line(f"Data   files of {lost} were lost      see what is left: zraft doctor")
-        elif result.was_running or not result.failures:
+        elif result.was_running or not (result.failures or is_missing):
             run.out.line(
                 f"Data   kept in {home_short(result.directory)}"
                 f"      start again: zraft cluster up{run.suffix}"

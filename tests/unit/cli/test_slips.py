@@ -1,0 +1,61 @@
+"""Slips in scripts: an empty name, a cluster that is gone, and the wrong stream."""
+
+import shutil
+
+import pytest
+
+from tests.cluster.in_process import run_in_process
+from tests.cluster.supervised import home
+
+
+@pytest.fixture
+def place():
+    """Lists the cluster "default", whose directory is gone."""
+    with home() as place:
+        place.state.mkdir(parents=True, exist_ok=True)
+        (place.state / "default").symlink_to(place.base / "gone")
+        yield place
+
+
+def run(place, line, expect, stdin=b""):
+    words = [word.strip("'") for word in line.split()]
+    done = run_in_process(words, {**place.environ, "ZRAFT_CLUSTER": "default"}, stdin=stdin)
+    assert done.returncode == expect, done
+    return (done.stdout + done.stderr).decode()
+
+
+@pytest.mark.parametrize(
+    "line", ["cluster down -C ''", "-C '' cluster down", "node remove n1 --cluster="]
+)
+def test_a_purge_refuses_an_empty_name(place, line):
+    assert "-C is empty; nothing was deleted" in run(place, f"{line} --purge --yes", 2)
+    assert (place.state / "default").is_symlink()
+
+
+def test_other_commands_warn_once(place):
+    assert run(place, "-C '' cluster list", 0).count("-C is empty") == 1
+    assert "is empty" not in run(place, "-C '' cluster list -C other", 0)
+
+
+def test_only_a_confirmed_purge_forgets_a_cluster_that_is_gone(place):
+    run(place, "cluster down", 3)
+    run(place, "cluster down --purge", 2)
+    assert "broken" in run(place, "cluster list", 0)
+    said = run(place, "cluster down --purge --yes", 0)
+    assert "no data was deleted" in said
+    assert "kept" not in said
+    assert "broken" not in run(place, "cluster list", 0)
+
+
+@pytest.mark.parametrize(
+    ("line", "head", "words"),
+    [
+        ("verify -", b"", "standard input"),
+        ("verify -", b"\x1f\x8b\x08", "gzip"),
+        ("restore - --yes -C new", b"SQLite format 3\0", "--object"),
+        ("restore - --yes -C new --object tests.support.databases:Sql", b"zSNP", "not an SQLite"),
+    ],
+)
+def test_a_stream_of_another_kind_is_refused_by_its_head(place, monkeypatch, line, head, words):
+    monkeypatch.setattr(shutil, "copyfileobj", lambda *_: pytest.fail("it reads on"))
+    assert words in run(place, f"backup {line}", 65, head + b"y\n" * 100_000)
