@@ -245,6 +245,16 @@ class UnusableStateError(StateFilesError):
     exit_code = EXIT_DATA
     advice = "zraft node replace NODE    takes the state from the other nodes"
 
+    @classmethod
+    def of(cls, directory: object, why: str) -> StateFilesError:
+        """Add what helps a single node, which has no quorum for a replacement."""
+        error = super().of(directory, why)
+        error.try_ += (
+            "if they are no majority: zraft backup restore FILE -C NEW",
+            "without a backup: zraft doctor DIR --new-cluster NEW --accept-loss",
+        )
+        return error
+
 
 class LockedError(StorageError):
     """Another process holds the lock of the data directory."""

@@ -301,6 +301,18 @@ EVENTS: dict[str, EventSpec] = {
         "deleted segment {segment}, up to index {last_index}",
         "A snapshot covers the segment, and a newer, synced one holds the hard state.",
     ),
+    "storage.repairing": _log(
+        "warning",
+        "path",
+        "{path} is deleted, replaced or damaged; taking a snapshot to make up for it",
+        "`snapshot.taken` or `snapshot.failed` follows. Lost tables also need a restart.",
+    ),
+    "storage.stray_deleted": _log(
+        "warning",
+        "path",
+        "deleted {path}, which is no longer a part of the log",
+        "A start has found this segment before a gap that the snapshot covers.",
+    ),
     "storage.read_failed": _log(
         "error",
         "peer index reason",
@@ -496,6 +508,12 @@ EVENTS: dict[str, EventSpec] = {
         "name reason",
         "the tables of {name} are damaged, and another member's are sound: {reason}",
         "The node refuses clients, and exits with code 65 once the others are a quorum.",
+    ),
+    "tables.rebuilding": _log(
+        "warning",
+        "path reason",
+        "rebuilding {path} from the snapshot and the log: {reason}",
+        "The tables were copied or replaced while they were open, and a scan has found damage.",
     ),
     "tables.not_scanned": _log(
         "warning",

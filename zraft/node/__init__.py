@@ -24,6 +24,7 @@ This package connects `server/`, which has no I/O of its own, to real sockets, f
     snapshot_check  the child process that checks a low-level machine's snapshot
     end_mark        when the end mark beside the log is written
     own_files       its file system, which follows its directory if that is moved
+    open_tables     tells the tables that a crash has left from a copy of open ones
     lost_files      notices deleted and damaged files, and repairs what a snapshot can
     gc              the garbage collection policy
     progress        progress reports while the log or a snapshot loads

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.core.model import SnapshotMeta
+from zraft.events.spec import EventReporter
 from zraft.node.server.server import Server
 from zraft.storage.directory import BOOT_FILE, MEMBER_FILE
 from zraft.storage.files import is_gone
@@ -29,7 +30,12 @@ class LostFiles:
     """Watches the files of one node."""
 
     def __init__(
-        self, home: OpenDirectory, storage: Wal, store: SnapshotStore, server: Server
+        self,
+        home: OpenDirectory,
+        storage: Wal,
+        store: SnapshotStore,
+        server: Server,
+        report: EventReporter,
     ) -> None:
         self._home = home
         self._storage = storage
@@ -37,6 +43,8 @@ class LostFiles:
         self._raft = server.raft
         self._replica = server.replica
         self._snapshots = server.snapshots
+        self._report = report
+        self._reported: tuple[Path | None, int] | None = None  # with the count of snapshots then
         self._check_ms = 0
         self._retry_ms = 0
         self._verification: Iterator[None] | None = None
@@ -47,8 +55,15 @@ class LostFiles:
     def find(self) -> tuple[Path | None, bool]:
         """Return a file that is deleted or known to be damaged, if any, and whether it is damaged.
 
-        The snapshot comes last: a node may start without it, so it must hide no other loss.
+        That includes tables that a snapshot has saved: long queries fail until the next start.
         """
+        path, is_damaged = self._find_needed()
+        if path is None and self._replica.durables is not None:
+            return self._replica.durables.lost_directory(), False
+        return path, is_damaged
+
+    def _find_needed(self) -> tuple[Path | None, bool]:
+        """The snapshot comes last: a node may start without it, so it must hide no other loss."""
         if path := self._storage.damaged_segment():
             return path, True
         if path := self._storage.lost_segment(self._is_gone) or self._lost_record():
@@ -60,7 +75,7 @@ class LostFiles:
 
     def description(self) -> str:
         """Return which file the next start needs and lacks, and why; empty if there is none."""
-        path, is_damaged = self.find()
+        path, is_damaged = self._find_needed()
         can_replay = self._raft.first_index == 1 and self._replica.durables is None
         if path is None or (can_replay and path.suffix == ".snap"):
             return ""
@@ -155,6 +170,14 @@ class LostFiles:
         """Ask for a snapshot if that makes a loss good; return whether it does."""
         index = self._storage.lost_through(self._is_gone)
         can_compact = 0 < index <= self._replica.applied.index and self._has_directory()
-        if is_needed := can_compact or self.is_snapshot_lost():
-            self._snapshots.replace_lost(index)
-        return is_needed
+        if can_compact:
+            path = self._storage.damaged_segment() or self._storage.lost_segment(self._is_gone)
+        elif self.is_snapshot_lost():
+            path = self._store.damaged_snapshot() or self._lost_state()
+        else:
+            return False
+        if self._reported != (path, self._snapshots.taken):
+            self._reported = path, self._snapshots.taken
+            self._report("storage.repairing", path=str(path))
+        self._snapshots.replace_lost(index)
+        return True

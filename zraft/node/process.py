@@ -372,6 +372,8 @@ class NodeProcess:
         if isinstance(error, OutdatedDataError):
             with contextlib.suppress(StorageError):  # the exit code still reports it
                 retire(self.directory, self.incarnation, what, files=self._files)
+        with contextlib.suppress(Exception):  # the first error says more
+            self._close_sockets()  # first, because the records below need a free descriptor
         self.telemetry.emit("node.failed", exit_code=code, error=what or reason, why=why)
         if may_restart := crashes.may_restart_after(error):
             crashes.tell_tests(error)
@@ -492,7 +494,7 @@ class NodeProcess:
         members = MemberHandler(raft, server.replica, self._book)
         stuck = StuckTimers(server, clock.now_ms())
         lost_files = self._lost_files = LostFiles(
-            self._home, durable.storage, durable.store, server
+            self._home, durable.storage, durable.store, server, telemetry.emit
         )
 
         def status(now_ms: int) -> NodeStatus:
@@ -733,7 +735,8 @@ class NodeProcess:
             links=side.links,
             trace=self._request_trace,
         )
-        server = make_server(env, self.plan.machine, self.plan.objects, self._user_code_ports())
+        ports = self._user_code_ports(durable.store)
+        server = make_server(env, self.plan.machine, self.plan.objects, ports)
         self._stack.callback(server.replica.close)
         replays.replica = server.replica
         if self._aids is not None:
@@ -744,17 +747,17 @@ class NodeProcess:
         telemetry.context = partial(self._event_context, server)
         return server
 
-    def _user_code_ports(self) -> UserCodePorts | None:
+    def _user_code_ports(self, store: SnapshotStore) -> UserCodePorts | None:
         if self._settling is None:
             return None
+        from zraft.node.open_tables import NodeDirectories
         from zraft.node.server.user_code.ports import InnerTurnPort, UserCodePorts
         from zraft.node.snapshot_check import run_isolated
-        from zraft.storage.state_directories import StateDirectories
 
-        directories = StateDirectories(
-            self.directory, self._member.identity, self._files, self._home.present_name
+        directories = NodeDirectories(
+            self._member, self._files, self._home.present_name, store, self.telemetry.emit
         )
-        if directories.has_any():  # a database may rebuild indexes
+        if directories.has_any():  # a database may rebuild indexes, or be scanned
             self._progress.report("opening its state's files", may_block=True)
         scanner: Scanner | None = None
         if self.plan.has_database:

@@ -20,7 +20,7 @@ from zraft.storage.base import Identity
 from zraft.storage.batch import Batch, BatchType, make_seed, read_batches
 from zraft.storage.files import OS_FILES, Files
 from zraft.storage.mark import LogEnd, check_segment
-from zraft.storage.replay import Replay
+from zraft.storage.replay import Replay, split_at_gap
 from zraft.storage.segment import (
     Segment,
     check_follows,
@@ -172,7 +172,12 @@ def _unreadable(directory: Path, error: OSError) -> StorageError:
 def _facts(
     directory: Path, contents: list[tuple[int, bytes]], reaches: LogEnd | None
 ) -> LogSummary:
-    """Replay the segments up to the first damage."""
+    """Replay the segments up to the first damage. Like a start, leave out strays."""
+    strays, _ = split_at_gap([directory / segment_name(number) for number, _ in contents])
+    if strays:
+        rest = _facts(directory, contents[len(strays) :], reaches)
+        if rest.damage is None or rest.entries.terms:  # without its start, a log has no entries
+            return rest
     log: Replay | None = None
     valid: list[Segment] = []
     damage: LogDamage | None = None

@@ -35,6 +35,22 @@ def may_follow(old: HardState, new: HardState) -> bool:
     return old.voted_for in (NOBODY, new.voted_for)
 
 
+def split_at_gap(paths: list[Path]) -> tuple[list[Path], list[Path]]:
+    """Return the segments before the last gap in their numbers, and those after it.
+
+    The former are *strays* if the latter have the whole log, as when a lost segment has come back
+    after its repair.
+    """
+    gaps = (at for at in range(1, len(paths)) if paths[at] != successor_of(paths[at - 1]))
+    start = max(gaps, default=0)
+    return paths[:start], paths[start:]
+
+
+def successor_of(path: Path) -> Path:
+    """Return the path of the next segment."""
+    return path.with_name(segment_name(int(path.stem) + 1))
+
+
 class Replay:
     """An accumulator that rebuilds the log. Feed it all segments in order, then call `finish`."""
 
@@ -187,6 +203,11 @@ class Replay:
         number, first_index = self.starts[-1]
         self.starts[-1] = (number, min(first_index, self._first_index))
 
+    @property
+    def lacks_start(self) -> bool:
+        """Whether entries before the first segment are still needed."""
+        return self._first_index > self.compacted.index + 1
+
     def finish(self) -> Recovered:
         """Return what is durable.
 
@@ -195,7 +216,7 @@ class Replay:
         """
         assert self._last is not None, "a log has a segment"
         first_index = self.compacted.index + 1
-        if self._first_index > first_index:
+        if self.lacks_start:
             why = f"entries {first_index} to {self._first_index - 1} are in no segment"
             raise corrupt("segments missing at the start", self._last.path.parent, 0, why)
         drop = first_index - self._first_index

@@ -67,7 +67,7 @@ from zraft.storage.batch import (
 from zraft.storage.files import OS_FILES, Files, is_gone
 from zraft.storage.log_files import SLICE_BYTES, WalFiles
 from zraft.storage.mark import EndMarkFile, LogEnd, check_segment
-from zraft.storage.replay import Replay, may_follow
+from zraft.storage.replay import Replay, may_follow, split_at_gap, successor_of
 from zraft.storage.sectors import SECTOR_BYTES, escape
 from zraft.storage.segment import (
     SEAL_BODY,
@@ -75,6 +75,7 @@ from zraft.storage.segment import (
     PackedRecord,
     Segment,
     SegmentHeader,
+    corrupt,
     encode_segment_header,
     pack_record,
     read_segment,
@@ -141,6 +142,7 @@ class Wal:
         self._restarts = False  # the current batch empties the log
         self._term_starts = [EntryId(0, 0)]  # where each run of entries of one term starts
         self._segments: list[tuple[int, int]] = []  # number, first index; the last one is open
+        self._strays: list[Path] = []  # `load` deletes none, because the start may yet be refused
         self._sealed_ends: dict[int, int] = {}  # the offset after the seal, by segment
         self._open: _Open | None = None
         self._tail_offset = 0
@@ -184,7 +186,7 @@ class Wal:
         assert self._open is None, "load once"
         start_ns = monotonic_ns()
         log = Replay(self._identity, self._spans)
-        paths = self._steps.list_segments()
+        strays, paths = split_at_gap(self._steps.list_segments())
         reaches = None if self._mark is None else self._mark.load()
         for path in paths:
             data = self._steps.read(path)
@@ -196,7 +198,10 @@ class Wal:
                 log.release(self._window)
             if reaches is not None:
                 check_segment(reaches, segment, is_last=path == paths[-1])
-        self._segments = log.starts
+        if strays and log.lacks_start:
+            missing = successor_of(strays[-1])
+            raise corrupt("a missing segment", missing, 0, f"{paths[0].name} exists")
+        self._segments, self._strays = log.starts, strays
         recovered = log.finish()
         self._adopt(log, recovered)
         self._steps.delete(self._steps.next_path)  # do not trust it: it never got its final name
@@ -531,6 +536,12 @@ class Wal:
             if not self._steps.free_piece(self._deleted_fd):
                 fd, self._deleted_fd = self._deleted_fd, None
                 self._steps.close_file(fd)
+            return True
+        if self._strays:
+            stray = self._strays.pop()
+            self._deleted_fd = self._steps.delete_name(stray)
+            self._steps.sync_names()
+            self._report("storage.stray_deleted", path=str(stray))
             return True
         needed = self._synced.compacted.index + 1
         if not any(first <= needed for _, first in self._segments[1:]):

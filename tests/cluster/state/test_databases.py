@@ -442,7 +442,7 @@ def test_a_snapshot_rescues_the_main_file_if_its_wal_is_left():
         site.fill()
         rows = site.sql.count()
         (site.state("n1") / "Sql/tables.sqlite").unlink()
-        wait_until("it is rescued", lambda: not site.status("n1").lost_file or None)
+        wait_until("it is rescued", lambda: not site.status("n1").snapshot_is_lost or None)
         site.sql.add("later")
         site.cluster.kill("n1")
         site.cluster.restart("n1")

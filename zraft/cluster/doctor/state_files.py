@@ -8,6 +8,7 @@ from pathlib import Path
 from zraft.cluster.backup.backups import has_state_files, origin_of, verify_state_files
 from zraft.cluster.doctor.checkup import Check
 from zraft.errors import UnusableStateError, ZraftError
+from zraft.inputs.text import quoted
 from zraft.storage.directory import MEMBER_FILE, open_member
 from zraft.topology.paths import read_cluster_file, state_root
 
@@ -32,7 +33,11 @@ def check_state_files(directories: Iterable[Path]) -> Iterator[Check]:
             verify_state_files(member, origin_of(read_cluster_file(directory.absolute().parent)))
         except UnusableStateError as error:
             says = f"{files} cannot be used: {error.why or error.what}"
-            try_ = f"zraft node replace {member.name} -C {member.cluster}"
+            try_ = (
+                f"zraft node replace {member.name} -C {member.cluster}; if the others are no"
+                " majority, restore a backup, or rescue what is left:"
+                f" zraft doctor {quoted(directory)} --new-cluster NEW --accept-loss"
+            )
             yield Check(name=title, verdict="error", says=says, try_=try_)
         except ZraftError as error:
             says = f"{files} were not checked: {error.what}"

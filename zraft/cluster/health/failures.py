@@ -130,6 +130,12 @@ def has_lost_state(status: NodeStatus) -> bool:
     return path.suffix == ".snap" or path.parent.parts[-2:] == (status.name, STATE_DIRECTORY)
 
 
+def needs_restart(status: NodeStatus) -> bool:
+    """Return whether a node has lost the files of a database, and a full snapshot has them."""
+    is_tables = has_lost_state(status) and not status.lost_file.endswith(".snap")
+    return is_tables and status.counters.get("snapshot.lacks_files") == 0
+
+
 def can_start_again(status: NodeStatus) -> bool:
     """Return whether a node has lost no file, or only one that its start can do without."""
     if not has_lost_state(status):
@@ -144,6 +150,8 @@ def can_start_again(status: NodeStatus) -> bool:
 def lost_file_text(status: NodeStatus) -> str:
     """Return which file a node that runs has lost, and what that means for its next start."""
     how = "is damaged" if status.lost_file_is_damaged else "was deleted"
+    if needs_restart(status):
+        how += " or replaced, and only a restart rebuilds it"
     effect = "will have to replay its log" if can_start_again(status) else "will not start again"
     return f"{effect}: {status.lost_file} {how}"
 

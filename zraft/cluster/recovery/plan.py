@@ -145,6 +145,7 @@ def check_recoverable(
             why="a majority of the voters is here: they can elect a leader, and nothing is lost",
             try_=(
                 f"zraft cluster up -C {best.member.cluster}",
+                "if a start refuses their state's files, repeat the command with --accept-loss",
                 "if these are images of an earlier time, repeat the command with --accept-loss",
             ),
         )

@@ -7,7 +7,7 @@ import tempfile
 import weakref
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from zraft.errors import StorageError
 
@@ -43,6 +43,28 @@ class Directories(Protocol):
     def publish(self, name: str) -> None:
         """Make the staged directory the machine's."""
         ...
+
+
+@runtime_checkable
+class DetectsCopies(Protocol):
+    """What the directories of a real node add for databases; see `zraft.node.open_tables`."""
+
+    def is_copy(self, directory: Path) -> bool:
+        """Return whether the files may be from different moments."""
+        ...
+
+    def on_opened(self, directory: Path) -> None:
+        """Record that the files are one state."""
+
+    def on_closing(self, directory: Path) -> None:
+        """Record that they will not change any more. This never raises."""
+
+    def can_rebuild(self) -> bool:
+        """Return whether the node can do without the files."""
+        ...
+
+    def on_rebuilding(self, directory: Path, why: str) -> None:
+        """Report that it will."""
 
 
 class TemporaryDirectories:

@@ -108,10 +108,10 @@ class DurableRunner:
         self._is_open = False
         self._synced_index = -1  # the open files are known to be durable through this entry
         with self._using_files():
-            self._open(directories.prepare(name))
             try:
+                self._open(directories.prepare(name))
                 self._check_last_note()
-            except UnusableStateError:
+            except (UnusableStateError, OSError):
                 self.close()
                 raise
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zraft.errors import DecodeError
+from zraft.errors import DecodeError, UnusableStateError
 from zraft.machine.apply import OnError
 from zraft.machine.base import Ctx
-from zraft.machine.durable.directories import Directories
+from zraft.machine.durable.directories import DetectsCopies, Directories
 from zraft.machine.durable.runner import DurableRunner
 from zraft.machine.levels import ClassVersion
 
@@ -26,6 +27,7 @@ class VersionedRunner(DurableRunner):
         directories: Directories,
         on_error: OnError | None,
     ) -> None:
+        self._copies = directories if isinstance(directories, DetectsCopies) else None
         super().__init__(name, machine, directories, on_error)
         self._class = machine
         self.kind, self.newest_version = machine.kind, machine.newest_version
@@ -43,6 +45,46 @@ class VersionedRunner(DurableRunner):
     @level.setter
     def level(self, number: int) -> None:
         self._class.level = number
+
+    def _open(self, directory: Path) -> None:
+        copies = self._copies
+        if copies is None or directory.name != self.name:  # no start uses a staged directory
+            super()._open(directory)
+            return
+        self._directory = directory
+        # Its record is replaced last, so after a crash or a refusal, a copy is checked again.
+        if copies.is_copy(self.directory) and (damage := self._find_damage()):
+            if not copies.can_rebuild():
+                raise self.unusable(f"they were copied or replaced while in use: {damage}")
+            copies.on_rebuilding(self.directory, damage)
+            for _ in self._directories.discard(self.name):
+                pass
+            self._directories.prepare(self.name)
+        super()._open(directory)
+        copies.on_opened(self.directory)
+
+    def _find_damage(self) -> str:
+        """Read all rows and notes of the closed files; return what is wrong with them."""
+        try:
+            super()._open(self._directory)
+            self._durable.verify()
+            index, digest = 0, 0  # of empty tables
+            for note, _ in self._notes_after(0):
+                if index and note.previous != index:
+                    return f"their notes break off after entry {index}"
+                index, digest = note.records[-1].log_index, note.records[-1].digest or 0
+            return "" if digest == self._own_digest() else "their rows do not fit their notes"
+        except UnusableStateError as error:
+            self.failure = None  # new files may take their place
+            return error.why or error.what
+        finally:
+            super().close()
+
+    def close(self) -> None:
+        """Close the files, so that a copy of them needs no scan."""
+        if self._is_open and self._copies is not None:
+            self._copies.on_closing(self.directory)
+        super().close()
 
     def has_lost_files(self) -> bool:
         """Return whether the main file was deleted or replaced, whatever is left beside it."""

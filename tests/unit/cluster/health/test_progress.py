@@ -235,7 +235,8 @@ def test_a_lost_state_needs_a_snapshot(path, first_index, snapshot_index, is_che
     first = next(checks_of(statuses))
     effect = "will have to replay its log" if can_start else "will not start again"
     assert f"{effect}: {path} was deleted" in first.says
-    assert first.try_.endswith("snapshot take n1")
+    is_saved = "state" in path and is_checkpoint == 0
+    assert ("node restart n1" if is_saved else "snapshot take n1") in first.try_
 
 
 @pytest.mark.parametrize("name", ["wal/1.wal", "mark"])

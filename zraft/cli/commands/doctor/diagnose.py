@@ -169,10 +169,11 @@ def _examine(run: CommandContext, given: Sequence[str]) -> int:
     document = finding_document(comparison)
     checks = [*check_state_files(one.member.directory for one in comparison.survivors)]
     document["state_files"] = [*map(_check_document, checks)]
-    document["ok"] &= all(check.verdict != "error" for check in checks)
+    has_whole_files = all(check.verdict != "error" for check in checks)
+    document["ok"] &= has_whole_files
 
     def human() -> None:
-        _print_finding(comparison, run.out)
+        _print_finding(comparison, run.out, has_whole_files=has_whole_files)
         _print_checks(checks, run.out)
 
     run.out.result(document, human)
@@ -245,7 +246,7 @@ def _last_written(one: Survivor) -> datetime:
     return datetime.fromtimestamp(max(times, default=0), UTC)
 
 
-def _print_finding(comparison: SurvivorComparison, out: Output) -> None:
+def _print_finding(comparison: SurvivorComparison, out: Output, *, has_whole_files: bool) -> None:
     rows = []
     for one in comparison.survivors:
         log = one.log
@@ -259,11 +260,13 @@ def _print_finding(comparison: SurvivorComparison, out: Output) -> None:
         cells = [one.member.name, str(log.hard_state.term), last]
         rows.append([*cells, f"{_last_written(one):%Y-%m-%d %H:%M:%S}Z", note])
     out.table(["NODE", "TERM", "LAST", "WRITTEN", "NOTE"], rows)
-    for mark, text in findings_in_words(comparison):
+    for mark, text in findings_in_words(comparison, has_whole_files=has_whole_files):
         out.line(f"{out.paint(*MARKS[mark])} {text}")
 
 
-def findings_in_words(comparison: SurvivorComparison) -> list[tuple[str, str]]:
+def findings_in_words(
+    comparison: SurvivorComparison, *, has_whole_files: bool = True
+) -> list[tuple[str, str]]:
     """Return what the comparison means, as lines with a verdict each."""
     from zraft.cluster.recovery.survivors import rivals_text
 
@@ -280,7 +283,9 @@ def findings_in_words(comparison: SurvivorComparison) -> list[tuple[str, str]]:
     ):
         damaged = f"{join_and(unfit)} {'has' if len(unfit) == 1 else 'have'} lost data"
         gone = f"{gone}, {damaged}" if missing else damaged
-    if comparison.has_quorum:
+    if comparison.has_quorum and not has_whole_files:
+        lines.append(("warn", "a majority of the voters has its log, but see the state's files"))
+    elif comparison.has_quorum:
         lines.append(("ok", "a majority of the voters is here: start the cluster; nothing is lost"))
     elif comparison.rivals:
         lines.append(("error", f"there are two histories: {rivals_text(comparison)}"))

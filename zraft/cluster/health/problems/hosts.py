@@ -18,6 +18,7 @@ from zraft.cluster.health.failures import (
     has_lost_state,
     lost_data_advice,
     lost_file_text,
+    needs_restart,
 )
 from zraft.cluster.health.memory import (
     find_shortage,
@@ -221,7 +222,13 @@ def _files(facts: Facts) -> Iterator[Finding]:
     slow_disks = {}
     for status in facts.answers:
         name, recent = status.name, status.recent or {}
-        if has_lost_state(status) and (has_copies or name in whole):
+        if needs_restart(status):
+            text, advice = (
+                f"{name} runs, but {lost_file_text(status)}",
+                f"zraft node restart {name}",
+            )
+            yield Finding("file-lost", [name], text, advice=advice, stops=[name])
+        elif has_lost_state(status) and (has_copies or name in whole):
             text = f"{name} runs, but {lost_file_text(status)}"
             yield Finding("file-lost", [name], text, advice=f"zraft snapshot take {name}", stops=[])
         elif status.lost_file:
