@@ -16,14 +16,16 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, cast
 
-from zraft.errors import ConfigError, ZraftError
+from zraft.errors import ConfigError, NotRunning, Unavailable, ZraftError
 from zraft.inputs.text import pip_install, quoted
 from zraft.machine.base import StateMachine
 from zraft.machine.objects.calls import BECOMES_DICT
 from zraft.machine.objects.classes import Replicated
 from zraft.machine.objects.machine import ObjectMachine
+from zraft.system.import_guard import guard
 
 METHODS = ("apply", "query", "snapshot", "restore", "digest")
+_BY_SIGNAL = 128  # a command exits with this plus the number of the signal that ends it
 _PACKAGE = Path(__file__).parents[1]
 EXAMPLES = {"--state-machine": "examples.bank:Bank", "--object": "examples.inventory:Inventory"}
 importing: list[str] = []
@@ -77,7 +79,12 @@ def directory_above(module: ModuleType, module_name: str) -> str:
 def _import(module_name: str, directory: str) -> object:
     importing.append(module_name)
     try:
-        return importlib.import_module(module_name)
+        with guard.importing():
+            return importlib.import_module(module_name)
+    except SystemExit as error:
+        if not guard.is_command or (isinstance(error.code, int) and error.code > _BY_SIGNAL):
+            raise
+        raise _import_failed(module_name, error) from error
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module_name}.".startswith(f"{error.name}."):
             raise _import_failed(module_name, error) from error
@@ -103,18 +110,22 @@ def _import(module_name: str, directory: str) -> object:
         importing.pop()
 
 
-def _import_failed(module_name: str, error: Exception) -> ConfigError:
+def _import_failed(module_name: str, error: BaseException) -> ConfigError:
     # zraft may have an environment of its own, so a bare `python` could be another one.
     advice = [f'{quoted(sys.executable)} -c "import {module_name}"']
     if isinstance(error, ModuleNotFoundError) and error.name is not None:
         # A module's name need not be that of its package on PyPI, so this does not guess one.
         advice.append(f"install what provides {error.name} for zraft: {pip_install('PACKAGE')}")
+    if isinstance(error, NotRunning | Unavailable):
+        advice = ["make the client with lazy=True, and call it only after the import"]
+    if isinstance(error, SystemExit):
+        advice = ['put what a module does when it runs below: if __name__ == "__main__":']
     return ConfigError(
         f"the module {module_name} cannot be imported", why=_describe(error), try_=tuple(advice)
     )
 
 
-def _describe(error: Exception) -> str:
+def _describe(error: BaseException) -> str:
     """Describe an exception in one line, with its last line in the user's code."""
     text = traceback.format_exception_only(error)[-1].strip()
     if isinstance(error, ZraftError):  # its own advice would read like that for the import

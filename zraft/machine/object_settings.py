@@ -48,6 +48,9 @@ def load_objects(machine: Machine, *others: Path) -> list[type]:
 def load_with_build(settings: Machine) -> tuple[StateMachine, list[type], Build]:
     """Return the state machine, the classes beside the store, and the build of what they import.
 
+    A node, its worker and the checks all call this, so that they compute the same build. Making
+    the machines evaluates their type hints, which may import more.
+
     Only the first call in a process sees those imports. Raises ConfigError.
     """
     earlier_modules = set(sys.modules)

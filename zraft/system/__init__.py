@@ -15,6 +15,7 @@ signals     signal delivery to an event loop, through a pipe
 interrupts  deferring terminating signals, and recognizing what a handler has raised
 commands    tying a user's command to this process, and receiving signals on its behalf
 reaper      ending what a command started, after `zraft run` was killed
+import_guard   keeping the import of a user's module from taking over a process
 line_coverage  letting coverage.py count the lines that run in node processes
 """
 

@@ -229,7 +229,10 @@ def test_an_import_is_never_interrupted(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("source", "reason"),
     [
-        ("class Edited: ...", "module edited has other source code"),
+        (
+            "import zraft\nclass Edited(zraft.Replicated): ...",
+            "module edited has other source code",
+        ),
         ("raise OSError('the port is in use')", "the port is in use"),
         ("import os; os._exit(3)", "it ended with exit code 3 while it started"),
     ],
@@ -260,7 +263,9 @@ def test_a_worker_that_did_not_load_the_nodes_build_is_not_used(
 def test_queries_do_not_wait_for_a_worker_whose_import_hangs(tmp_path, monkeypatch):
     gate = tmp_path / "gate"
     os.mkfifo(gate)
-    (tmp_path / "stuck.py").write_text(f"open({str(gate)!r}).close()\nclass Stuck: ...")
+    (tmp_path / "stuck.py").write_text(
+        f"open({str(gate)!r}).close()\nimport zraft\nclass Stuck(zraft.Replicated): ..."
+    )
     monkeypatch.syspath_prepend(tmp_path)
     events, poller = [], Poller(sweep_ms=1000)
     handle = WorkerHandle(

@@ -23,11 +23,14 @@ from functools import cache, partial
 from msgspec.msgpack import decode
 
 from zraft._version import __version__
+from zraft.config import Machine
 from zraft.errors import ConfigError
-from zraft.machine.build import imported_build
+from zraft.machine.build import Build
 from zraft.machine.database.file_pins import Answer, Job
 from zraft.machine.database.pinned_reader import PinnedReader
-from zraft.machine.load import find_class
+from zraft.machine.object_settings import load_with_build
+from zraft.machine.objects.machine import ObjectMachine
+from zraft.machine.sections import MACHINE
 from zraft.node.worker.channel import Channel, Hello, Outcome, Setup
 from zraft.node.worker.forks import Forks, can_fork
 from zraft.node.worker.runs import run_job
@@ -70,19 +73,27 @@ class _Classes:
         self._kinds: dict[str, type] = {}
         self.reader = cache(lambda name: PinnedReader(self._kinds[name]))
 
-    def _import(self) -> None:
+    def _import(self) -> Build:
         """Import what the node has imported; ConfigError."""
-        self._kinds = {name: find_class(path, []) for name, path in self._setup.classes.items()}
+        paths = self._setup.classes
+        settings = (
+            Machine(paths[MACHINE])
+            if MACHINE in paths
+            else Machine(objects=" ".join(paths.values()))
+        )
+        machine, objects, build = load_with_build(settings)
+        self._kinds = {kind.__name__: kind for kind in objects}
+        if isinstance(machine, ObjectMachine):
+            self._kinds[MACHINE] = machine.kind
         gc.freeze()  # or a collection in a fork would copy all these pages
         reset_inherited()  # a handler of the user's for SIGTERM would let a query outlive the node
+        return build
 
     def greet(self) -> Hello:
-        earlier_modules = set(sys.modules)
         try:
-            self._import()
+            build = self._import()
         except ConfigError as error:
             return Hello(__version__, {}, f"{error.what}: {error.why}")
-        build = imported_build(self._setup.modules, earlier_modules)
         return Hello(__version__, {**build.parts}, can_fork=can_fork())
 
     def run(self, job: Job, node_pid: int) -> Outcome:
