@@ -134,7 +134,7 @@ class UserMachineChecks(HistoryChecks):
 
     def _digests_elsewhere(self, hash_seed: str) -> list[int]:
         done = subprocess.run(
-            [sys.executable, "-m", __name__, *self._names],
+            [sys.executable, "-P", "-m", __name__, *self._names],
             input=pack(self._log),
             env={
                 **os.environ,
