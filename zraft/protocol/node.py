@@ -429,6 +429,7 @@ class LoggedClasses(msgspec.Struct, tag="classes-reply", frozen=True):
     """The answer to `GetClasses`."""
 
     classes: list[LoggedClass]
+    build: dict[str, str] = {}  # the parts of the build that the node runs; since 0.12.0
 
 
 class WhoamiReply(msgspec.Struct, tag="whoami-reply", frozen=True):

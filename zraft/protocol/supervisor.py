@@ -530,6 +530,9 @@ class ClassesReply(msgspec.Struct, tag="classes-reply", frozen=True, kw_only=Tru
     versions: dict[str, int] = {}  # the newest of each class
     migrating: list[str] = []  # the databases with scripts that the node `against` has not run
     is_ahead: bool = False  # one of those converts rows, and methods need that
+    # Since 0.12.0:
+    directories: list[str] = []  # from which they were loaded
+    warnings: list[str] = []  # of what their import does
 
 
 class RetireReply(msgspec.Struct, tag="retire-reply", frozen=True):

@@ -9,6 +9,7 @@ would be invalid there.
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -158,6 +159,7 @@ def find_nodes(
         cluster, endpoints = None, cluster
     if endpoints is not None:
         return DiscoveredCluster(_members_at(endpoints), ANY_CLUSTER)
+    sys.audit("zraft.find_nodes")  # for the check that no class does this during its import
     environ = os.environ if environ is None else environ
     name = cluster or selected_cluster(environ)
     if name == ACCESS_FILE_CLUSTER:

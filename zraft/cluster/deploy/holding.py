@@ -22,9 +22,18 @@ from zraft.cluster.lifecycle.restarts import RestartEvent
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.members.membership import has_member
 from zraft.errors import EXIT_DATA, StorageError, Unavailable
+from zraft.machine.build import Build
 from zraft.machine.snapshot_checks import Finding, finding_of
-from zraft.protocol.node import Accepted, ControlFailure, HoldClasses, NodeStatus, ReleaseClasses
-from zraft.protocol.supervisor import NodeRow
+from zraft.protocol.node import (
+    Accepted,
+    ControlFailure,
+    GetClasses,
+    HoldClasses,
+    LoggedClasses,
+    NodeStatus,
+    ReleaseClasses,
+)
+from zraft.protocol.supervisor import ClassesReply, NodeRow
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline
 
@@ -68,6 +77,24 @@ class HoldingOperation:
         """Report a warning now, and in the result."""
         self._warnings.append(text)
         self._tell("warning", message=text)
+
+    def _tell_checked(self, installed: Collection[ClassesReply], *notes: str) -> None:
+        """Report what the check has loaded, and its warnings."""
+        for warning in dict.fromkeys(text for one in installed for text in one.warnings):
+            self.warn(warning)
+        if directories := sorted({path for one in installed for path in one.directories}):
+            notes = f"loaded from {', '.join(directories)}", *notes
+        self._tell("checked", message="\n".join(notes))
+
+    def _changes_on(self, name: str, checked: Build) -> str:
+        """Return how a node's build differs from the checked one; empty if it does not say."""
+        reply = self._cluster.ask_all([name], GetClasses())[name]
+        if isinstance(reply, LoggedClasses) and reply.build:
+            return Build(reply.build).changes_since(checked)
+        return ""
+
+    def _running_builds(self) -> set[str]:
+        return {status.build for status in self._cluster.statuses().values() if status is not None}
 
     def _none_migrates(self, statuses: Statuses) -> NotYet | None:
         for status in statuses.values():

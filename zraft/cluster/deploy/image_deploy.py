@@ -98,6 +98,7 @@ class ImageDeploy(HoldingOperation):
         self._named = split_names(environ.get("ZRAFT_MACHINE_OBJECTS", ""))
         self._image = ClassesReply()
         self._build = ""
+        self._changes: dict[str, str] = {}  # how each other build differs from it
         self._has_asked_for_hold = False
         self._restarted: list[str] = []
 
@@ -173,7 +174,7 @@ class ImageDeploy(HoldingOperation):
         self._load(settings, against=leader.name)
         for warning in compare_working_copy(Build(self._image.build)):
             self.warn(warning)
-        self._tell("checked")
+        self._tell_checked([self._image])
         return leader
 
     def _hosts_classes(self, statuses: Statuses) -> Machine | NotYet:
@@ -306,9 +307,6 @@ class ImageDeploy(HoldingOperation):
         is_first = leader.hold is not None and leader.hold.rollout_index == leader.hold.index
         return is_first and all(one is not None and one.build == leader.build for one in present)
 
-    def _running_builds(self) -> set[str]:
-        return {status.build for status in self._cluster.statuses().values() if status is not None}
-
     def _leader(self) -> NodeStatus:
         self._watch(self._none_migrates, self._deadline, "the cluster was not ready")
         return self._cluster.wait_for_leader(self._deadline)
@@ -324,7 +322,14 @@ class ImageDeploy(HoldingOperation):
             read_cluster(self._cluster.link, look_up=True)
             self._cluster.refresh(now=True)
 
-        advice = "zraft cluster status", "give every host this image, then repeat this command"
+        advice = (
+            "zraft cluster status",
+            "give every host this image, then repeat this command",
+            (
+                "if they have it, remove the cause of the difference, such as a thread that imports"
+                " or a variable that this job lacks; then release again, beginning with --prepare"
+            ),
+        )
         failure = "the release was not complete"
         return self._cluster.watch(until, deadline, failure, try_=advice, waiting=waiting)
 
@@ -338,7 +343,7 @@ class ImageDeploy(HoldingOperation):
             if status is None or not follows(status, leader):
                 late.append(f"{name} is down or cut off")
             elif status.build not in {"", self._build}:
-                late.append(f"{name} runs the build {status.build[:8]}, not {self._build[:8]}")
+                late.append(self._describe_other_build(status))
             elif name not in self._present:
                 self._present.append(name)
                 self._deadline.on_progress()
@@ -346,6 +351,13 @@ class ImageDeploy(HoldingOperation):
             return leader
         self._check_migrations(statuses)  # they may have run without a member
         return NotYet("; ".join(late))
+
+    def _describe_other_build(self, status: NodeStatus) -> str:
+        if not self._changes.get(status.build):
+            self._changes[status.build] = self._changes_on(status.name, Build(self._image.build))
+        text = f"{status.name} runs the build {status.build[:8]}, not {self._build[:8]}"
+        changes = self._changes[status.build]
+        return f"{text} (compared with this job, {changes})" if changes else text
 
     def _is_complete(self, statuses: Statuses) -> NodeStatus | NotYet:
         leader = self._all_run_image(statuses)

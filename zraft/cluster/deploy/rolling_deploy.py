@@ -65,6 +65,12 @@ from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout
 
 GRACE_MS = IdleTimeout(10_000)  # for members that are starting, as after a killed deploy
+_UNCHANGED = (
+    "no code has changed; the nodes restart, and read their data files again",
+    "neither this command's environment variables nor a switched symlink reach them",
+    "for a variable: zraft cluster down, and up with the new value",
+    "for another directory: zraft cluster up --object MODULE:CLASS there, and deploy",
+)
 
 
 class DeployResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -105,6 +111,7 @@ class Deploy(HoldingOperation):
         self._act = act
         self._replace = replace
         self._trial = trial
+        self._checked = Build({})
         self._absent: list[str] = []
         self._stopped: set[str] = set()  # those that may run the new code by now
         self._restarted: list[str] = []
@@ -180,7 +187,9 @@ class Deploy(HoldingOperation):
             self.warn(warning)
         self._warn_of_early_commands()
         self._deadline.on_progress()
-        self._tell("checked")
+        self._checked = Build(installed[0].build if installed else {})
+        is_unchanged = self._running_builds() == {f"{build:014x}" for build in self._builds}
+        self._tell_checked(installed, *(_UNCHANGED if is_unchanged else ()))
         return leader, installed
 
     def _find_members(self, *, hold_only: bool) -> NodeStatus:
@@ -375,10 +384,16 @@ class Deploy(HoldingOperation):
             raise TakenOver
         builds = {f"{build:014x}" for build in self._builds}
         if others := [one.name for one in answers if one.name in names and one.build not in builds]:
+            why = "the code was changed meanwhile, or it imports other modules at each start"
+            if changes := self._changes_on(others[0], self._checked):
+                why = f"compared with the check, on {others[0]} {changes}\n{why}"
             raise ConfigError(
                 f"{', '.join(others)} started other code than this deploy has checked",
-                why="the code was changed meanwhile, or it imports other modules at each start",
-                try_=f"to deploy what is installed now: {self._command}",
+                why=why,
+                try_=(
+                    "remove the cause, such as a thread that imports, or a conditional import",
+                    f"to deploy what is installed now: {self._command}",
+                ),
             )
 
     def _undo_hold(self) -> bool:

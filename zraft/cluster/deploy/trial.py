@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 
 from zraft.cluster.access.view import ClusterView
-from zraft.cluster.supervisors.launch import child_environment
+from zraft.cluster.supervisors.variables import child_environment
 from zraft.errors import StorageError, Unavailable
 from zraft.inputs.units import format_ms, rounded_size
 from zraft.protocol.node import ControlFailure, NodeStatus

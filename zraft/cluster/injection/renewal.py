@@ -17,8 +17,8 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from zraft.cluster.supervisors.launch import child_environment
 from zraft.cluster.supervisors.remote import other_hosts
+from zraft.cluster.supervisors.variables import child_environment
 from zraft.protocol.supervisor import FaultsReply, RenewFaults
 from zraft.system.processes import open_pidfd
 from zraft.topology.paths import read_cluster

@@ -12,14 +12,15 @@ import os
 import subprocess
 import sys
 import tempfile
+import traceback
 from collections.abc import Mapping
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import msgspec
 
-from zraft.cluster.supervisors.launch import child_environment
 from zraft.cluster.supervisors.record import recorded_config
+from zraft.cluster.supervisors.variables import child_environment
 from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.errors import ConfigError, LockedError, ZraftError
 from zraft.protocol.node import ControlFailure
@@ -140,6 +141,10 @@ def _run_child(job: _Job) -> None:
         reply = check_installed(Path(os.fsdecode(job.directory)), job.request, job.settings)
     except ZraftError as error:
         reply = failure_of(_unless_in_use(error))
+    except Exception:  # noqa: BLE001  # an exception of the user's import is a ConfigError
+        what = "zraft itself has failed while it checked the classes"
+        why = traceback.format_exc()[-OUTPUT_TAIL_BYTES:]
+        reply = failure_of(ConfigError(what, why=why, try_="report this as a bug in zraft"))
     with open(job.reply_fd, "wb") as file:
         file.write(msgspec.json.encode(reply))
     os._exit(0)  # A thread that an import has started must not keep this process alive.

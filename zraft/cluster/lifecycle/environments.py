@@ -22,6 +22,7 @@ from zraft.cluster.supervisors.launch import (
     greet,
     is_newer,
     retire,
+    successors_environment,
 )
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.errors import ConfigError
@@ -48,6 +49,7 @@ def move_here(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> s
         if found is None or found.hello is None or not is_elsewhere(found.hello):
             return ""
         old = found.hello.environment
+        environ = successors_environment(directory, found, environ)
         obstacle = _why_kept(found.hello) or _why_unfit(directory, cluster, environ)
         if obstacle:
             return f"this host's nodes stay in {old}, not in {sys.prefix}: {obstacle}"

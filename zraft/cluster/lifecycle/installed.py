@@ -13,11 +13,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from zraft.cluster.access.view import ClusterView, load_access_file
+from zraft.cluster.checks.import_watch import ImportWatch
 from zraft.cluster.lifecycle.bytecode import drop_stale_bytecode
 from zraft.cluster.lifecycle.kept_lines import lines_to_keep
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import Machine
-from zraft.errors import LevelError
+from zraft.errors import ConfigError, LevelError
+from zraft.inputs.text import printable
 from zraft.machine.base import StateMachine
 from zraft.machine.durable.contract import DurableMachine
 from zraft.machine.levels import NEWEST, ClassVersion
@@ -44,7 +46,14 @@ def check_installed(
     """
     cluster = read_cluster(directory)
     own_path = {os.path.realpath(entry) for entry in sys.path}  # loading adds to it
-    machine, kinds, build = load_with_build(settings or recorded_config(cluster).machine)
+    settings = settings or recorded_config(cluster).machine
+    watch = ImportWatch(settings)
+    try:
+        machine, kinds, build = load_with_build(settings)
+    except ConfigError as error:
+        error.why = "\n".join([error.why, *watch.warnings()])
+        raise
+    warnings = watch.warnings()
     drop_stale_bytecode(build.modules)
     classes = {
         kind.__name__: cast(ObjectMachine, make_machine(kind, kind.__name__)) for kind in kinds
@@ -75,6 +84,8 @@ def check_installed(
         versions={name: one.newest_version for name, one in classes.items()},
         migrating=[one.kind.__name__ for one, version in due if version < one.last_script],
         is_ahead=any(one.needed_conversion(version) for one, version in due),
+        directories=[*map(printable, watch.directories())],
+        warnings=warnings,
     )
 
 

@@ -48,6 +48,7 @@ from zraft.cluster.supervisors.launch import (
 )
 from zraft.cluster.supervisors.record import supervisor_version
 from zraft.cluster.supervisors.remote import SILENT, Host, HostRequests, ask_hosts, other_hosts
+from zraft.cluster.supervisors.variables import review_import
 from zraft.config import without_newest_defaults
 from zraft.errors import (
     EXIT_CONFIG,
@@ -289,7 +290,7 @@ class UpOperation:
 
     def run(self) -> UpResult:
         """Start the cluster and wait for a leader; see `Cluster.up`."""
-        with self._sockets, self._unlisted_if_refused():
+        with self._sockets, self._unlisted_if_refused(), self._reviewing_import() as warnings:
             directory = Path(os.path.realpath(self._data or self._link))
             if self._owned and greet(self._sockets, directory) is not None:
                 raise self._not_ours()
@@ -301,10 +302,28 @@ class UpOperation:
             reply, own = self._start_local()
             if version_before != __version__ and supervisor_version(directory) == __version__:
                 self._upgraded_from = version_before
+            reply.warnings.extend(warnings)
             if note:
                 reply.warnings.append(note)
             with _stopped_if_it_fails(own):
                 return self._finish(self._with_others(reply, pending or self._start_remote()), own)
+
+    @contextlib.contextmanager
+    def _reviewing_import(self) -> Iterator[list[str]]:
+        """Give the warnings about the import of the classes. They may explain a failed start."""
+        existing = self._existing
+        settings: Mapping[str, Mapping[str, object]] | None = self._spec.settings
+        if settings is None and existing is not None and existing.members:
+            settings = existing.settings
+        warnings = []
+        if settings is not None and not self._spec.owned:  # a test's cluster should start quickly
+            with self._deadline.paused():
+                warnings = review_import(settings.get("machine", {}), self._environ)
+        try:
+            yield warnings
+        except UpFailed as error:
+            error.why = "\n".join([error.why, *warnings])
+            raise
 
     def _is_copy(self) -> bool:
         return isinstance(self._others and isolate_copy(self._link, self._others), StoppedCopy)

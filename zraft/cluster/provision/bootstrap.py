@@ -24,7 +24,7 @@ from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import Statuses, leader_status, unmet
 from zraft.cluster.provision.first_start import end_first_start
 from zraft.cluster.provision.hosts_file import HostEntry, HostsFile, supervisors_of
-from zraft.cluster.provision.join import JoinOperation, JoinSpec
+from zraft.cluster.provision.join import JoinEvent, JoinOperation, JoinSpec
 from zraft.cluster.provision.join_listener import POLL_MS, JoinListener
 from zraft.cluster.provision.keyring import MAX_LABEL, change_keys, known_keys
 from zraft.cluster.supervisors.record import find_supervisor
@@ -146,8 +146,12 @@ class JoinWaiter:
         install_host_key(self._directory, self._me)  # a refused `cluster up` removes it
         end_first_start(self._directory)  # if this host began one, nothing came of it
         self._report(f"joining the cluster on {host.name}")
-        result = JoinOperation(spec, self._environ, lambda _event: None).run()
+        result = JoinOperation(spec, self._environ, self._report_warning).run()
         self._report(f"{result.node} joined and votes")
+
+    def _report_warning(self, event: JoinEvent) -> None:
+        if event.kind == "warning":
+            self._report(event.text)
 
 
 def not_yet(error: ZraftError) -> str:

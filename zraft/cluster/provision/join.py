@@ -34,6 +34,7 @@ from zraft.cluster.provision.join_listener import JoinListener
 from zraft.cluster.provision.keyring import authorize_key
 from zraft.cluster.supervisors.launch import service_host
 from zraft.cluster.supervisors.ownership import find_orphans
+from zraft.cluster.supervisors.variables import review_import
 from zraft.config import Machine
 from zraft.errors import (
     ControlError,
@@ -108,7 +109,7 @@ class JoinSpec(NamedTuple):
 class JoinEvent(NamedTuple):
     """A progress event of `join`."""
 
-    kind: str  # reached, joined, catching-up
+    kind: str  # reached, joined, warning, catching-up
     text: str
 
 
@@ -191,6 +192,9 @@ class JoinOperation:
                     f"the same command without --replace    starts {node.name}",
                 ),
             )
+        with self._deadline.paused():
+            for warning in review_import(cluster.file.settings.get("machine", {}), self._environ):
+                self._report(JoinEvent("warning", warning))
         (started,) = cluster.act("start", [node.name], timeout_ms=self._deadline.step_ms)
         self._deadline.on_progress()
         if started.failure is not None:

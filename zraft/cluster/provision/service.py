@@ -25,8 +25,9 @@ from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.cluster.supervisors.launch import PROGRAM, child_environment, start_successor
+from zraft.cluster.supervisors.launch import PROGRAM, start_successor
 from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.supervisors.variables import child_environment
 from zraft.errors import ControlError, SupervisorError
 from zraft.storage.files import DiskStep
 from zraft.storage.private import sync_names

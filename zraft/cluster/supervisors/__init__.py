@@ -2,6 +2,7 @@
 
 ownership   identifying the process that holds a node's directory lock
 record      reading the supervisor's `state.json` and lock file
+variables   the environment variables that a supervisor gets, and passes to its nodes
 launch      finding the local supervisor, and starting or replacing it
 leftovers   processes whose directory was deleted or moved
 remote      sending requests to the supervisors of other hosts

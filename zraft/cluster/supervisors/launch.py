@@ -11,13 +11,10 @@ from __future__ import annotations
 import contextlib
 import os
 import select
-import site
 import subprocess
 import sys
-import sysconfig
 import tempfile
 from collections.abc import Mapping, Sequence
-from importlib.util import find_spec
 from pathlib import Path
 from typing import IO, NamedTuple, NoReturn
 
@@ -26,6 +23,7 @@ import msgspec
 from zraft import clock
 from zraft._version import __version__
 from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.supervisors.variables import child_environment, upgrade_environment
 from zraft.errors import EXIT_LOCKED, SupervisorError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply, Retire
@@ -103,6 +101,9 @@ def ensure_supervisor(
         else:
             found = greet(sockets, directory)
             if found is not None and _is_older(found):
+                began_ms = clock.now_ms()
+                environ = successors_environment(directory, found, environ)
+                deadline_ms += clock.now_ms() - began_ms  # that may have imported the classes
                 retire(sockets, found, deadline_ms)
                 continue
         if found is not None:
@@ -111,6 +112,15 @@ def ensure_supervisor(
         if clock.now_ms() >= deadline_ms:
             raise _does_not_answer(options, holder.pid if holder is not None else 0)
         clock.pause(_POLL_MS)
+
+
+def successors_environment(
+    directory: Path, found: SupervisorHandle, environ: Mapping[str, str]
+) -> Mapping[str, str]:
+    """Return the variables for the supervisor that will replace this one."""
+    if found.hello is None or not _is_older(found):
+        return environ
+    return upgrade_environment(directory, found.hello, environ)
 
 
 def service_host(link: Path) -> str:
@@ -385,24 +395,3 @@ def _does_not_answer(options: LaunchOptions, pid: int) -> SupervisorError:
         try_=(f"look at process {pid}; ending it does not stop the nodes: kill -9 {pid}",),
         exit_code=EXIT_LOCKED,
     )
-
-
-def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return an environment in which a child imports the same zraft, in any working directory.
-
-    PYTHONPATH and ZRAFT_ACCESS_FILE are made absolute. A checkout that is not installed is added;
-    the directories of installed packages are not, they are found anyway.
-    """
-    if access_file := environ.get("ZRAFT_ACCESS_FILE"):
-        environ = {**environ, "ZRAFT_ACCESS_FILE": str(Path(access_file).absolute())}
-    given = environ.get("PYTHONPATH", "")
-    entries = [str(Path(entry).absolute()) for entry in given.split(os.pathsep) if entry]
-    known = {sysconfig.get_path(name) for name in ("purelib", "platlib", "stdlib")}
-    known.update(site.getsitepackages())
-    for package in ("zraft", "zraft_supervisor"):
-        spec = find_spec(package)
-        if spec is not None and spec.origin is not None:
-            root = str(Path(spec.origin).parent.parent)
-            if root not in known and root not in entries:
-                entries.append(root)
-    return {**environ, "PYTHONPATH": os.pathsep.join(entries)} if entries else dict(environ)

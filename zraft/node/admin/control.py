@@ -313,12 +313,14 @@ class Control:
 
     def _logged_classes(self) -> LoggedClasses:
         versions = {name: machine.logged for name, machine in self._server.replica.classes.items()}
+        user_code = self._server.user_code
         return LoggedClasses(
             [
                 LoggedClass(version.number, version.commands, version.schema, name)
                 for name, version in versions.items()
                 if version.number
-            ]
+            ],
+            build={} if user_code is None else user_code.build_parts(),
         )
 
     def _set_faults(self, request: SetFaults, now_ms: int) -> FaultsSet:

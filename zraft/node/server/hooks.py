@@ -61,6 +61,10 @@ class TurnHooks(ABC):
     def extend_status(self, status: NodeStatus, now_ms: int) -> NodeStatus:
         """Return the kernel's status with the fields about the user's code."""
 
+    def build_parts(self) -> dict[str, str]:
+        """Return the parts of the build that this node runs."""
+        return {}
+
     # Input
 
     def on_message(self, message: DigestReport | Pace | TableScan, now_ms: int) -> None:

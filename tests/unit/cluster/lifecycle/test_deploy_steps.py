@@ -13,9 +13,11 @@ from zraft.protocol.node import (
     Accepted,
     ControlFailure,
     EarlyCommands,
+    GetClasses,
     GetStatus,
     HoldClasses,
     HoldStatus,
+    LoggedClasses,
     PeerStatus,
     RunningEntry,
 )
@@ -44,6 +46,8 @@ class Deployed(Scripted):
     def ask_all(self, names, request, *, timeout_ms=1_000):
         if isinstance(request, GetStatus):
             return {name: self.nodes[name] for name in names}
+        if isinstance(request, GetClasses):
+            return dict.fromkeys(names, LoggedClasses([], {"module plugin": "#1"}))
         (leader,) = names
         if not isinstance(request, HoldClasses):
             self.steps.append("release")
@@ -341,8 +345,9 @@ def test_under_a_hold_a_deploy_goes_on_without_a_spare_voter():
 def test_a_deploy_halts_at_a_node_that_starts_other_code_than_it_has_checked():
     cluster = Deployed(3)
     cluster.installed = "edited again"
-    with pytest.raises(ConfigError, match="n1 started other code"):
+    with pytest.raises(ConfigError, match="n1 started other code") as raised:
         cluster.run()
+    assert "on n1 module plugin is now imported" in raised.value.why
     assert cluster.steps == ["hold", "n1"]
 
 

@@ -14,7 +14,14 @@ from zraft.cluster.deploy.trial import try_migrations
 from zraft.cluster.lifecycle.readiness import wait_for_objects
 from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.machine.holds import MAX_HOLD_MS
-from zraft.protocol.node import Accepted, EarlyCommands, HoldClasses, HoldStatus
+from zraft.protocol.node import (
+    Accepted,
+    EarlyCommands,
+    GetClasses,
+    HoldClasses,
+    HoldStatus,
+    LoggedClasses,
+)
 from zraft.protocol.supervisor import ClassesReply
 
 
@@ -27,6 +34,8 @@ class Platform(Deployed):
         self.second_trial = list
 
     def ask_all(self, names, request, *, timeout_ms=1_000):
+        if isinstance(request, GetClasses):
+            return dict.fromkeys(names, LoggedClasses([]))  # as a node of 0.11.0 answers
         index, hold = self.nodes["n3"].applied + 1, None
         if isinstance(request, HoldClasses):
             hold = self.nodes["n3"].hold or HoldStatus(index=index, elapsed_ms=7, is_ready=True)

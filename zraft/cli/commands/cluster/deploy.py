@@ -227,6 +227,7 @@ def _show_event(run: CommandContext, event: DeployEvent | RestartEvent, told: se
             text = f"  waiting: {event.message}"
         case "checked":
             text = "  ✓ the installed code fits the cluster's data"
+            text = "\n    ".join([text, *map(printable, event.message.splitlines())])
         case "held":
             text = "  ✓ commands are held, and the nodes have taken snapshots"
         case "repaired":

@@ -125,7 +125,7 @@ def join(
     """
     from zraft.cluster.access.credentials import JoinCode
     from zraft.cluster.checks.gateways import insecure_warnings
-    from zraft.cluster.provision.join import JoinOperation, JoinSpec
+    from zraft.cluster.provision.join import JoinEvent, JoinOperation, JoinSpec
 
     run.may_be_outdated = False  # the code says whom to ask
     address, port, bound = parse_host_flags(host, listen)
@@ -139,11 +139,16 @@ def join(
         listen=bound or "",
         timeout_ms=run.timeout_ms(JOIN_TIMEOUT_MS),
     )
+
+    def show(event: JoinEvent) -> None:
+        if event.kind == "warning":
+            run.out.warning(event.text)
+        else:
+            run.out.progress(event.text)
+
     try:
         with run.out.working("joining"):
-            result = JoinOperation(
-                spec, run.environ, lambda event: run.out.progress(event.text)
-            ).run()
+            result = JoinOperation(spec, run.environ, show).run()
     except KeyboardInterrupt:
         run.out.message("\nnot done yet; run the same command again to resume")
         raise

@@ -86,6 +86,10 @@ class UserCode(TurnHooks):
         due_ms = min(self.holds.compaction.due_ms, self.settler.due_ms)
         return due_ms if self.scans is None else min(due_ms, self.scans.due_ms)
 
+    def build_parts(self) -> dict[str, str]:
+        """Return the parts of the build that this node runs."""
+        return {**self.settler.build.parts}
+
     def extend_status(self, status: NodeStatus, now_ms: int) -> NodeStatus:
         """Add the classes, their build, and what they are busy with."""
         replica, versions, settler = self.replica, self.versions, self.settler

@@ -7,6 +7,10 @@ from zraft.machine.build import Build
 
 _UNDO = "to go back, undo the change, then: zraft cluster up"
 _DEPLOY = "to keep the change, while a majority of the nodes runs: zraft cluster deploy"
+_VARIABLE = (
+    "no deploy changes a variable: zraft cluster down, and up with its old value; "
+    "then down again, and up with the new one"
+)
 _ACCEPT = (
     "if the old code is lost, this lets earlier results change: zraft cluster up --accept-replay"
 )
@@ -31,7 +35,7 @@ def against_record(entries: range, build: Build, earlier: Build | None) -> Chang
         why="this node ran them before with another outcome, which clients may have seen. "
         + (f"Since then, {changes}" if changes else _UNSEEN)
         + ". No data was lost",
-        try_=(_UNDO, _DEPLOY, _ACCEPT),
+        try_=(_UNDO, _DEPLOY, _ACCEPT) if changes else (_UNDO, _VARIABLE, _DEPLOY, _ACCEPT),
     )
 
 
