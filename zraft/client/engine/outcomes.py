@@ -126,7 +126,7 @@ def _refused(case: RequestContext, refusal: Refusal, reply: Reply) -> ZraftError
                 return InvalidCommand(what, why=why, try_="fix the state machine", **rest)
             if reason is Reason.UNDONE:
                 what = f"the {kind} failed; nothing changed"
-                return InvalidCommand(what, why=why, try_="zraft logs tail", **rest)
+                return InvalidCommand(what, why=why, try_=_advice_for_bug(why), **rest)
             what = f"the {kind} was refused; nothing changed"
             return InvalidCommand(what, why=why, try_="correct it and send it again", **rest)
         case _ if case.unsure:
@@ -159,6 +159,15 @@ def too_large(size_bytes: int) -> TooLargeError:
         " cluster without the store",
         try_="split it into smaller requests",
     )
+
+
+def _advice_for_bug(why: str) -> tuple[str, ...]:
+    """Return what to try about a method that has broken a rule of replicated classes."""
+    _, is_result, details = why.partition("returned a value of the wrong type")
+    # The text for a command is replicated, and so does not name the type.
+    if is_result and (not details or "Row" in details):
+        return "if the method returns a sqlite3.Row, return dict(row) instead", "zraft logs tail"
+    return ("zraft logs tail",)
 
 
 def _no_class(what: str, why: str, rest: dict[str, str | None]) -> InvalidCommand:
