@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from zraft.client.aio.queues import AsyncDelivery, AsyncQueue
     from zraft.client.aio.requests import AsyncRepeat, AsyncSession
     from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
+    from zraft.client.aio.workers import AsyncQueueWorker
     from zraft.client.cache import Cache
     from zraft.client.engine.pending import Finished, FinishedRequest
     from zraft.client.recipes.periodic import Schedule
@@ -82,6 +83,7 @@ if TYPE_CHECKING:
     from zraft.client.sync.queues import Delivery, Queue
     from zraft.client.sync.requests import Repeat, Session
     from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
+    from zraft.client.sync.workers import QueueWorker
     from zraft.client.values.deprecated import AnswerOrigin, Info
     from zraft.client.values.job_info import JobId, JobInfo, QueueCounts
     from zraft.client.values.key_ranges import KeyRange
@@ -138,6 +140,7 @@ __all__ = [
     "AsyncParty",
     "AsyncProxy",
     "AsyncQueue",
+    "AsyncQueueWorker",
     "AsyncReadWriteLock",
     "AsyncRepeat",
     "AsyncSemaphore",
@@ -226,6 +229,7 @@ __all__ = [
     "PutResult",
     "Queue",
     "QueueCounts",
+    "QueueWorker",
     "RangeResult",
     "ReadWriteLock",
     "RenewResult",
@@ -296,6 +300,8 @@ _NAMES = {
     "zraft.client.sync.locks": "Lock",
     "zraft.client.sync.parties": "Party",
     "zraft.client.sync.queues": "Delivery Queue",
+    "zraft.client.aio.workers": "AsyncQueueWorker",
+    "zraft.client.sync.workers": "QueueWorker",
     "zraft.client.sync.requests": "Repeat Session",
     "zraft.client.sync.shared_locks": "ReadWriteLock Semaphore",
     "zraft.client.values.transactions": "Branch Conditions KeyAttribute Side",

@@ -39,7 +39,8 @@ TOPICS = {
         "[other recipes](../build/recipes.md). "
         "The methods of a client make them: `client.lock(name)`.",
         r"client\.(sync|cache|recipes|values\.job_info)",
-        "Lock Election LeaderJob Semaphore ReadWriteLock Queue Delivery Schedule Cache Counter "
+        "Lock Election LeaderJob Semaphore ReadWriteLock Queue QueueWorker Delivery "
+        "Schedule Cache Counter "
         "JobId JobInfo QueueCounts Barrier DoubleBarrier Party Participant",
     ),
     "asyncio": Topic(
@@ -47,7 +48,8 @@ TOPICS = {
         "The same client, store and recipes, for asyncio.",
         r"client\.aio",
         "AsyncClient AsyncKvClient AsyncLease AsyncTransaction AsyncLock AsyncElection "
-        "AsyncLeaderJob AsyncSemaphore AsyncReadWriteLock AsyncQueue AsyncDelivery AsyncCounter "
+        "AsyncLeaderJob AsyncSemaphore AsyncReadWriteLock AsyncQueue AsyncQueueWorker "
+        "AsyncDelivery AsyncCounter "
         "AsyncBarrier AsyncDoubleBarrier AsyncParty",
     ),
     "machines": Topic(

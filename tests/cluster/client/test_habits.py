@@ -46,7 +46,11 @@ METHODS = {
     "Barrier": ("wait", "hold release"),
     "DoubleBarrier": ("", "check"),
     "Party": ("", "check members observe"),
-    "Queue": ("cancel purge put", "consume counts every job jobs retry retry_dead size"),
+    "Queue": (
+        "cancel purge put",
+        "consume counts every job jobs retry retry_dead size work work_in_background",
+    ),
+    "QueueWorker": ("", "stop"),
     "Delivery": ("", "check move_to"),
     "Counter": ("get", "add"),
     "Lease": ("", "begin check end"),

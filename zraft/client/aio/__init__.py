@@ -1,7 +1,7 @@
 """The asyncio client and its recipes.
 
-Every module but `client`, `jobs` and `stopping` is also the source of its blocking twin: run
-`scripts/unasync.py` after a change.
+Every module but `client`, `jobs`, `stopping` and `workers` is also the source of its blocking twin:
+run `scripts/unasync.py` after a change.
 
     client        `AsyncClient`: the client core on an event loop
     factories     the methods that make recipes, proxies and watched queries
@@ -24,4 +24,5 @@ Every module but `client`, `jobs` and `stopping` is also the source of its block
     counters      the shared counter
     queues        the work queue
     queueing/     its parts
+    workers       the tasks of `queue.work`
 """

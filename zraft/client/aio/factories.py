@@ -181,8 +181,8 @@ class AsyncFactories(AsyncBaseClient):
 
         Args:
             name: any text. A queue exists as soon as it has a job.
-            type: the type of the jobs' values, such as a dataclass or `list[UUID]`. `put` checks
-                it, and `job.value` has it. The stored bytes are the same with and without a type.
+            type: the type of the jobs' values, such as a dataclass, a pydantic model or
+                `list[UUID]`. `put` checks it, and `job.value` has it.
 
         Raises:
             TypeError: values cannot be decoded as `type`.

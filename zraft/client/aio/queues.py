@@ -7,7 +7,7 @@ and claim, or moves the job, provided that the claim is still the same. The keys
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from datetime import datetime, tzinfo
 from functools import partial
@@ -18,13 +18,14 @@ from zraft.client.aio.prefixes import AsyncWait, Blocked
 from zraft.client.aio.queueing.delivery import AsyncDelivery
 from zraft.client.aio.queueing.endings import AsyncEndings
 from zraft.client.aio.queueing.inspection import AsyncInspector
+from zraft.client.aio.queueing.pool import AsyncPool
 from zraft.client.aio.queueing.repairs import AsyncRepairs
 from zraft.client.aio.queueing.schedules import serve_period
 from zraft.client.aio.queueing.worker import AsyncWorker
 from zraft.client.aio.queueing.writes import Expiring, plan_delay, transact
 from zraft.client.aio.requests import AsyncBaseClient
+from zraft.client.aio.workers import AsyncQueueWorker
 from zraft.client.recipes.job_keys import (
-    DEAD_SUFFIX,
     HOLD,
     MAX_PRIORITY,
     QueueKeys,
@@ -37,6 +38,7 @@ from zraft.client.recipes.periodic import PeriodicPut, Schedule, Served
 from zraft.client.recipes.periods import Period, periods_of
 from zraft.client.recipes.wait_queue import encoded
 from zraft.client.values.arguments import as_natural, rest_of
+from zraft.client.values.job_handlers import WorkOptions
 from zraft.client.values.job_info import (
     STATES,
     JobId,
@@ -63,8 +65,7 @@ class AsyncQueue(Generic[Value]):
 
         await client.queue("mail").put({"to": "ada"})
 
-        async with client.queue("mail").consume(visibility=30) as job:
-            await send(job.value)
+        await client.queue("mail").work(lambda job: send(job.value))
 
     A job that `put` confirmed is never lost, and never delivered again after its acknowledgement.
     If a worker is killed, paused or cut off, its job becomes visible again after `visibility`
@@ -172,7 +173,7 @@ class AsyncQueue(Generic[Value]):
     ) -> Schedule:
         """Put a job once in each period, in the background, however many processes do the same.
 
-            queue.every(3600, "clean up")  # in each worker, before its loop
+            queue.every(3600, "clean up")  # in each worker, before `work`
             queue.every("30 7 * * MON-FRI", "report", tz="Europe/Berlin")
 
         Periods of seconds count from midnight UTC of 1970-01-01, so an hourly job is put on the
@@ -196,7 +197,7 @@ class AsyncQueue(Generic[Value]):
         _check_priority(priority)
         periods = periods_of(period, tz)
         data = encode_job(value, self._kind)
-        name = f"{periods.name}-{fingerprint(value)}" if name is None else name
+        name = f"{periods.name}-{fingerprint(value, self._kind)}" if name is None else name
         key = self._keys.periodic + _name(name, "the name of a schedule")
         title = f'the periodic job "{printable(name)}" of {self._title}'
         put = PeriodicPut(self.name, key, data, priority, periods)
@@ -340,6 +341,82 @@ class AsyncQueue(Generic[Value]):
         """
         return await AsyncRepairs(self._client, self.name, timeout).purge(dead=dead)
 
+    async def work(
+        self,
+        handler: Callable[[AsyncDelivery[Value]], Awaitable[object]],
+        *,
+        visibility: float = 30.0,
+        backoff: float | Sequence[float] | None = None,
+        jitter: float = 0,
+        max_attempts: int | None = None,
+        dead: str | None = None,
+        concurrency: int = 1,
+        burst: bool = False,
+    ) -> None:
+        """Call a handler for each job, until SIGTERM or Ctrl-C.
+
+            async def send_mail(job):
+                await send(job.value)
+
+            await queue.work(send_mail, backoff=10, max_attempts=5)
+
+        A job is acknowledged when its handler returns. An exception goes to the logger `zraft`, and
+        the job is tried again. The worker waits through outages and deploys.
+
+        In the main thread, the first signal lets the running jobs finish, and then this returns.
+        The second releases them, and raises SystemExit or KeyboardInterrupt. In a program that
+        does other things too, use `work_in_background`.
+
+        Args:
+            handler: gets the job that `consume` yields. It has no time limit.
+            visibility: the seconds after which the job of a dead worker goes to another one.
+            backoff: the seconds for which a failed job waits; see `consume`.
+            jitter: lengthens each backoff by a random share of up to this much, such as 0.5.
+            max_attempts: how often a job is delivered at most. Then it moves to the queue `dead`.
+            dead: the name of the queue for such jobs; by default this queue's, with ".dead".
+            concurrency: how many jobs run at once, each in a thread, or under asyncio in a task.
+            burst: return as soon as no job is due, and this worker runs none.
+
+        Raises:
+            PermissionDenied: the user may not claim jobs. The running ones finish first.
+            TypeError, ControlError: the handler or an option makes no sense.
+        """
+        options = WorkOptions(
+            visibility=visibility,
+            backoff=backoff,
+            jitter=jitter,
+            max_attempts=max_attempts,
+            dead=dead,
+            concurrency=concurrency,
+            burst=burst,
+        )
+        await self._worker(handler, options)._run()
+
+    def work_in_background(
+        self, handler: Callable[[AsyncDelivery[Value]], Awaitable[object]], **options: Any
+    ) -> AsyncQueueWorker:
+        """Start `work` in the background, and return at once. Signals are left to the program.
+
+            async with queue.work_in_background(send_mail, concurrency=4):
+                await serve()
+
+        Args:
+            handler: see `work`.
+            **options: those of `work`.
+
+        Returns:
+            The worker. Its `stop()`, or the end of its block, lets the running jobs finish.
+
+        Raises:
+            TypeError, ControlError: the handler or an option makes no sense.
+        """
+        worker = self._worker(handler, WorkOptions(**options))
+        worker._start()
+        return worker
+
+    def _worker(self, handler: Callable[[Any], Any], options: WorkOptions) -> AsyncQueueWorker:
+        return AsyncQueueWorker(AsyncPool(self._client, self.name, self._kind, options), handler)
+
     @asynccontextmanager
     async def consume(
         self,
@@ -385,12 +462,6 @@ class AsyncQueue(Generic[Value]):
             TypeError, ControlError: an option makes no sense.
         """
         retries = Retries(backoff, max_attempts, jitter)
-        if dead is not None and (max_attempts is None or dead == self.name):
-            raise ControlError(
-                "dead needs max_attempts, and must name another queue",
-                try_=f"max_attempts=5, dead={self.name + DEAD_SUFFIX!r}",
-            )
-        dead = self.name + DEAD_SUFFIX if dead is None else dead
         endings = AsyncEndings(self._client, self.name, retries, dead)
         wait = AsyncWait(self._client, timeout, keep_waiting=keep_waiting)
         worker = AsyncWorker(self._client, self._keys, self._title, visibility, wait)

@@ -5,6 +5,8 @@ wait_queue  the key layout of the recipes
 turnstile   threads that share one lock object
 job_keys    the key layout of a work queue
 job_order   which job a worker tries next
+job_candidates  the jobs that a busy worker claims next
+stop_signals  SIGTERM and Ctrl-C during `queue.work`
 due_index   where the best of many overdue jobs are
 job_errors  the stored error of a job
 deferrals   hiding a job until a deploy has ended

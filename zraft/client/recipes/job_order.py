@@ -176,12 +176,12 @@ class Spread:
         self.width = 0
         """From how many more than the first `CANDIDATES` jobs the sample is drawn."""
 
-    def candidates(self, ready: list[StoredJob]) -> list[StoredJob]:
+    def candidates(self, ready: list[StoredJob], most: int = CANDIDATES) -> list[StoredJob]:
         """Return the jobs for one transaction to try, in order."""
         if not self.width:
             return ready[:2]  # each one costs the nodes time
         places = range(1, min(len(ready), CANDIDATES + self.width))
-        drawn = secrets.SystemRandom().sample(places, min(len(places), CANDIDATES - 1))
+        drawn = secrets.SystemRandom().sample(places, min(len(places), most - 1))
         return [ready[place] for place in (0, *sorted(drawn))]
 
     def note_race(self, place: int | None) -> None:

@@ -42,6 +42,7 @@ OUTAGES = (Unavailable, OutcomeUnknown, Busy, SessionExpired)
 RETRY_S = 0.25  # backoff after such an error, since some are returned immediately
 POLL_S = 1.0  # how often a lease without a watched key is checked for revocation
 WATCH_AFTER_S = 0.02  # a lock that is held only for a moment needs no watch
+MOVABLE_S = 0.05  # for how long a `MovingWatch` accepts another key
 
 Work = Callable[["AsyncBaseClient"], Coroutine[Any, Any, None]]
 """A background coroutine that runs between a client's calls, for both kinds of client."""
@@ -122,6 +123,11 @@ class HeldLease:
         if self._is_lost:
             lost.set()
 
+    def set_only(self, lost: Event) -> None:
+        """Set this event instead of the earlier ones, whose holder has passed the lease on."""
+        self._events = []
+        self.also_set(lost)
+
     def give_back(self) -> None:
         """Mark the lease as released. If it has already expired unnoticed, it counts as lost."""
         self.left_ms()
@@ -166,7 +172,14 @@ class HeldLease:
                 if (await client.kv.lease(self._lease, limit=0)).facts is None:
                     self.end()
 
-    async def watch(self, key: bytes, token: int, revision: int, client: AsyncBaseClient) -> None:
+    async def watch(
+        self,
+        key: bytes,
+        token: int,
+        revision: int,
+        client: AsyncBaseClient,
+        is_wanted: Callable[[], bool] = lambda: True,
+    ) -> None:
         """Mark the lease as lost when the key created at `token` is deleted or detached from it.
 
         `revision` is one at which the key still existed.
@@ -181,6 +194,8 @@ class HeldLease:
             except RequestError:  # `renew` detects an outage that outlasts the lease
                 await client.sleep(RETRY_S)
                 continue
+            if not is_wanted():  # a cancellation from another thread may come too late
+                return
             revision, item = found.revision, found.item
             if item is None or (item.create_revision, item.lease) != (token, self._lease):
                 self.end()
@@ -199,3 +214,29 @@ class HeldLease:
                 await client.sleep(RETRY_S)
             except RequestError:  # it has expired, or this client may no longer write
                 return
+
+
+class MovingWatch:
+    """`HeldLease.watch` for a lease whose key changes with each job.
+
+    Starting and cancelling background work costs about as much as a quick job. So a watch that has
+    not begun yet moves on to the next key instead.
+    """
+
+    def __init__(self, hold: HeldLease, target: tuple[bytes, int, int] | None) -> None:
+        """A target is a key, its token and a revision."""
+        self._hold = hold
+        self._target = target
+        self._has_begun = False
+
+    def move_to(self, target: tuple[bytes, int, int] | None) -> bool:
+        """Give up the key; return False if it is too late to watch another one."""
+        self._target = target  # first: `run` sets its flag, then reads this
+        return not self._has_begun
+
+    async def run(self, client: AsyncBaseClient) -> None:
+        """Watch the key that is the target after a moment."""
+        await client.sleep(MOVABLE_S)
+        self._has_begun = True
+        if (target := self._target) is not None:
+            await self._hold.watch(*target, client, lambda: self._target is target)

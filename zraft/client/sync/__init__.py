@@ -1,7 +1,7 @@
 """The blocking client and its recipes.
 
-Only `client`, `background`, `jobs` and `stopping` are edited here. `scripts/unasync.py` generates
-the other modules from `zraft.client.aio`.
+Only `client`, `background`, `jobs`, `stopping` and `workers` are edited here. `scripts/unasync.py`
+generates the other modules from `zraft.client.aio`.
 
     client        `Client`: the API on a driver, in each process
     background    the thread that renews leases and updates caches between calls
@@ -25,4 +25,5 @@ the other modules from `zraft.client.aio`.
     counters      the shared counter
     queues        the work queue
     queueing/     its parts
+    workers       the threads of `queue.work`
 """

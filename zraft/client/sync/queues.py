@@ -19,13 +19,14 @@ from zraft.client.sync.prefixes import Wait, Blocked
 from zraft.client.sync.queueing.delivery import Delivery
 from zraft.client.sync.queueing.endings import Endings
 from zraft.client.sync.queueing.inspection import Inspector
+from zraft.client.sync.queueing.pool import Pool
 from zraft.client.sync.queueing.repairs import Repairs
 from zraft.client.sync.queueing.schedules import serve_period
 from zraft.client.sync.queueing.worker import Worker
 from zraft.client.sync.queueing.writes import Expiring, plan_delay, transact
 from zraft.client.sync.requests import BaseClient
+from zraft.client.sync.workers import QueueWorker
 from zraft.client.recipes.job_keys import (
-    DEAD_SUFFIX,
     HOLD,
     MAX_PRIORITY,
     QueueKeys,
@@ -38,6 +39,7 @@ from zraft.client.recipes.periodic import PeriodicPut, Schedule, Served
 from zraft.client.recipes.periods import Period, periods_of
 from zraft.client.recipes.wait_queue import encoded
 from zraft.client.values.arguments import as_natural, rest_of
+from zraft.client.values.job_handlers import WorkOptions
 from zraft.client.values.job_info import (
     STATES,
     JobId,
@@ -64,8 +66,7 @@ class Queue(Generic[Value]):
 
         client.queue("mail").put({"to": "ada"})
 
-        with client.queue("mail").consume(visibility=30) as job:
-            send(job.value)
+        client.queue("mail").work(lambda job: send(job.value))
 
     A job that `put` confirmed is never lost, and never delivered again after its acknowledgement.
     If a worker is killed, paused or cut off, its job becomes visible again after `visibility`
@@ -173,7 +174,7 @@ class Queue(Generic[Value]):
     ) -> Schedule:
         """Put a job once in each period, in the background, however many processes do the same.
 
-            queue.every(3600, "clean up")  # in each worker, before its loop
+            queue.every(3600, "clean up")  # in each worker, before `work`
             queue.every("30 7 * * MON-FRI", "report", tz="Europe/Berlin")
 
         Periods of seconds count from midnight UTC of 1970-01-01, so an hourly job is put on the
@@ -197,7 +198,7 @@ class Queue(Generic[Value]):
         _check_priority(priority)
         periods = periods_of(period, tz)
         data = encode_job(value, self._kind)
-        name = f"{periods.name}-{fingerprint(value)}" if name is None else name
+        name = f"{periods.name}-{fingerprint(value, self._kind)}" if name is None else name
         key = self._keys.periodic + _name(name, "the name of a schedule")
         title = f'the periodic job "{printable(name)}" of {self._title}'
         put = PeriodicPut(self.name, key, data, priority, periods)
@@ -341,6 +342,82 @@ class Queue(Generic[Value]):
         """
         return Repairs(self._client, self.name, timeout).purge(dead=dead)
 
+    def work(
+        self,
+        handler: Callable[[Delivery[Value]], object],
+        *,
+        visibility: float = 30.0,
+        backoff: float | Sequence[float] | None = None,
+        jitter: float = 0,
+        max_attempts: int | None = None,
+        dead: str | None = None,
+        concurrency: int = 1,
+        burst: bool = False,
+    ) -> None:
+        """Call a handler for each job, until SIGTERM or Ctrl-C.
+
+            def send_mail(job):
+                send(job.value)
+
+            queue.work(send_mail, backoff=10, max_attempts=5)
+
+        A job is acknowledged when its handler returns. An exception goes to the logger `zraft`, and
+        the job is tried again. The worker waits through outages and deploys.
+
+        In the main thread, the first signal lets the running jobs finish, and then this returns.
+        The second releases them, and raises SystemExit or KeyboardInterrupt. In a program that
+        does other things too, use `work_in_background`.
+
+        Args:
+            handler: gets the job that `consume` yields. It has no time limit.
+            visibility: the seconds after which the job of a dead worker goes to another one.
+            backoff: the seconds for which a failed job waits; see `consume`.
+            jitter: lengthens each backoff by a random share of up to this much, such as 0.5.
+            max_attempts: how often a job is delivered at most. Then it moves to the queue `dead`.
+            dead: the name of the queue for such jobs; by default this queue's, with ".dead".
+            concurrency: how many jobs run at once, each in a thread, or under asyncio in a task.
+            burst: return as soon as no job is due, and this worker runs none.
+
+        Raises:
+            PermissionDenied: the user may not claim jobs. The running ones finish first.
+            TypeError, ControlError: the handler or an option makes no sense.
+        """
+        options = WorkOptions(
+            visibility=visibility,
+            backoff=backoff,
+            jitter=jitter,
+            max_attempts=max_attempts,
+            dead=dead,
+            concurrency=concurrency,
+            burst=burst,
+        )
+        self._worker(handler, options)._run()
+
+    def work_in_background(
+        self, handler: Callable[[Delivery[Value]], object], **options: Any
+    ) -> QueueWorker:
+        """Start `work` in the background, and return at once. Signals are left to the program.
+
+            with queue.work_in_background(send_mail, concurrency=4):
+                serve()
+
+        Args:
+            handler: see `work`.
+            **options: those of `work`.
+
+        Returns:
+            The worker. Its `stop()`, or the end of its block, lets the running jobs finish.
+
+        Raises:
+            TypeError, ControlError: the handler or an option makes no sense.
+        """
+        worker = self._worker(handler, WorkOptions(**options))
+        worker._start()
+        return worker
+
+    def _worker(self, handler: Callable[[Any], Any], options: WorkOptions) -> QueueWorker:
+        return QueueWorker(Pool(self._client, self.name, self._kind, options), handler)
+
     @contextmanager
     def consume(
         self,
@@ -386,12 +463,6 @@ class Queue(Generic[Value]):
             TypeError, ControlError: an option makes no sense.
         """
         retries = Retries(backoff, max_attempts, jitter)
-        if dead is not None and (max_attempts is None or dead == self.name):
-            raise ControlError(
-                "dead needs max_attempts, and must name another queue",
-                try_=f"max_attempts=5, dead={self.name + DEAD_SUFFIX!r}",
-            )
-        dead = self.name + DEAD_SUFFIX if dead is None else dead
         endings = Endings(self._client, self.name, retries, dead)
         wait = Wait(self._client, timeout, keep_waiting=keep_waiting)
         worker = Worker(self._client, self._keys, self._title, visibility, wait)

@@ -104,3 +104,33 @@ def wait_for_news(driver: Driver, caller: Caller, inbox: Inbox[Any]) -> None:
         watch.waiting = None
     if watch.is_closed:
         raise _Stopped
+
+
+class Stop:
+    """The request that a worker stop, which ends its waits for a change."""
+
+    def __init__(self, _client: object) -> None:
+        self.is_requested = False
+        self.is_forced = False
+        """Whether the running jobs are to be released."""
+        self._waits: set[_Watch[None]] = set()
+
+    def request(self) -> None:
+        """Ask for the stop, from any thread or from a signal handler."""
+        self.is_requested = True  # first: `cut_short` adds its watch, then reads this
+        for watch in self._waits.copy():
+            watch.close()
+
+    def cut_short(self, wait: Callable[[], None]) -> None:
+        """Call a function that waits for a change, and leave it at the stop."""
+
+        def steps() -> Generator[None, None, None]:
+            wait()
+            yield
+
+        self._waits.add(watch := _Watch(steps()))
+        try:
+            if not self.is_requested:
+                next(watch, None)
+        finally:
+            self._waits.remove(watch)

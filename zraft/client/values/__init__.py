@@ -8,6 +8,8 @@ watches       the resume position of a watch
 fences        the lock that a proxy's commands depend on
 job_options   the times, delays and retries of a queue's jobs
 job_values    the values of those jobs
+job_models    such values that are pydantic models
+job_handlers  the handler and the options of `queue.work`
 job_info      what a queue tells about its jobs
 job_documents the same as JSON, for the command line and the dashboard
 pickling      the error for a client or a proxy that is pickled

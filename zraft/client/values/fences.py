@@ -71,6 +71,7 @@ def _turn_of(holder: FenceSource) -> tuple[Fence, HeldLease | None]:
     """Return the fence of the latest turn, and its lease until the end of its block."""
     fence = Fence(holder.key, holder.token)
     try:
-        return fence, holder.lease
+        # A job whose `lease` was read has to revoke it, which a fence does not need.
+        return fence, getattr(holder, "_claim_lease", None) or holder.lease
     except NotHeld:
         return fence, None

@@ -45,7 +45,7 @@ def to_delay_ms(seconds: float, name: str) -> int:
 
 
 class Retries:
-    """The options of `consume` that say what happens to a job after a failed attempt."""
+    """The options that say what happens to a job after a failed attempt."""
 
     def __init__(
         self, backoff: float | Sequence[float] | None, max_attempts: int | None, jitter: float = 0
@@ -71,6 +71,11 @@ class Retries:
                 why="it counts the first attempt too, so it is at least 1",
                 try_="max_attempts=None for no limit",
             )
+
+    @property
+    def is_limited(self) -> bool:
+        """Whether a job can use up its attempts."""
+        return self._limit is not None
 
     def allows(self, attempt: int) -> bool:
         """Return whether a job may be delivered for this attempt; the first is 1."""

@@ -11,26 +11,38 @@ from typing import Any, get_type_hints
 
 import msgspec
 
+from zraft.client.values.job_models import (
+    adapter_of,
+    canonical_model,
+    dump_model,
+    has_model,
+    load_model,
+)
 from zraft.errors import DecodeError
 from zraft.inputs.text import printable
 
 _UNDECODABLE = (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError)
 _FOR_PYDANTIC = (
-    '; for a Pydantic model, put model.model_dump(mode="json") into a queue without a type,'
-    " and call Model.model_validate(job.value) in the worker"
+    "; a Pydantic model needs client.queue(name, type=Model),"
+    ' and inside another record, put model.model_dump(mode="json")'
 )
 
 
 def check_job_type(kind: Any) -> None:
     """Raise TypeError unless jobs can be decoded as this type."""
     try:
-        msgspec.msgpack.Decoder(kind)
+        if has_model(kind):
+            adapter_of(kind)
+        else:
+            msgspec.msgpack.Decoder(kind)
     except (TypeError, NameError) as error:
         raise TypeError(f"jobs cannot have the type {kind!r}: {error}") from error
 
 
 def encode_job(value: object, kind: Any) -> bytes:
     """Return a job's value as it is stored; TypeError if a worker would not get it."""
+    if has_model(kind):
+        value, kind = dump_model(value, kind), Any
     data = msgspec.msgpack.encode(value, enc_hook=_plain_text)
     try:
         msgspec.msgpack.decode(data)
@@ -42,8 +54,7 @@ def encode_job(value: object, kind: Any) -> bytes:
         try:
             decoded = msgspec.msgpack.decode(data, type=kind)
         except _UNDECODABLE as error:
-            advice = _FOR_PYDANTIC if hasattr(kind, "model_validate") else ""
-            raise TypeError(f"this job does not have the queue's type: {error}{advice}") from error
+            raise TypeError(f"this job does not have the queue's type: {error}") from error
         if difference := next(_differences(value, decoded, "$"), None):
             raise TypeError(f"a worker would get another value: {printable(difference)}")
     return data
@@ -52,6 +63,8 @@ def encode_job(value: object, kind: Any) -> bytes:
 def decode_job(job_id: str, data: bytes, kind: Any) -> Any:
     """Return a job's value; DecodeError if it is no MessagePack, or has another type."""
     try:
+        if has_model(kind):
+            return load_model(msgspec.msgpack.decode(data), kind)
         return msgspec.msgpack.decode(data, type=kind)
     except _UNDECODABLE as error:
         raise DecodeError(
@@ -61,8 +74,10 @@ def decode_job(job_id: str, data: bytes, kind: Any) -> Any:
         ) from error
 
 
-def fingerprint(value: object) -> str:
+def fingerprint(value: object, kind: Any = Any) -> str:
     """Return a short name for a job's value that is the same in every process."""
+    if has_model(kind) and value not in (None, [], {}):  # those have the same name as without it
+        value = canonical_model(value, kind)
     data = msgspec.msgpack.encode(value, enc_hook=_plain_text)
     with suppress(TypeError):  # only keys that are text can be sorted
         data = msgspec.msgpack.encode(value, enc_hook=_plain_text, order="deterministic")

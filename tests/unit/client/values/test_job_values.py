@@ -174,12 +174,3 @@ def test_a_value_that_arrives_whole_is_stored_as_without_a_type(kind, value):
 def test_a_value_that_would_arrive_changed_is_refused(kind, value, text):
     with pytest.raises(TypeError, match=text):
         encode_job(value, kind)
-
-
-def test_a_model_of_pydantic_is_refused_with_advice():
-    class Model:
-        model_dump = model_validate = None
-
-    for value, kind in (Model(), Any), ({}, Model):
-        with pytest.raises(TypeError, match="model_dump"):
-            encode_job(value, kind)

@@ -26,7 +26,7 @@ class Delivery(Generic[Value]):
     """
 
     def __init__(self, job_id: str, job: KeyValue, lease: KeyLease, kind: Any = Any) -> None:
-        """Only `consume` makes deliveries."""
+        """Only `consume` and `work` make deliveries."""
         claim, slot = claim_of(job.key)
         self.id = job_id
         """The id that `put` returned: the same for each delivery of this job."""
@@ -45,10 +45,9 @@ class Delivery(Generic[Value]):
         """
         self.token = job.mod_revision
         """A fencing token, larger than that of every earlier delivery."""
-        self.lease = lease
-        """The claim's lease. Keys that you put with its `id` are deleted when the block ends."""
         self.on_ack = Branch()
         """Writes that take effect together with the acknowledgement, and so exactly once."""
+        self._claim_lease = lease
         self._job_key = job.key
         self._kind = kind
         self._next_queue: QueueKeys | None = None
@@ -58,15 +57,25 @@ class Delivery(Generic[Value]):
         """The decoded value. DecodeError if it is no MessagePack, or lacks the queue's type."""
         return cast("Value", decode_job(self.id, self.data, self._kind))
 
+    @cached_property
+    def lease(self) -> KeyLease:
+        """The claim's lease. Keys that you put with its `id` are deleted when the job ends."""
+        return self._claim_lease
+
+    @property
+    def _has_lent_lease(self) -> bool:
+        """Whether the program has asked for `lease`, which then cannot serve another job."""
+        return "lease" in vars(self)
+
     @property
     def lost(self) -> threading.Event:
         """Set when the job is cancelled, or may have gone to another worker."""
-        return self.lease.lost
+        return self._claim_lease.lost
 
     @property
     def left(self) -> float:
         """The seconds for which the claim is certain to last, if it is not renewed again."""
-        return self.lease.left
+        return self._claim_lease.left
 
     def check(self) -> bool:
         """Return True if the job is still yours; otherwise raise LockLost."""

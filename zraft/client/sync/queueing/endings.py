@@ -39,6 +39,7 @@ from zraft.client.recipes.job_errors import (
     valid_text,
 )
 from zraft.client.recipes.job_keys import (
+    DEAD_SUFFIX,
     DEFERRED,
     HOLD,
     TIMED,
@@ -53,6 +54,7 @@ from zraft.client.recipes.wait_queue import encoded
 from zraft.client.values.job_options import Retries
 from zraft.client.values.transactions import Conditions
 from zraft.errors import (
+    ControlError,
     Full,
     InvalidCommand,
     OutcomeUnknown,
@@ -63,31 +65,40 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.inputs.text import printable
-from zraft.machine.kv.commands import Delete, Operation, Put, Txn
+from zraft.machine.kv.commands import Compare, Delete, Operation, Put, Relation, Target, Txn
 from zraft.machine.kv.results import TxnResult
 
 _logger = logging.getLogger("zraft")
 
 
 class Endings:
-    """Ends the deliveries of one call of `consume`."""
+    """Ends the deliveries of one call of `consume` or `work`."""
 
-    def __init__(self, client: BaseClient, name: str, retries: Retries, dead: str) -> None:
+    def __init__(
+        self,
+        client: BaseClient,
+        name: str,
+        retries: Retries,
+        dead: str | None,
+    ) -> None:
+        """ControlError if the name of the dead-letter queue makes no sense."""
+        if dead is not None and (not retries.is_limited or dead == name):
+            raise ControlError(
+                "dead needs max_attempts, and must name another queue",
+                try_=f"max_attempts=5, dead={name + DEAD_SUFFIX!r}",
+            )
         self._client = client
         self._name = name
         self._keys = QueueKeys.of(name)
         self._memory = memory_of(client, self._keys.prefix)
         self._retries = retries
-        self._dead = QueueKeys.of(dead)
+        self._dead = QueueKeys.of(name + DEAD_SUFFIX if dead is None else dead)
 
     def acknowledge(self, delivery: Delivery, *, keep_waiting: bool) -> None:
         """Delete or move a job that is done; LockLost if it is no longer this worker's."""
         t = _removal_of(delivery, to=delivery._next_queue)
         t.then.operations += delivery.on_ack.operations
-        errors: list[Operation] = [Delete(self._keys.errors + _id_of(delivery))]
-        if delivery._next_queue is not None and (last := self._last_error(delivery)).text:
-            moved = replace(last, attempt=0, origin="")
-            errors.append(Put(delivery._next_queue.errors + _id_of(delivery), moved.encode()))
+        errors = self._removal_of_error(delivery)
         send = partial(self._persist, delivery, keep_waiting)
         try:
             is_acknowledged = self._end(t, errors, send)
@@ -100,11 +111,43 @@ class Endings:
             delivery.lost.set()
             raise lost_job(delivery.id)
 
-    def fail(self, delivery: Delivery, raised: Exception) -> None:
-        """Record a failed attempt, and move the job. If that fails, it is only released."""
+    def acknowledge_with(
+        self,
+        delivery: Delivery,
+        steps: list[Operation],
+    ) -> TxnResult | None:
+        """Acknowledge a job together with other steps, and return only their responses.
+
+        None: nothing was applied. That may be the fault of the steps, so the job has not failed.
+        """
+        t = _removal_of(delivery, to=delivery._next_queue)
+        first = len(t.then.operations)
+        t.then.operations += [*steps, *delivery.on_ack.operations]
+        if not self._memory.are_errors_denied:
+            t.then.operations += self._removal_of_error(delivery)
+        try:
+            try:
+                result = self._client.once().kv.transact(t.txn)
+            except OutcomeUnknown as unknown:
+                result = self._persist(delivery, True, t.txn, unknown)
+        except (OutcomeUnknown, SessionExpired):
+            raise
+        except ZraftError:
+            return None
+        if not result.succeeded:
+            delivery.lost.set()
+            raise lost_job(delivery.id)
+        return replace(result, responses=result.responses[first : first + len(steps)])
+
+    def fail(self, delivery: Delivery, raised: BaseException) -> bool:
+        """Record a failed attempt, and move the job. If that fails, it is only released.
+
+        Returns:
+            Whether the job was deferred instead.
+        """
         try:
             if (outages := outages_behind(raised)) and self._defer_if_held(delivery, outages):
-                return
+                return True
             error = error_of(raised, delivery.attempt)
             stored: list[Operation] = [Put(self._keys.errors + _id_of(delivery), error.encode())]
             if not self._retries.allows(delivery.attempt + 1):
@@ -120,6 +163,7 @@ class Endings:
         except ZraftError as error:  # the caller is to get the exception of its work
             text = '%s of the queue "%s" has failed, and may be tried again at once: %s'
             _logger.warning(text, printable(delivery.name), printable(self._name), error)
+        return False
 
     def bury_exhausted(self, delivery: Delivery) -> None:
         """Move a job to the dead-letter queue that was claimed once more than it may run."""
@@ -196,6 +240,14 @@ class Endings:
             _logger.info(text, printable(delivery.name), printable(self._name))
             client.run_in_background(partial(wait_out_deploy, claim.key))
 
+    def _removal_of_error(self, delivery: Delivery) -> list[Operation]:
+        """Return the operations that delete the error of a job that is done, or move it along."""
+        errors: list[Operation] = [Delete(self._keys.errors + _id_of(delivery))]
+        if delivery._next_queue is not None and (last := self._last_error(delivery)).text:
+            moved = replace(last, attempt=0, origin="")
+            errors.append(Put(delivery._next_queue.errors + _id_of(delivery), moved.encode()))
+        return errors
+
     def _last_error(self, delivery: Delivery) -> JobError:
         if not self._memory.are_errors_denied:
             with suppress(PermissionDenied, *OUTAGES):
@@ -222,12 +274,17 @@ class Endings:
         memory.are_errors_denied = is_denied
         return result.succeeded
 
-    def _persist(self, delivery: Delivery, keep_waiting: bool, txn: Txn) -> TxnResult:
+    def _persist(
+        self,
+        delivery: Delivery,
+        keep_waiting: bool,
+        txn: Txn,
+        unknown: OutcomeUnknown | None = None,
+    ) -> TxnResult:
         """Run the acknowledgement once, and wait through an outage while the claim may last.
 
         A claim does not expire while the cluster has no leader, so it may outlast `delivery.left`.
         """
-        unknown: OutcomeUnknown | None = None
         while True:
             client = self._client
             sender = client.once() if unknown is None else client.repeat(unknown.request_id or "")
@@ -250,9 +307,9 @@ def _id_of(delivery: Delivery) -> bytes:
 
 def _release_of(delivery: Delivery) -> Conditions:
     """Return a transaction that deletes a claim, if it is still the same."""
-    delivery.lease.unguard()
+    delivery._claim_lease.unguard()
     t = Conditions()
-    t.check(t.created(delivery.key) == delivery.token)
+    t.check(Compare(Target.CREATE_REVISION, Relation.EQUAL, delivery.key, delivery.token))
     t.then.delete(delivery.key)
     return t
 

@@ -17,6 +17,8 @@ They look at the queue after a random delay instead (`Stagger`).
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from functools import partial
 from math import sqrt
 
 from zraft import clock
@@ -28,11 +30,24 @@ from zraft.client.recipes.job_keys import HOLD, QueueKeys, claim_of
 from zraft.client.recipes.job_order import StoredJob, in_claim_order, memory_of
 from zraft.client.recipes.keepalive import OUTAGES
 from zraft.client.recipes.wait_queue import this_process
-from zraft.client.values.arguments import to_ttl_ms
+from zraft.client.values.arguments import as_bytes, to_ttl_ms
 from zraft.client.values.key_ranges import KeyRange
 from zraft.client.values.transactions import Conditions
 from zraft.errors import Full, InvalidCommand, PermissionDenied, TimedOut
-from zraft.machine.kv.commands import MAX_OPERATIONS, DeleteRange, Set, key_after, prefix_end
+from zraft.machine.kv.commands import (
+    MAX_OPERATIONS,
+    Compare,
+    Delete,
+    DeleteRange,
+    Get,
+    Operation,
+    Relation,
+    Set,
+    Target,
+    Txn,
+    key_after,
+    prefix_end,
+)
 from zraft.machine.kv.results import KeyValue, TxnResult
 
 MAX_POLL_S = 5.0  # a wait that is no longer than this does not stand in line
@@ -59,6 +74,7 @@ class Worker:
         self._wait = wait
         self._memory = memory_of(client, keys.prefix)
         self._search = JobSearch(client, keys, self._memory, wait)
+        self._new_lease: Callable[[], KeyLease] = partial(KeyLease, client, visibility)
         self._lease: KeyLease | None = None
         self._place = b""  # this worker's key in the line
         self._may_line_up = True
@@ -190,7 +206,7 @@ class Worker:
 
     def _own_lease(self) -> KeyLease:
         if self._lease is None:
-            self._lease = KeyLease(self._client, self._visibility)
+            self._lease = self._new_lease()
         if not self._lease.id:
             self._lease.grant(timeout=self._wait.request_timeout())
         return self._lease
@@ -238,36 +254,47 @@ class Worker:
         self, candidates: list[StoredJob], lease: KeyLease, *, overtakes: bool
     ) -> KeyValue | None:
         """Claim the first job that is free, and leave the line; None if other workers have all."""
-        whole = t = Conditions()
-        for job in candidates:
-            t = t if job is candidates[0] else t.otherwise.txn()
-            key, claim = self._keys.jobs + job.slot, self._keys.claims + job.slot
-            # A job that another worker has tried since the search may have to pause first.
-            is_same = t.modified(key) == job.changed if job.keeps_failing else t.version(key) > 0
-            t.check(is_same, t.version(claim) == 0)
-            t.then.put(claim, this_process(), lease=lease.id)
-            if overtakes:
-                t.then.operations.append(DeleteRange(self._keys.waiting, self._place))
-            if self._place:
-                t.then.delete(self._place)
-            t.then.operations.append(Set(key, None))  # its version counts the attempts
-            t.then.get(key)
+        leaving: list[Operation] = []
+        if overtakes:
+            leaving.append(DeleteRange(self._keys.waiting, self._place))
+        if self._place:
+            leaving.append(Delete(self._place))
+        txn = claim_first_free(self._keys, candidates, lease.id, leaving)
         try:
             kv = self._client.once().kv
-            result = kv.transact(whole.txn, timeout=self._wait.request_timeout())
+            result = kv.transact(txn, timeout=self._wait.request_timeout())
         except InvalidCommand:
             if not lease.is_over(timeout=self._wait.request_timeout()):
                 raise
             lease.lost.set()
             return None
-        place, item = _winner_of(result)
+        place, item = winner_of(result)
         self._memory.spread.note_race(place)
         if item is not None:
             lease.guard(claim_of(item.key)[0], item.mod_revision, item.mod_revision, lease.lost)
         return item
 
 
-def _winner_of(result: TxnResult) -> tuple[int, KeyValue] | tuple[None, None]:
+def claim_first_free(
+    keys: QueueKeys, candidates: list[StoredJob], lease: int, also: Sequence[Operation] = ()
+) -> Txn:
+    """Return a transaction that claims and reads the first free job, with further operations."""
+    owner = as_bytes(this_process())
+    nested: list[Txn] = []
+    for job in reversed(candidates):
+        key, claim = keys.jobs + job.slot, keys.claims + job.slot
+        if job.keeps_failing:  # if another worker has tried it since the search, it pauses first
+            is_same = Compare(Target.MOD_REVISION, Relation.EQUAL, key, job.changed)
+        else:
+            is_same = Compare(Target.VERSION, Relation.GREATER, key, 0)
+        is_free = Compare(Target.VERSION, Relation.EQUAL, claim, 0)
+        count_attempt = Set(key, None)  # in the job's version
+        then = [Set(claim, owner, lease), *also, count_attempt, Get(key)]
+        nested = [Txn([is_same, is_free], then, nested)]
+    return nested[0]
+
+
+def winner_of(result: TxnResult) -> tuple[int, KeyValue] | tuple[None, None]:
     """Return which of the nested transactions has succeeded, and the job that it has read."""
     place = 0
     while not result.succeeded:

@@ -1,0 +1,212 @@
+"""`queue.work` with real threads, tasks and renewals, in the foreground and in the background."""
+
+import asyncio
+import gc
+import signal
+
+import pytest
+
+import zraft
+from tests.cluster.recipe_fixtures import (  # noqa: F401
+    PATIENCE_S,
+    client,
+    cluster,
+    eventually,
+    shared,
+    until_count,
+)
+from zraft.client.net.threads import make_event
+
+# ruff: noqa: F811
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+
+@pytest.fixture
+def queue(client):
+    yield client.queue("mail")
+    client.queue("mail").purge()
+    eventually("no lease is left", lambda: client.kv.leases() == [] or None)
+
+
+@pytest.fixture
+def run_async(cluster, queue):
+    async def run(test):
+        async with cluster.async_client(timeout=PATIENCE_S) as own, asyncio.timeout(PATIENCE_S):
+            await test(own.queue("mail"), own)
+
+    return lambda test: asyncio.run(run(test))
+
+
+def test_a_stop_lets_threads_finish_and_wakes_the_idle_ones(client, queue):
+    jobs, may_end = [], make_event()
+    queue.put("long")
+
+    def handler(job):
+        jobs.append(job)
+        may_end.wait(PATIENCE_S)
+
+    with queue.work_in_background(handler, concurrency=3) as worker:
+        eventually("two wait", lambda: client.kv.count("zraft/queue/mail/waiting/") == 2 or None)
+        worker.stop(timeout=0)
+        queue.put("next")
+        assert worker.is_running
+        may_end.set()
+    assert (worker.is_running, worker.error) == (False, None)
+    assert [job.lost.is_set() for job in jobs] == [False]
+    assert [(job.value, job.attempts) for job in queue.jobs()] == [("next", 0)]
+
+
+def test_a_stop_lets_tasks_finish_and_wakes_the_idle_ones(run_async):
+    async def test(queue, client):
+        may_end = asyncio.Event()
+        await queue.put("long")
+        async with queue.work_in_background(lambda _: may_end.wait(), concurrency=3) as worker:
+            await until_count(client, "zraft/queue/mail/waiting/", 2)
+            await worker.stop(timeout=0)
+            assert worker.is_running
+            may_end.set()
+        assert (worker.is_running, worker.error, await queue.size()) == (False, None, 0)
+
+    run_async(test)
+
+
+def test_cancelling_work_releases_a_job_even_if_its_handler_swallows_that(run_async):
+    async def test(queue, _):
+        async def handler(_):
+            working.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await asyncio.Future()
+
+        await queue.put("long")
+        working = asyncio.create_task(queue.work(handler, backoff=60, concurrency=2))
+        await asyncio.wait({working})
+        assert working.cancelled()
+        assert (await queue.counts()).waiting == 1
+
+    run_async(test)
+
+
+def test_a_handler_that_cancels_its_own_task_fails_only_its_job(run_async):
+    async def test(queue, _):
+        async def handler(job):
+            if job.attempt == 1:
+                asyncio.current_task().cancel()
+                await asyncio.Future()
+
+        await queue.put("twice")
+        await queue.work(handler, burst=True)
+        assert await queue.size() == 0
+
+    run_async(test)
+
+
+def test_a_burst_keeps_its_concurrency_for_the_jobs_that_a_job_puts(run_async):
+    async def test(queue, _):
+        async def handler(job):
+            if job.value == "first":
+                await asyncio.gather(*map(queue.put, range(3)))
+            else:
+                await together.wait()
+
+        together = asyncio.Barrier(3)
+        await queue.put("first")
+        await queue.work(handler, burst=True, concurrency=3)
+        assert await queue.size() == 0
+
+    run_async(test)
+
+
+def test_one_signal_stops_all_workers_of_a_loop(run_async):
+    async def test(queue, client):
+        async def handler(_):
+            signal.raise_signal(signal.SIGINT)
+
+        before = signal.getsignal(signal.SIGINT)
+        await queue.put("stop")
+        await asyncio.gather(client.queue("other").work(handler), queue.work(handler))
+        assert (await queue.size(), signal.getsignal(signal.SIGINT)) == (0, before)
+
+    run_async(test)
+
+
+def test_the_exit_of_the_programs_own_signal_handler_is_no_failure_of_a_job(queue):
+    def leave(*_):
+        raise SystemExit
+
+    queue.put("interrupted")
+    before = signal.signal(signal.SIGTERM, leave)
+    try:
+        with pytest.raises(SystemExit):
+            queue.work(lambda _: signal.raise_signal(signal.SIGTERM), backoff=60)
+    finally:
+        assert signal.signal(signal.SIGTERM, before) is leave
+    assert queue.counts().waiting == 1
+
+
+def test_a_chained_job_learns_that_it_is_cancelled(queue):
+    def handler(job):
+        if job.value == 5:
+            queue.cancel(job.id)
+            job.lost.wait(PATIENCE_S)
+        lost.append(job.lost.is_set())
+
+    lost = []
+    for number in range(8):
+        queue.put(number)
+    queue.work(handler, burst=True)
+    assert lost == [number == 5 for number in range(8)]
+
+
+def test_an_unknown_outcome_is_repeated_and_costs_no_attempt(cluster, client, queue, monkeypatch):
+    def handler(job):
+        seen.append((job.value, job.attempt))
+        if job.value == 3:
+            cluster.pause("n1")
+            client.timeout = 0.2
+
+    def repeat(request_id):
+        client.timeout = PATIENCE_S
+        cluster.resume("n1")
+        return zraft.Client.repeat(client, request_id)
+
+    seen = []
+    monkeypatch.setattr(client, "repeat", repeat)
+    monkeypatch.setattr("zraft.client.sync.queueing.consumer.QUICK_MS", 1000 * PATIENCE_S)
+    for number in range(6):
+        queue.put(number)
+    queue.work(handler, burst=True, visibility=3600)
+    assert seen == [(number, 1) for number in range(6)]
+
+
+def test_a_coroutine_is_never_acknowledged_without_running(queue):
+    queue.put("kept")
+    with pytest.raises(TypeError, match="AsyncClient"):
+        queue.work(asyncio.sleep)
+    queue.work(lambda _: asyncio.sleep(0), burst=True)
+    assert "AsyncClient" in queue.jobs()[0].error
+
+
+def test_a_worker_in_the_background_reports_its_end(cluster, caplog):
+    closed = cluster.client()
+    closed.close()
+    worker = closed.queue("mail").work_in_background(id, concurrency=2)
+    eventually("it has ended", lambda: not worker.is_running or None)
+    assert isinstance(worker.error, zraft.ControlError)
+    assert "has ended" in caplog.text
+
+
+@pytest.mark.thorough
+def test_its_memory_does_not_grow(run_async):
+    async def test(queue, _):
+        async def handler(job):
+            if job.value in {500, 4_500}:
+                gc.collect()
+                counts.append(len(gc.get_objects()))
+
+        counts = []
+        for first in range(0, 5_000, 100):
+            await asyncio.gather(*map(queue.put, range(first, first + 100)))
+        await queue.work(handler, burst=True, concurrency=4)
+        assert counts[1] - counts[0] < 2_000
+
+    run_async(test)

@@ -1,0 +1,75 @@
+"""Jobs that are pydantic models arrive as they were put, or are refused."""
+
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any
+from uuid import UUID, uuid4
+
+import pytest
+from pydantic import BaseModel, Field, HttpUrl, SecretStr, computed_field
+
+from zraft.client.values.job_values import check_job_type, decode_job, encode_job, fingerprint
+from zraft.errors import DecodeError
+
+
+class Mail(BaseModel, strict=True, extra="forbid"):
+    to: str = Field(alias="To")
+    tags: set[int] = set()
+    at: datetime = datetime(2030, 1, 2, tzinfo=UTC)
+    prices: dict[int, Decimal] = {1: Decimal("9.90")}
+    link: HttpUrl | None = None
+
+    @computed_field
+    def domain(self) -> str:
+        return self.to.partition("@")[2]
+
+
+class Urgent(Mail):
+    level: int = 1
+
+
+class Order(BaseModel):
+    order_id: UUID = Field(default_factory=uuid4, serialization_alias="orderId")
+
+
+class Login(BaseModel):
+    password: SecretStr
+
+
+MAIL = Mail(To="ada", tags={1, 2}, link="https://example.org/")
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [(Mail, MAIL), (list[Mail], [MAIL]), (Mail | Order, Order()), (Mail | None, None)],
+)
+def test_a_model_arrives_as_it_was_put(kind, value):
+    check_job_type(kind)
+    assert decode_job("id", encode_job(value, kind), kind) == value
+
+
+def test_producers_and_workers_without_the_type_take_part():
+    assert decode_job("id", encode_job(MAIL, Mail), Any)["To"] == "ada"
+    assert decode_job("id", encode_job({"To": "ada", "at": MAIL.at}, Any), Mail) == Mail(To="ada")
+    with pytest.raises(DecodeError):
+        decode_job("id", encode_job({"To": 7}, Any), Mail)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "text"),
+    [
+        (Any, MAIL, "type=Model"),
+        (Mail, {"To": 7}, "does not have the queue's type"),
+        (Mail, Urgent(To="ada"), "a subclass"),
+        (Login, Login(password="word"), "a secret"),
+    ],
+)
+def test_a_model_that_would_arrive_changed_is_refused(kind, value, text):
+    with pytest.raises(TypeError, match=text):
+        encode_job(value, kind)
+
+
+def test_the_order_of_a_set_does_not_rename_a_schedule():
+    one, same, other = (MAIL.model_copy(update={"tags": {*n}}) for n in ([0, 8], [8, 0], [8]))
+    assert [*one.tags] != [*same.tags]
+    assert fingerprint(one, Mail) == fingerprint(same, Mail) != fingerprint(other, Mail)

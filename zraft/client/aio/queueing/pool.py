@@ -1,0 +1,131 @@
+"""What the consumers of one `queue.work` share, and how each of them waits for a job."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from zraft.client.aio.leases import AsyncKeyLease
+from zraft.client.aio.prefixes import AsyncWait, Blocked
+from zraft.client.aio.queueing.chaining import AsyncChain
+from zraft.client.aio.queueing.endings import AsyncEndings
+from zraft.client.aio.queueing.worker import AsyncWorker
+from zraft.client.aio.requests import AsyncBaseClient
+from zraft.client.aio.stopping import AsyncStop
+from zraft.client.recipes.job_keys import QueueKeys
+from zraft.client.recipes.job_order import StoredJob, memory_of
+from zraft.client.recipes.keepalive import OUTAGES
+from zraft.client.values.job_handlers import Attempt, WorkOptions
+from zraft.client.values.job_options import Retries
+from zraft.client.values.key_ranges import Keys
+from zraft.errors import ZraftError
+from zraft.inputs.text import printable
+from zraft.machine.kv.results import KeyValue
+
+_logger = logging.getLogger("zraft")
+
+
+class AsyncPool:
+    """The queue, the options and the state of one worker."""
+
+    def __init__(self, client: AsyncBaseClient, name: str, kind: Any, options: WorkOptions) -> None:
+        """TypeError or ControlError for options that make no sense."""
+        self.client = client
+        self.kind = kind
+        self.options = options
+        self.keys = QueueKeys.of(name)
+        self.title = f'the queue "{printable(name)}"'
+        self.retries = Retries(options.backoff, options.max_attempts, options.jitter)
+        self.endings = AsyncEndings(client, name, self.retries, options.dead)
+        memory = memory_of(client, self.keys.prefix)
+        self.chain = AsyncChain(self.keys, memory, self.endings, options.concurrency)
+        self.stop = AsyncStop(client)
+        self.on_attempt: Callable[[Attempt], None] | None = None
+        self.error: BaseException | None = None
+        """What has ended the worker."""
+        self.first_revision = 0
+        self._idle: set[AsyncWorker] = set()
+        self._is_cut_off = False
+
+    def end_with(self, error: BaseException) -> None:
+        """Stop all consumers, because one of them cannot go on."""
+        self.error = self.error or error
+        self.stop.request()
+
+    async def claim(self, lease: Callable[[], AsyncKeyLease]) -> KeyValue | None:
+        """Wait for a job, and claim it with the last result of `lease`; None after a stop."""
+        wait = _Wait(self.client, self.stop)
+        worker = _Worker(self, wait, lease)
+        try:
+            return await wait.repeat(partial(self._attempt, worker))
+        finally:
+            await worker.leave(is_cut_off=wait.is_cut_off)
+
+    async def _attempt(self, worker: AsyncWorker) -> KeyValue | Blocked | None:
+        self._idle.discard(worker)
+        if self.stop.is_requested:
+            return None
+        try:
+            found = await worker.attempt()
+        except OUTAGES as outage:
+            self._note_contact(outage)
+            raise
+        if not isinstance(found, Blocked):
+            self._note_contact(None)
+            job, _ = found
+            self.chain.candidates.discard(job.key.removeprefix(self.keys.jobs))
+            return job
+        self._note_contact(found.error if found.prefix is None else None)
+        if self.options.burst and found.prefix is not None:
+            self._idle.add(worker)
+            if len(self._idle) == self.options.concurrency:  # a running job could put further ones
+                self.stop.request()
+        return found
+
+    def _note_contact(self, error: ZraftError | None) -> None:
+        was_cut_off, self._is_cut_off = self._is_cut_off, error is not None
+        if error is not None and not was_cut_off:
+            why = error.why or error.what
+            _logger.warning("the worker of %s waits for the cluster: %s", self.title, why)
+        elif error is None and was_cut_off:
+            _logger.warning("the worker of %s has reached the cluster again", self.title)
+
+
+class _Wait(AsyncWait):
+    """A wait that a stop ends, but never in the middle of a claim: that would cost an attempt."""
+
+    def __init__(self, client: AsyncBaseClient, stop: AsyncStop) -> None:
+        super().__init__(client, None, keep_waiting=True)
+        self._stop = stop
+
+    async def _wait_until_retry(self, keys: Keys, blocked: Blocked) -> None:
+        await self._stop.cut_short(partial(super()._wait_until_retry, keys, blocked))
+
+
+class _Worker(AsyncWorker):
+    """Claims as `consume` does, except after a stop and in a burst."""
+
+    def __init__(
+        self,
+        pool: AsyncPool,
+        wait: AsyncWait,
+        lease: Callable[[], AsyncKeyLease],
+    ) -> None:
+        super().__init__(pool.client, pool.keys, pool.title, pool.options.visibility, wait)
+        self._pool = pool
+        self._new_lease = lease
+        self._lease = lease()  # the last job may have left one
+        self._may_line_up = not pool.options.burst
+
+    def _choose(
+        self, visible: set[StoredJob], revision: int, *, heeds_pauses: bool
+    ) -> tuple[list[StoredJob], int]:
+        pool, is_burst = self._pool, self._pool.options.burst
+        if pool.stop.is_requested:
+            return [], 0
+        if is_burst and pool.options.max_attempts is None:  # a failing job would make it endless
+            began = pool.first_revision = pool.first_revision or revision
+            visible = {job for job in visible if not job.keeps_failing or job.changed <= began}
+        return super()._choose(visible, revision, heeds_pauses=heeds_pauses and not is_burst)

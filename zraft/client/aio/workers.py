@@ -1,0 +1,115 @@
+"""`queue.work` of the asyncio client: a task for each consumer."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext, suppress
+from functools import partial
+from typing import Any, Self
+
+from zraft.client.aio.queueing.consumer import AsyncConsumer
+from zraft.client.aio.queueing.pool import AsyncPool
+from zraft.client.aio.requests import AsyncBaseClient
+from zraft.client.net import alarms
+from zraft.client.net.threads import Process
+from zraft.client.recipes.stop_signals import stop_signals
+from zraft.client.values.job_handlers import check_handler
+
+_logger = logging.getLogger("zraft")
+
+
+class AsyncQueueWorker:
+    """A worker in the background; see `AsyncQueue.work_in_background`."""
+
+    _task: asyncio.Task[None]
+
+    def __init__(self, pool: AsyncPool, handler: Callable[[Any], Awaitable[object]]) -> None:
+        """Only a queue makes workers."""
+        check_handler(handler)
+        self._pool = pool
+        self._handler: Callable[[Any], object] = handler
+        self._process = Process.current
+        self._consumers: list[asyncio.Task[None]] = []
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the worker runs jobs, or waits for them. A fork does not inherit it."""
+        return self._process is Process.current and not self._task.done()
+
+    @property
+    def error(self) -> BaseException | None:
+        """The exception that has ended the worker, such as PermissionDenied; never a job's."""
+        return self._pool.error
+
+    async def stop(self, *, timeout: float | None = None) -> None:
+        """Take no further job, and wait until the running ones have finished.
+
+            await worker.stop(timeout=20)
+
+        A handler may call this too, and then does not wait.
+
+        Args:
+            timeout: in seconds, after which this returns while the jobs go on; see `is_running`
+                then. None: wait without a limit.
+        """
+        self._pool.stop.request()
+        if self.is_running and asyncio.current_task() not in self._consumers:
+            with suppress(TimeoutError):
+                async with nullcontext() if timeout is None else alarms.timeout(timeout):
+                    await asyncio.wait({self._task})
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    def _start(self) -> None:
+        """Run in the background."""
+        self._start_task()
+        self._task.add_done_callback(self._log_end)
+
+    async def _run(self) -> None:
+        """Run in the foreground."""
+        self._start_task()
+        soon: Callable[..., object] = self._task.get_loop().call_soon_threadsafe
+        with stop_signals(partial(soon, self._pool.stop.request), partial(soon, self._interrupt)):
+            try:
+                await self._task
+            except asyncio.CancelledError:
+                if self.error is None:
+                    raise
+        if self.error is not None:
+            raise self.error
+
+    def _start_task(self) -> None:
+        task = self._pool.client.run_in_background(self._supervise)
+        assert isinstance(task, asyncio.Task)
+        self._task = self._pool.stop.task = task
+
+    def _interrupt(self, error: BaseException) -> None:
+        self._pool.end_with(error)
+        self._task.cancel()
+
+    async def _supervise(self, _: AsyncBaseClient) -> None:
+        count = self._pool.options.concurrency
+        self._consumers = [asyncio.create_task(self._consume()) for _ in range(count)]
+        await asyncio.gather(*self._consumers, return_exceptions=True)  # each releases its job
+
+    async def _consume(self) -> None:
+        try:
+            await AsyncConsumer(self._pool, self._call).run()
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001  # see `self.error`
+            if not self._pool.stop.is_forced:
+                self._pool.end_with(error)
+
+    async def _call(self, job: object) -> None:
+        if inspect.isawaitable(result := self._handler(job)):
+            await result
+
+    def _log_end(self, _: object) -> None:
+        if self.error is not None:
+            _logger.error("the worker of %s has ended", self._pool.title, exc_info=self.error)
