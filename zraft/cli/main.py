@@ -44,7 +44,7 @@ GROUPS = {
     "Use a cluster": {
         "kv": "put, get, delete, scan and watch keys; run transactions",
         "lease": "make keys expire together",
-        "queue": "see the jobs of queues; cancel, retry and purge them",
+        "queue": "run workers; see, cancel, retry and purge the jobs of queues",
         "call": "call a command or a query of a replicated class",
         "sql": "run read-only SQL on a replicated database",
         "lock": "run a command while it holds a lock",
@@ -123,6 +123,7 @@ MODULES = {
     ),
     "node": ("node.lifecycle", "node.membership", "node.leadership"),
     "kv": ("kv.verbs",),
+    "queue": ("queue.verbs", "queue.work"),
     "fault": ("fault.links", "fault.nodes", "fault.calls", "fault.active", "fault.crashes"),
     "call": ("shell.call",),
     "sql": ("shell.sql",),

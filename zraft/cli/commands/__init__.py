@@ -4,7 +4,7 @@ cluster/    start, join, inspect, restart and stop clusters
 node/       kill, start and inspect nodes; membership and leadership
 kv/         read and write the key-value store
 lease       grant, renew, revoke and inspect leases
-queue       list, show, cancel, retry and purge the jobs of queues
+queue/      run workers; list, show, cancel, retry and purge the jobs of queues
 shell/      `zraft call` and `zraft sql`: use a replicated class without its code
 lock/       `zraft lock` and `zraft elect`: run a command on one machine at a time
 logs        the merged logs of all processes

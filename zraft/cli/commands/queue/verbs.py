@@ -37,6 +37,7 @@ class QueueGroup(StoreGroup):
     """All verbs of `zraft queue`."""
 
     foreign: ClassVar = {
+        "worker": "queue work NAME MODULE:FUNCTION",
         "ls": "queue list",
         "info": "queue list",
         "jobs": "queue show NAME",
@@ -48,8 +49,13 @@ class QueueGroup(StoreGroup):
 
 app = noun(
     "queue",
-    "See what is in the job queues; cancel, retry and purge jobs.",
-    ["zraft queue list", "zraft queue show mail --state dead", "zraft queue retry mail --all"],
+    "Run workers; see, cancel, retry and purge jobs.",
+    [
+        "zraft queue work mail tasks:send_mail",
+        "zraft queue list",
+        "zraft queue show mail --state dead",
+        "zraft queue retry mail --all",
+    ],
     QueueGroup,
 )
 

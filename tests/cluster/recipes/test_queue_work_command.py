@@ -1,0 +1,171 @@
+"""`zraft queue work`: imports, output and signals."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from tests.cluster.recipe_fixtures import PATIENCE_S, client, cluster, eventually, shared  # noqa: F401
+from zraft import clock
+from zraft.client.recipes.stop_signals import ECHO_MS
+
+# ruff: noqa: F811
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+TASKS = """
+from __future__ import annotations
+import asyncio, dataclasses, functools, multiprocessing, signal, sqlite3, sys
+import zraft
+
+client = zraft.Client()
+database = sqlite3.connect(":memory:")
+
+@dataclasses.dataclass
+class Mail:
+    to: str
+
+def send(job: zraft.Delivery[Mail], session: OnlyForTypeCheckers = None):
+    database.execute("SELECT 1")
+    client.kv.put("sent", job.value.to or sys.exit(0))
+
+async def send_async(job: zraft.AsyncDelivery[Mail]):
+    client.kv.put("sent", job.value.to or sys.exit(0))
+
+passed_on = functools.wraps(send_async)(lambda job: send_async(job))
+own_loop = functools.wraps(send_async)(lambda job: asyncio.run(send_async(job)))
+
+def wait(job):
+    print("running", flush=True)
+    sys.stdin.readline()
+    job.check()
+
+async def wait_async(job):
+    await asyncio.to_thread(wait, job)
+
+def fork(job):
+    forks = multiprocessing.get_context("fork")
+    ready = forks.Semaphore(0)
+    child = forks.Process(target=lambda: (ready.release(), signal.pause()))
+    child.start()
+    ready.acquire()
+    child.terminate()
+    child.join()
+    assert child.exitcode == -signal.SIGTERM
+
+def value(mail: Mail): ...
+def hidden(job: zraft.Delivery[OnlyForTypeCheckers]): ...
+def two(context, job): ...
+"""
+WAITING = ["tasks:wait", "tasks:wait --concurrency 3", "tasks:wait_async --concurrency 3"]
+
+
+def thorough(*values):
+    return pytest.param(*values, marks=pytest.mark.thorough)
+
+
+@pytest.fixture
+def queue(client):
+    yield client.queue("mail")
+    client.queue("mail").purge()
+
+
+@pytest.fixture
+def start(cluster, tmp_path):
+    def start(words):
+        command = [sys.executable, "-P", "-m", "zraft", "-C", cluster.name, "queue", "work", "mail"]
+        options = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
+        options |= {"env": {**os.environ, **cluster.environ}, "cwd": tmp_path, "text": True}
+        worker = stack.enter_context(subprocess.Popen([*command, *words.split()], **options))
+        stack.callback(worker.kill)
+        return worker
+
+    (tmp_path / "tasks.py").write_text(TASKS)
+    (tmp_path / "broken.py").write_text("import no_such_library")
+    (tmp_path / "script.py").write_text("raise SystemExit")
+    with ExitStack() as stack:
+        yield start
+
+
+@pytest.mark.parametrize("name", ["send", "send_async", *map(thorough, ["passed_on", "own_loop"])])
+def test_it_runs_typed_jobs_and_prints_a_line_for_each(client, queue, start, name):
+    ids = [queue.put({"to": to}) for to in ("", name)]
+    worker = start(f"tasks:{name} --burst --backoff 10m,1h --jitter 0.5")
+    out, err = worker.communicate()
+    failed, done = map(str.split, out.splitlines())
+    assert (failed[1:3], done[1:3]) == ([ids[0][-12:], "failed"], [ids[1][-12:], "done"])
+    assert "in send" in err
+    assert (worker.returncode, client.kv.get("sent")) == (0, name.encode())
+
+
+@pytest.mark.parametrize("words", WAITING)
+@pytest.mark.parametrize("number", [signal.SIGTERM, thorough(signal.SIGINT)])
+def test_the_first_signal_lets_the_job_finish(queue, start, words, number):
+    queue.put("long")
+    worker = start(words)
+    assert worker.stdout.readline() == "running\n"
+    worker.send_signal(number)
+    assert any("stopping" in line for line in worker.stderr)
+    queue.put("next")
+    worker.communicate("\n")
+    assert worker.returncode == 0
+    assert [(job.value, job.attempts) for job in queue.jobs()] == [("next", 0)]
+
+
+@pytest.mark.parametrize("words", WAITING)
+@pytest.mark.parametrize("number", [signal.SIGTERM, thorough(signal.SIGINT)])
+def test_the_second_signal_releases_it(queue, start, words, number):
+    queue.put("long")
+    worker = start(f"{words} --visibility 1h --backoff 1h")
+    assert worker.stdout.readline() == "running\n"
+    worker.send_signal(number)
+    assert any("stopping" in line for line in worker.stderr)
+    clock.pause(2 * ECHO_MS)  # an earlier one would count as a copy of the first
+    worker.send_signal(number)
+    assert worker.wait(PATIENCE_S) == 128 + number
+    assert [(job.state, job.attempts) for job in queue.jobs()] == [("waiting", 1)]
+
+
+def test_sigterm_ends_the_child_of_a_job_and_an_idle_worker(client, queue, start):
+    job_id = queue.put("fork")
+    worker = start("./tasks.py:fork --json")
+    line = json.loads(worker.stdout.readline())
+    assert (line["id"], line["outcome"], line["error"]) == (job_id, "done", None)
+    eventually("it is idle", lambda: client.kv.count("zraft/queue/mail/waiting/") or None)
+    worker.terminate()
+    assert worker.wait(PATIENCE_S) == 0
+
+
+@pytest.mark.thorough
+def test_a_closed_pipe_stops_it_cleanly(queue, start):
+    for _ in range(3):
+        queue.put({"to": "ada"})
+    worker = start("tasks:send")
+    worker.stdout.close()
+    worker.wait(PATIENCE_S)
+    assert [job.attempts for job in queue.jobs()] == [0, 0]
+
+
+@pytest.mark.parametrize(
+    ("words", "text"),
+    [
+        ("broken:send", 'broken.py", line 1'),
+        ("tasks:value", "mail: zraft.Delivery[Mail]"),
+        thorough("tasks.send", "is not MODULE:FUNCTION"),
+        thorough("app.tasks:send", 'there is no module "app.tasks"'),
+        thorough("script:send", "SystemExit"),
+        thorough("tasks:sent", 'did you mean "send"'),
+        thorough("tasks:client", "a function with one argument"),
+        thorough("tasks:two", "a function with one argument"),
+        thorough("tasks:hidden", "TYPE_CHECKING"),
+        thorough("tasks:send --dead other", "--max-attempts"),
+    ],
+)
+def test_a_mistake_is_reported_before_any_claim(queue, start, words, text):
+    queue.put("kept")
+    worker = start(f"{words} --burst")
+    assert text in worker.communicate()[1]
+    assert (worker.returncode, queue.jobs()[0].attempts) == (2, 0)

@@ -1,0 +1,6 @@
+"""`zraft queue`.
+
+verbs     list, show, cancel, retry and purge jobs
+work      run a worker
+handlers  importing that worker's function, and the type of its jobs
+"""
