@@ -38,7 +38,11 @@ def run(command: list[str], attempt: int) -> Result:
         return Result(125, b"given up: %d workers did not finish it\n" % MAX_ATTEMPTS)
     try:
         done = subprocess.run(
-            command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False
+            command,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            check=False,
+            start_new_session=True,  # Ctrl-C stops the worker, but lets its command finish
         )
     except OSError as error:
         return Result(127, f"{error}\n".encode())
@@ -46,15 +50,14 @@ def run(command: list[str], attempt: int) -> Result:
 
 
 def work(client: zraft.Client, visibility: float) -> None:
-    """Take one job after another."""
-    while True:
-        try:
-            with client.queue(QUEUE).consume(visibility=visibility) as job:
-                result = msgspec.msgpack.encode(run(job.value, job.attempt))
-                lease = client.once().kv.grant(KEEP_RESULTS_S).lease
-                job.on_ack.put(RESULTS + job.id, result, lease=lease)
-        except (zraft.LockLost, zraft.Unavailable, zraft.OutcomeUnknown) as error:
-            print(error.what, file=sys.stderr)  # the queue keeps what was not acknowledged
+    """Take one job after another, until SIGTERM or Ctrl-C."""
+
+    def handle(job: zraft.Delivery[list[str]]) -> None:
+        result = msgspec.msgpack.encode(run(job.value, job.attempt))
+        lease = client.once().kv.grant(KEEP_RESULTS_S).lease
+        job.on_ack.put(RESULTS + job.id, result, lease=lease)
+
+    client.queue(QUEUE).work(handle, visibility=visibility)
 
 
 def wait(client: zraft.Client, job_id: str) -> Result:

@@ -13,11 +13,19 @@ from __future__ import annotations
 import argparse
 import asyncio
 import importlib
+import platform
+import re
 import subprocess
 import sys
 from collections import defaultdict
 from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime
+from importlib.metadata import version
+from itertools import product
+from operator import truediv
+from pathlib import Path
 from statistics import median
+from typing import NamedTuple
 
 import zraft
 from tests.bench.command import natural, tell, write
@@ -29,30 +37,89 @@ MODULE = "tests.bench.jobs"
 RQ_WORKERS = ("Worker", "SimpleWorker")
 POLL_MS = 20
 BATCH = 100
+PAGE = Path(__file__).parents[2] / "docs/internals/benchmarks.md"
+
+
+class Contender(NamedTuple):
+    title: str
+    backlog: int  # times --jobs, so that each measurement lasts for seconds
+    processes: tuple[int, ...] = (1, 8)
+
+
+CONTENDERS = {
+    "Worker": Contender("RQ's default `Worker`", 1),
+    "SimpleWorker": Contender("RQ's `SimpleWorker`", 2),
+    "work": Contender("`work`", 4),
+    "consume": Contender("a loop of `consume`", 1),
+    "tasks": Contender("`work` with 16 tasks", 10, (1,)),
+    "threads": Contender("`work` with 16 threads", 10, (1,)),
+}
+RATIOS = [  # of two contenders with so many processes, and its aim
+    ("work", "SimpleWorker", 1, 2),
+    ("work", "SimpleWorker", 8, 1.5),
+    ("tasks", "consume", 1, 8),
+    ("threads", "consume", 1, 8),
+]
 
 
 def parser(words):
-    words.add_argument("--jobs", type=natural, default=2_000, help="for each measurement")
-    words.add_argument("--workers", type=natural, nargs="+", default=[1, 8])
+    words.add_argument("--jobs", type=natural, default=500, help="faster workers get more")
     words.add_argument("--rounds", type=natural, default=3)
+    words.add_argument("--only", nargs="+", choices=CONTENDERS, default=[*CONTENDERS])
     words.add_argument("--dir", help="a directory on the disk to measure")
+    words.add_argument("--write", action="store_true", help=f"put the figures into {PAGE.name}")
 
 
 def main(options: argparse.Namespace) -> int:
     rates = defaultdict(list)
     with open_place(options.dir) as place:
-        for _ in range(options.rounds):
-            for workers in options.workers:
-                for contender in ("zraft", *RQ_WORKERS):
-                    backlog = zraft_backlog if contender == "zraft" else rq_backlog
-                    with backlog(place, options.jobs) as (address, size):
-                        rate = drain([contender, address], workers, size, place)
-                    rates[contender, workers].append(rate)
-                    tell(f"{contender}, {workers} workers: {rate:,.0f} jobs/s")
-    for (contender, workers), found in rates.items():
-        spread = f"{min(found):,.0f} to {max(found):,.0f}"
-        write(f"{contender:13}{workers:3} workers {median(found):7,.0f} jobs/s  ({spread})")
+        for _, workers, name in product(range(options.rounds), (1, 8), options.only):
+            if workers not in (contender := CONTENDERS[name]).processes:
+                continue
+            backlog = rq_backlog if name in RQ_WORKERS else zraft_backlog
+            with backlog(place, options.jobs * contender.backlog) as (address, size):
+                rate = drain([name, address], workers, size, place)
+            rates[name, workers].append(rate)
+            tell(f"{name}, {workers} workers: {rate:,.0f} jobs/s")
+    write(figures := "\n".join(tables(rates)))
+    if options.write:
+        page = PAGE.read_text("utf-8")
+        PAGE.write_text(with_figures(page, f"{figures}\n\n{method(options)}"), "utf-8")
     return 0
+
+
+def tables(rates):
+    def cell(found, form):
+        if not found:
+            return "not measured"
+        return f"{median(found):{form}} ({min(found):{form}} to {max(found):{form}})"
+
+    yield "| jobs per second | one process | eight processes |\n|---|---|---|"
+    for name, contender in CONTENDERS.items():
+        one, eight = (cell(rates[name, workers], ",.0f") for workers in (1, 8))
+        yield f"| {contender.title} | {one} | {eight} |"
+    yield "\n| ratio | processes | measured | aim |\n|---|---|---|---|"
+    for ours, other, workers, aim in RATIOS:
+        ratios = [*map(truediv, rates[ours, workers], rates[other, workers])]
+        title = f"{CONTENDERS[ours].title} ÷ {CONTENDERS[other].title}"
+        yield f"| {title} | {workers} | {cell(ratios, '.1f')} | {aim} |"
+
+
+def method(options):
+    redis = re.search(r"v=(\S+)", subprocess.check_output(["redis-server", "-v"], text=True))[1]
+    processor = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text("utf-8"))
+    day = datetime.fromtimestamp(clock.wall_time_ns() / 1e9, UTC).date()
+    return (
+        f"`scripts/bench jobs --jobs {options.jobs} --rounds {options.rounds} --write`, {day}."
+        f" zraft {zraft.__version__}, RQ {version('rq')}, Redis {redis},"
+        f" {processor[1] if processor else platform.machine()}."
+    )
+
+
+def with_figures(page, figures):
+    """Replace the page's tables, and the line below them that says how they were measured."""
+    before, after = re.split(r"(?s)\| jobs per second \|.*?`scripts/bench jobs [^\n]*", page)
+    return before + figures + after
 
 
 @contextmanager
@@ -128,13 +195,32 @@ def await_start():
     sys.stdin.read()
 
 
-def work(contender, address):
-    if contender == "zraft":
-        queue = zraft.Client(address, timeout=60).queue("jobs")
-        await_start()
+def handle(job):
+    abs(job.value)
+
+
+async def work_in_tasks(address):
+    async def handle_async(job):
+        handle(job)
+
+    async with zraft.AsyncClient(address, timeout=60) as client:
+        await client.queue("jobs").work(handle_async, concurrency=16)
+
+
+def work_for_zraft(contender, address):
+    queue = zraft.Client(address, timeout=60).queue("jobs")
+    await_start()
+    if contender == "tasks":
+        asyncio.run(work_in_tasks(address))
+    elif contender == "consume":
         while True:
             with queue.consume(keep_waiting=True) as job:
-                abs(job.value)
+                handle(job)
+    else:
+        queue.work(handle, concurrency=16 if contender == "threads" else 1)
+
+
+def work_for_rq(contender, address):
     redis, rq = map(importlib.import_module, ("redis", "rq"))
     worker = getattr(rq, contender)(["jobs"], connection=redis.Redis(unix_socket_path=address))
     await_start()
@@ -142,4 +228,4 @@ def work(contender, address):
 
 
 if __name__ == "__main__":
-    work(*sys.argv[1:])
+    (work_for_rq if sys.argv[1] in RQ_WORKERS else work_for_zraft)(*sys.argv[1:])
