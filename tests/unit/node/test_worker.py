@@ -10,6 +10,7 @@ from contextlib import closing, nullcontext, suppress
 
 import pytest
 
+from tests.support import shops
 from tests.support.databases import Sql
 from zraft import clock
 from zraft.machine.apply import LONG_QUERY
@@ -230,7 +231,7 @@ def test_an_import_is_never_interrupted(tmp_path, monkeypatch):
     ("source", "reason"),
     [
         (
-            "import zraft\nclass Edited(zraft.Replicated): ...",
+            shops.source(),
             "module edited has other source code",
         ),
         ("raise OSError('the port is in use')", "the port is in use"),
@@ -244,7 +245,7 @@ def test_a_worker_that_did_not_load_the_nodes_build_is_not_used(
     monkeypatch.syspath_prepend(tmp_path)
     events, poller, descriptors = [], Poller(sweep_ms=1000), os.listdir("/dev/fd")
     handle = WorkerHandle(
-        {"Edited": "edited:Edited"},
+        {"Shop": "edited:Shop"},
         Build({"module edited": "#older"}),
         poller,
         lambda event, **fields: events.append((event, fields)),
@@ -263,13 +264,11 @@ def test_a_worker_that_did_not_load_the_nodes_build_is_not_used(
 def test_queries_do_not_wait_for_a_worker_whose_import_hangs(tmp_path, monkeypatch):
     gate = tmp_path / "gate"
     os.mkfifo(gate)
-    (tmp_path / "stuck.py").write_text(
-        f"open({str(gate)!r}).close()\nimport zraft\nclass Stuck(zraft.Replicated): ..."
-    )
+    (tmp_path / "stuck.py").write_text(shops.source(f"open({str(gate)!r}).close()"))
     monkeypatch.syspath_prepend(tmp_path)
     events, poller = [], Poller(sweep_ms=1000)
     handle = WorkerHandle(
-        {"Stuck": "stuck:Stuck"}, Build({}), poller, lambda event, **_: events.append(event)
+        {"Shop": "stuck:Shop"}, Build({}), poller, lambda event, **_: events.append(event)
     )
     with closing(handle):
         handle.receive()
