@@ -69,6 +69,11 @@ _GUESSES = {
     "node stop": "node down, drain, node drain",
     "node stop all": "node stop --all",
     "node transfer-leadership --to NODE": "move-leader, failover, cluster failover, node transfer",
+    "queue cancel NAME JOB": "queue revoke",
+    "queue purge NAME": "queue empty",
+    "queue retry NAME JOB": "queue requeue",
+    "queue show NAME": "queue jobs",
+    "queue work NAME MODULE:FUNCTION": "queue worker",
     "role grant": "role grant-permission",
     "role revoke": "role revoke-permission",
     "role show": "role get",
@@ -86,7 +91,7 @@ _GUESSES = {
     "--timeout": "--command-timeout, --dial-timeout, --request-timeout",
     "--yes": "-y, -f, --force",
 }
-"""Our words, and what users of docker, kubectl, systemctl, etcdctl and redis-cli type for them."""
+"""Our words, and those of docker, kubectl, systemctl, etcdctl, redis-cli and task queues."""
 EQUIVALENTS = {guess: ours for ours, guesses in _GUESSES.items() for guess in guesses.split(", ")}
 
 _LOOKING = frozenset(

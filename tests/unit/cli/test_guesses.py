@@ -32,6 +32,7 @@ def test_each_guess_of_the_table_is_refused_and_leads_to_a_command_that_exists(o
     [
         ("put a 1", ["kv put"]),
         ("SET a 1", ["kv put KEY VALUE"]),
+        ("queue info", ["queue list"]),
         ("lease ls", ["lease list"]),
         ("stop n1", ["cluster down", "node stop"]),
         ("member list", ["node list"]),

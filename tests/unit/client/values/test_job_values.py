@@ -174,3 +174,9 @@ def test_a_value_that_arrives_whole_is_stored_as_without_a_type(kind, value):
 def test_a_value_that_would_arrive_changed_is_refused(kind, value, text):
     with pytest.raises(TypeError, match=text):
         encode_job(value, kind)
+
+
+def test_the_boolean_of_numpy_is_not_taken_for_pythons():
+    boolean = type("bool", (), {"__module__": "numpy"})
+    with pytest.raises(TypeError, match=r"type numpy\.bool is unsupported; convert"):
+        encode_job(boolean(), Any)

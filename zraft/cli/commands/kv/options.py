@@ -1,4 +1,4 @@
-"""The flags and the command group class that `zraft kv` and `zraft lease` share."""
+"""The flags that `zraft kv` and `zraft lease` share, and the lazy loading of verbs."""
 
 from __future__ import annotations
 
@@ -118,12 +118,10 @@ def parse_ttl_ms(text: str, flag: str) -> int:
 
 
 class StoreGroup(ZraftGroup):
-    """A command group that loads large verbs lazily, and suggests equivalents of etcdctl's."""
+    """A command group that loads large verbs lazily."""
 
     modules: ClassVar[Mapping[str, str]] = {}
     """For each verb that is loaded on first use, the module of `zraft.cli` whose `verbs` has it."""
-    foreign: ClassVar[Mapping[str, str]] = {}
-    """For each verb of etcdctl or consul that zraft spells differently, zraft's command."""
 
     def list_commands(self, ctx: Any) -> list[str]:
         """Return all verbs, without loading any."""
@@ -135,16 +133,6 @@ class StoreGroup(ZraftGroup):
             return super().get_command(ctx, cmd_name)
         module = importlib.import_module(f"zraft.cli.commands.kv.{self.modules[cmd_name]}")
         return get_group(module.verbs).commands[cmd_name]
-
-    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        """Return the command, or raise ControlError with the one that does the same."""
-        if args[0] in self.foreign:
-            raise ControlError(
-                f'no such command "{ctx.command_path} {args[0]}"',
-                why="zraft has another name for it",
-                try_=f"zraft {self.foreign[args[0]]}",
-            )
-        return super().resolve_command(ctx, args)
 
 
 def verb_group() -> typer.Typer:

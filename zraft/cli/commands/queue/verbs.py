@@ -7,11 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Annotated, ClassVar
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from zraft.cli.commands.kv.options import StoreGroup
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
@@ -33,20 +32,6 @@ DEFAULT_LIMIT = 20
 PURGE_TIMEOUT_MS = 60_000
 
 
-class QueueGroup(StoreGroup):
-    """All verbs of `zraft queue`."""
-
-    foreign: ClassVar = {
-        "worker": "queue work NAME MODULE:FUNCTION",
-        "ls": "queue list",
-        "info": "queue list",
-        "jobs": "queue show NAME",
-        "requeue": "queue retry NAME JOB",
-        "revoke": "queue cancel NAME JOB",
-        "empty": "queue purge NAME",
-    }
-
-
 app = noun(
     "queue",
     "Run workers; see, cancel, retry and purge jobs.",
@@ -56,7 +41,6 @@ app = noun(
         "zraft queue show mail --state dead",
         "zraft queue retry mail --all",
     ],
-    QueueGroup,
 )
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the queue.")]
