@@ -18,6 +18,7 @@ from types import TracebackType
 from typing import Any
 
 from zraft._version import __version__
+from zraft.system.import_guard import guard
 
 INTRODUCTION = f"""\
 zraft {__version__}: Raft with real processes. Start a cluster, kill its leader, read the logs.
@@ -146,10 +147,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     Called as the program, without `arguments`, the traceback of a bug goes into a file.
     """
-    if arguments is None:
-        sys.excepthook = _report_bug
-        _spare_collections()
-    given = list(sys.argv[1:] if arguments is None else arguments)
+    if arguments is not None:
+        return _dispatch([*arguments])
+    sys.excepthook = _report_bug
+    _spare_collections()
+    guard.is_command = True
+    exit_code = _dispatch(sys.argv[1:])
+    guard.exit_despite_threads(exit_code)
+    return exit_code
+
+
+def _dispatch(given: list[str]) -> int:
     _prepare_streams()
     try:
         if not given:
@@ -360,6 +368,7 @@ def _report_bug(
     if {"-d", "--debug"}.intersection(_own(arguments)):
         sys.__excepthook__(kind, error, trace)
     render_bug(error, arguments, _error_output(arguments), _state_root())
+    guard.exit_despite_threads(1)
 
 
 def _flush() -> None:

@@ -1,0 +1,174 @@
+"""What an import does in a command, and what zraft says of all that it cannot apply to nodes."""
+
+import psutil
+import pytest
+
+from tests.cluster.supervised import home
+from tests.support.shops import WORKER, ShopProject, source
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+UP = "cluster up -n 1 --object shop:Shop"
+FEE = 'int(os.environ.get("SHOP_FEE", 0))'
+LOAD_DOTENV = """\
+import os
+from pathlib import Path
+if (file := {path}).is_file():
+    os.environ.setdefault(*file.read_text().split("="))
+"""
+BESIDE_THE_MODULE = source(LOAD_DOTENV.format(path='Path(__file__).with_name(".env")'), FEE)
+IN_MEMORY = f"""\
+import os, zraft
+FEE = {FEE}
+class Till(zraft.Replicated):
+    total: int = 0
+    @zraft.command
+    def sell(self) -> int:
+        self.total += FEE
+        return self.total
+"""
+LAZY_PACKAGE = """\
+def __getattr__(name):
+    if name != "Id":
+        raise AttributeError(name)
+    from kinds.late import Id
+    return Id
+"""
+# The thread wins its race with the build in a node, and loses it elsewhere.
+THREAD_IMPORTS = """\
+import sys, threading
+thread = threading.Timer(0 if "--dir" in sys.argv else 600, __import__, ["plugin"])
+thread.start()
+if "--dir" in sys.argv:
+    thread.join()
+"""
+
+
+@pytest.fixture
+def project():
+    with home() as place:
+        yield ShopProject(place)
+
+
+def test_a_deploy_applies_an_edited_dotenv_also_after_a_restore(project):
+    project.write("shop.py", BESIDE_THE_MODULE)
+    project.write(".env", "SHOP_FEE=1")
+    for fee, start in enumerate([UP, "backup restore saved.zbak -n 1 --yes"], 2):
+        assert "importing your classes" not in project.run(start)
+        assert "SHOP_FEE" not in [*psutil.Process(project.place.supervisor_pid()).environ()]
+        project.write(".env", f"SHOP_FEE={fee}")
+        project.run("cluster deploy")
+        assert project.call("sell") == fee
+        if start == UP:
+            project.run("backup save saved.zbak")
+            project.run("cluster down --purge --yes")
+
+
+@pytest.mark.parametrize("path", ['Path(".env")', 'Path.cwd() / ".env"'])
+def test_a_variable_from_a_relative_file_reaches_the_nodes_with_warnings(project, path):
+    project.write("shop.py", source(LOAD_DOTENV.format(path=path), FEE))
+    project.write(".env", "SHOP_FEE=7")
+    missed = f"they do not read {project.directory}/.env"
+    printed = project.run(UP)
+    assert "sets SHOP_FEE here" in printed
+    assert missed in printed
+    assert missed in project.run("cluster deploy")
+    assert project.call("sell") == 7
+    project.run("cluster down")
+    assert missed in project.run("cluster up")
+
+
+def test_a_start_that_fails_for_a_relative_file_says_so(project):
+    project.write("shop.py", source("", 'int(open("fee.txt").read())'))
+    project.write("fee.txt", "7")
+    assert "looks for fee.txt in the working directory" in project.run(UP, exits=78)
+
+
+def test_the_advice_for_a_changed_variable_works_also_after_a_crash(project):
+    project.write("shop.py", source("import os", FEE))
+    project.run(UP, SHOP_FEE="1")
+    printed = project.run("cluster deploy", SHOP_FEE="5")
+    assert f"loaded from {project.directory}\n" in printed
+    assert "neither this command's environment variables nor a switched symlink" in printed
+    project.run("cluster down")
+    project.write("till.py", IN_MEMORY)
+    project.run("cluster up --object till:Till", SHOP_FEE="1")
+    assert project.run("call Till.sell") == "1\n"
+    project.run("cluster down --now")
+    assert "up with its old value" in project.run("cluster up", exits=78, SHOP_FEE="5")
+    for fee in "15":
+        project.run("cluster down")
+        project.run("cluster up", SHOP_FEE=fee)
+    assert project.run("call Till.sell") == "6\n"
+
+
+def test_an_import_that_calls_the_cluster_gets_advice(project):
+    project.write("shop.py", source("import zraft\nzraft.Client()"))
+    assert "lazy=True" in project.run(UP, exits=78)
+    project.write("shop.py", source("import zraft\nzraft.Client(lazy=True)"))
+    assert "warning" not in project.run(UP)
+    project.write("shop.py", source("import zraft\nzraft.Client(lazy=True).kv.get('limit')"))
+    assert "connects to the cluster" in project.run("cluster deploy --check")
+    assert "connects to the cluster" in project.run("cluster up")
+
+
+def test_a_hidden_file_is_named_and_does_not_disturb_the_simulator(project):
+    project.write("shop.py", source("import statistics"))
+    project.write("till.py", IN_MEMORY)
+    for name in ("statistics.py", "types.py", "test.py"):
+        project.write(name, "")
+    for line in (UP, "cluster deploy"):
+        printed = project.run(line)
+        assert f"hides {project.directory}/statistics.py" in printed
+        assert "test.py" not in printed
+    project.run("sim run 1 --object till:Till")
+
+
+def test_an_import_that_exits_does_not_end_the_command_with_success(project):
+    project.write("shop.py", source("raise SystemExit(0)"))
+    assert 'if __name__ == "__main__"' in project.run(UP, exits=78)
+
+
+def test_the_worker_has_the_build_of_a_class_whose_hints_import_more(project):
+    project.write("kinds/__init__.py", LAZY_PACKAGE)
+    project.write("kinds/late.py", "Id = int\n")
+    ending = '\n    @zraft.query\n    def find(self, sale: "kinds.Id") -> int: ...\n'
+    project.write("shop.py", source("import kinds", ending=ending))
+    project.run(UP)
+    assert project.call("long_report") == WORKER
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_deploy_that_fails_for_a_thread_names_the_module_and_the_way_out(project, nodes):
+    project.write("plugin.py", "")
+    project.write("shop.py", source())
+    project.run(f"cluster up -n {nodes} --object shop:Shop")
+    project.call("sell")
+    project.write("shop.py", source(THREAD_IMPORTS, 2))
+    printed = project.run("cluster deploy", exits=78)
+    assert "module plugin is now imported" in printed
+    assert "remove the cause, such as a thread" in printed
+    assert "no code has changed" not in printed
+    project.write("shop.py", source("import plugin", 2))
+    project.run("cluster deploy")
+    project.call("sell")
+    assert project.call("fees") == [1, 2]
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_job_that_lacks_a_variable_names_the_module_and_the_way_out(project, nodes):
+    prelude = "import os\nif 'SHOP_PLUGIN' in os.environ:\n    import plugin"
+    project.write("plugin.py", "")
+    project.write("shop.py", source(prelude))
+    project.run(f"cluster up -n {nodes} --object shop:Shop", SHOP_PLUGIN="1")
+    project.call("sell")
+    project.write("shop.py", source(prelude, 22))
+    project.run("cluster deploy --prepare")
+    project.run("cluster restart --all-at-once")
+    printed = project.run("cluster deploy --finish --timeout 10s", exits=6)
+    assert "module plugin is now imported" in printed
+    assert "a variable that this job lacks" in printed
+    project.run("cluster deploy --prepare", SHOP_PLUGIN="1")
+    project.run("cluster deploy --finish", SHOP_PLUGIN="1")
+    project.call("sell")
+    assert project.call("fees") == [1, 22]
