@@ -39,6 +39,6 @@ def check_replicas(text: str, host_by_voter: Mapping[str, str]) -> None:
             why="\n".join(f"{name} votes on {host}" for name, host in host_by_voter.items()),
             try_=(
                 f"set replicas to {needed}; in place of a rollback, release the old image",
-                "to scale down, first remove the nodes of the last pods: zraft node remove NODE",
+                "on a host: zraft node remove NODE    for each of the last pods, to scale down",
             ),
         )

@@ -135,7 +135,8 @@ class ImageDeploy(HoldingOperation):
         try:
             self._compare_hosts()
         except ConfigError as error:  # --prepare has missed a host that was down
-            self.warn("; ".join([error.what, *error.try_, "then: zraft cluster deploy"]))
+            try_ = *error.try_, "then on any host: zraft cluster deploy"
+            self.warn("; ".join([error.what, *map(self._cluster.advisor.complete, try_)]))
         self._load(settings, against="")
         self._follow(self._all_run_image, self._deadline)
         with contextlib.suppress(Unavailable):
@@ -281,8 +282,8 @@ class ImageDeploy(HoldingOperation):
             with self._deadline.paused():
                 self._restarted = repair()
         except ZraftError as error:  # its host may have a third image, which the platform replaces
-            advice = "if the rollout waits for it: zraft cluster deploy --hold"
-            self.warn(f"a node was not repaired ({error.what}); {advice}")
+            advice = self._cluster.advisor.complete("on a host: zraft cluster deploy --hold")
+            self.warn(f"a node was not repaired ({error.what}); if the rollout halts, {advice}")
         # After `repair`, the hold names no build, so that it can end without a further restart of
         # those nodes. If they lack this image, the platform restarts them anyway.
         if self._build not in self._running_builds():

@@ -149,7 +149,7 @@ def test_a_failed_migration_is_named_after_a_start_and_mended_rows_need_a_plain_
 def test_hosts_with_different_classes_get_no_hold_and_finish_names_them(cluster, monkeypatch):
     classes = {"a": ["shop:Till", "mail:Box"], "b": ["mail:Box", "shop:Till"], "c": ["shop:Till"]}
     monkeypatch.setattr(image_deploy, "classes_by_host", lambda _: classes)
-    advice = "on c: zraft cluster up --object mail:Box"
+    advice = "on c: zraft -C t cluster up --object mail:Box"
     for step in cluster.job().check, cluster.job().prepare:
         with pytest.raises(ConfigError) as refusal:
             step()
