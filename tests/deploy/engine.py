@@ -23,6 +23,7 @@ from tests.cluster.machines import PROGRAM, Machine, machines
 from tests.deploy.playing import STEADY
 
 HOSTS = ("zraft-0", "zraft-1", "zraft-2")
+ALL_HOSTS = (*HOSTS, "zraft-3", "zraft-4")  # after scaling up
 TIMEOUT_MS = 300_000
 _HOST_NAME = re.compile(r"\b(zraft-\d)\b(\.zraft\.default\.svc)?")
 
@@ -45,10 +46,12 @@ class Engine:
     """Containers by their names. Only the hosts have a volume, which is their machine's home."""
 
     def __init__(self, hosts: list[Machine]) -> None:
-        self.hosts = dict(zip(HOSTS, hosts, strict=True))
+        self.hosts = dict(zip(ALL_HOSTS, hosts, strict=True))
         self.base = hosts[0].home.parent
         self.images: dict[str, Path] = {}
         self.containers: dict[str, Container] = {}
+        self.ipv6_ports: dict[str, int] = {}  # for probes: loopback has only one such address
+        self.last_stderr = ""
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._tmp: dict[str, Path] = {}
 
@@ -62,7 +65,7 @@ class Engine:
     def remove(self, name: str) -> None:
         """Stop a container, if it runs. A host stops its node first, as PID 1 would."""
         if name in self._processes:
-            if name in HOSTS:
+            if name in self.hosts and (self.hosts[name].home / "default/cluster.toml").exists():
                 self.exec(name, ["zraft", "cluster", "down", "--here"])
             self._kill(name)
 
@@ -82,13 +85,17 @@ class Engine:
             timeout=TIMEOUT_MS / 1000,
             check=False,
         )
+        self.last_stderr = done.stderr.decode()
         if done.returncode:
-            raise Failed(f"{' '.join(words)}: exit {done.returncode}: {done.stderr.decode()}")
+            raise Failed(f"{' '.join(words)}: exit {done.returncode}: {self.last_stderr}")
         return done.stdout
 
     def delete_volume(self, name: str) -> None:
         assert name not in self.containers, "the volume is in use"
-        shutil.rmtree(self.hosts[name].home / "default")
+        for cluster in "default", "rescued":
+            with contextlib.suppress(FileNotFoundError):
+                shutil.rmtree(self.hosts[name].home / cluster)
+        (self.hosts[name].home / "rescued.zbak").unlink(missing_ok=True)
 
     def log(self, name: str) -> Path:
         return self.base / f"{name}.log"
@@ -103,6 +110,8 @@ class Engine:
 
     def _create(self, name: str, container: Container) -> None:
         assert name not in self.containers
+        if container.image.rpartition("/")[2] not in self.images:
+            raise Failed(f"{container.image} cannot be pulled")
         self.containers[name] = container
         self._tmp[name] = Path(tempfile.mkdtemp(dir=self.base))
 
@@ -110,16 +119,19 @@ class Engine:
         del self.containers[name]
         with self._processes.pop(name) as process:
             os.killpg(process.pid, signal.SIGKILL)
-        if name in HOSTS:
+        if name in self.hosts:
             end_everything(self.hosts[name].home)
 
     def _inside(self, name: str, words: list[str]) -> dict:
         """Return the arguments with which `subprocess` runs a command in a container."""
         container, tmp = self.containers[name], str(self._tmp[name])
         places = {"/tmp": tmp, **container.mounts}
-        if name in HOSTS:
+        if name in self.hosts:
             environ = self.hosts[name].environ | STEADY
             places |= dict.fromkeys(("0.0.0.0", "127.0.0.1"), self.hosts[name].address)
+            places["/var/lib/zraft"] = self.hosts[name].home
+            if self.ipv6_ports:
+                places["[::]:21099"] = f"[::1]:{self.ipv6_ports[name]}"
         else:
             environ = self.hosts[HOSTS[0]].environ | {"ZRAFT_HOME": tmp, "XDG_RUNTIME_DIR": tmp}
         place = re.compile("|".join(map(re.escape, places)))
@@ -136,5 +148,5 @@ class Engine:
 
 @contextlib.contextmanager
 def new_engine() -> Iterator[Engine]:
-    with machines(len(HOSTS)) as hosts, contextlib.closing(Engine(hosts)) as engine:
+    with machines(len(ALL_HOSTS)) as hosts, contextlib.closing(Engine(hosts)) as engine:
         yield engine

@@ -17,12 +17,13 @@ import tempfile
 from abc import ABC, abstractmethod
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import NamedTuple
 
 import yaml
 
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import PROGRAM
-from tests.deploy.engine import HOSTS, TIMEOUT_MS, Container, Engine, Failed
+from tests.deploy.engine import ALL_HOSTS, HOSTS, TIMEOUT_MS, Container, Engine, Failed
 from tests.deploy.playing import DEPLOY, ROOT, recipe, section
 from zraft import clock
 
@@ -38,6 +39,21 @@ def render_chart(*flags: str | Path, name: str = "zraft") -> list[dict]:
 def yaml_in(heading: str) -> dict:
     """Return the example of a section of the page for Helm."""
     return yaml.safe_load(re.search(r"(?s)```yaml\n(.*?)```", section(heading, "helm"))[1])
+
+
+class Row(NamedTuple):
+    """A row of the table that ends the page for Helm."""
+
+    message: str  # what you see, in quotes
+    code: list[str]  # of the way on
+
+
+def row(beginning: str) -> Row:
+    lines = section("When something goes wrong", "helm").splitlines()
+    (line,) = (one for one in lines if one.startswith(f"| {beginning}"))
+    _, seen, way_on = line.split(" | ")
+    message = re.search('"(.*?)"', seen)
+    return Row(message[1] if message else seen, re.findall("`(.*?)`", way_on))
 
 
 class Player(ABC):
@@ -60,14 +76,19 @@ class Player(ABC):
         output = b""
         for pipeline in " && ".join(lines).split(" && "):
             commands, _, source = pipeline.partition(" < ")
+            commands, _, target = commands.partition(" > ")
             output = (self.directory / source).read_bytes() if source else b""
             for command in commands.split(" | "):
                 output = self.run(shlex.split(command), output) or b""
+            if target:
+                (self.directory / target).write_bytes(output)
+                output = b""
         return output.decode()
 
     def run(self, words: list[str], _stdin: bytes) -> bytes | None:
         assert words[0] == "zraft", f"no test plays this line of the guide: {words}"
         line = re.sub(r"zraft-\{0,1,2\}\S*", " ".join(HOSTS), " ".join(words[1:]))
+        line = re.sub(r"zraft-\{3,4\}\S*", " ".join(ALL_HOSTS[3:]), line)
         command = [PROGRAM, *self.engine.with_addresses(line).split()]
         return subprocess.check_output(command, cwd=self.directory)
 
@@ -195,9 +216,10 @@ class Helm(Player):
         self._claims: dict[str, Path] = {}
         self._revisions: list[list[dict]] = []
         self._pods: dict[str, dict] = {}  # the spec with which each host has started
+        self.pending: set[str] = set()  # pods that find no machine
 
-    def configure(self, image: str, objects: str = "bank:Account") -> None:
-        values = {"image": f"registry.example/{image}", "objects": objects.split()}
+    def configure(self, image: str, objects: str = "bank:Account", **others: object) -> None:
+        values = {"image": f"registry.example/{image}", "objects": objects.split(), **others}
         self._values.write_text(yaml.dump(values))
 
     def application(self) -> Container:
@@ -209,11 +231,20 @@ class Helm(Player):
     def make_new_keys(self) -> None:
         self.play(*self.recipe(self.first_start)[:3])
 
+    def run_hook(self, name: str, *flags: str) -> None:
+        """Run one step of a release with the current values."""
+        objects = render_chart("-f", self._values)
+        (job,) = (one for one in objects if one["metadata"]["name"] == f"zraft-{name}")
+        container = self._container("job", job["spec"]["template"]["spec"])
+        self.engine.run(container._replace(args=[*container.args, *flags]))
+
     def is_ready(self, name: str) -> bool:
         (container,) = self._pods[name]["containers"]
         probe = container["readinessProbe"]["httpGet"]
         ports = {one["name"]: one["containerPort"] for one in container["ports"]}
         connection = HTTPConnection(self.engine.hosts[name].address, ports[probe["port"]], 5)
+        if self.engine.ipv6_ports:
+            connection = HTTPConnection("::1", self.engine.ipv6_ports[name], 5)
         with contextlib.suppress(OSError), contextlib.closing(connection):
             connection.request("GET", probe["path"])
             return connection.getresponse().status == 200
@@ -241,8 +272,13 @@ class Helm(Player):
     def _kubectl(self, words: list[str]) -> None:
         match words:
             case ["create", "secret", "generic", name, *sources]:
-                paths = [self.directory / one.removeprefix("--from-file=") for one in sources]
-                self._secrets[name] = {path.name: path.read_bytes() for path in paths}
+                files = (one.removeprefix("--from-file=").rpartition("=") for one in sources)
+                self._secrets[name] = {
+                    key or Path(file).name: (self.directory / file).read_bytes()
+                    for key, _, file in files
+                }
+            case ["delete", "secret", name]:
+                del self._secrets[name]
             case ["create", "job", name, "--from=cronjob/zraft-backup"]:
                 job = self._spec("CronJob")["jobTemplate"]["spec"]
                 self.engine.run(self._container(name, job["template"]["spec"]))
@@ -257,7 +293,7 @@ class Helm(Player):
                 pods = [host for host in HOSTS if f"pod/{host}" in names]
                 for host in pods:
                     self.engine.remove(host)
-                for host in (host for host in HOSTS if f"pvc/data-{host}" in names):
+                for host in (host for host in ALL_HOSTS if f"pvc/data-{host}" in names):
                     self.engine.delete_volume(host)
                 for host in pods:
                     self._start(host)
@@ -287,14 +323,16 @@ class Helm(Player):
         return next(one["spec"] for one in self._revisions[-1] if one["kind"] == kind)
 
     def _scale(self, count: int) -> None:
-        for host in HOSTS[count:]:
+        for host in ALL_HOSTS[count:]:
             self.engine.remove(host)
-        for host in HOSTS[:count]:
-            if host not in self.engine.containers:
+        for host in ALL_HOSTS[:count]:
+            if host not in {*self.engine.containers, *self.pending}:
                 self._start(host)
 
     def _roll_out(self) -> None:
-        for host in reversed(HOSTS):
+        for host in reversed(ALL_HOSTS[: self._spec("StatefulSet")["replicas"]]):
+            if host in self.pending:
+                raise Failed(f"the rollout waits for {host}")
             if self._pods[host] != self._spec("StatefulSet")["template"]["spec"]:
                 self.engine.remove(host)
                 self._start(host)

@@ -12,7 +12,7 @@ import yaml
 from tests.conformance.etcdctl import environment
 from tests.conformance.kubernetes import open_kubernetes
 from tests.conformance.processes import attempt, background, output_of
-from tests.deploy.platforms import CHART, render_chart, yaml_in
+from tests.deploy.platforms import CHART, render_chart, row, yaml_in
 from tests.deploy.playing import DEPLOY, PAGES, pod_of, recipe
 from tests.support.etcd_server import etcd
 from zraft import __version__
@@ -138,7 +138,7 @@ def test_a_real_api_server_takes_the_chart_and_helm_runs_its_hooks(tmp_path):
     (tmp_path / "values.yaml").write_text(yaml.dump(yaml_in("Install the chart")))
     (tmp_path / "configs").symlink_to(DEPLOY.parent)
 
-    def helm(line, *, fails=False):
+    def helm(line, *, fails=False, hooks_pass=False):
         """Return each hook's flag and tag, with the tag that the hosts had meanwhile."""
         hooks = []
 
@@ -147,7 +147,7 @@ def test_a_real_api_server_takes_the_chart_and_helm_runs_its_hooks(tmp_path):
                 if not job["status"]:
                     (container,) = job["spec"]["template"]["spec"]["containers"]
                     hooks.append((container["args"][-1], container["image"][-3:], hosts_tag()))
-                    end_job(kubernetes, job, fails=fails)
+                    end_job(kubernetes, job, fails=fails and not hooks_pass)
             return not running.is_running
 
         words = shlex.split(line.replace(" --wait", ""))  # no pod becomes ready
@@ -174,9 +174,17 @@ def test_a_real_api_server_takes_the_chart_and_helm_runs_its_hooks(tmp_path):
         assert helm(upgrade, fails=True) == [("--prepare", "2.0", "1.0")]
         assert helm(upgrade) == [("--prepare", "2.0", "1.0"), ("--finish", "2.0", "2.0")]
         assert helm(roll_back, fails=True) == [("--prepare", "1.0", "2.0")]
+        assert helm(upgrade, fails=True) == []
+        assert row("A rollback was refused").message in (tmp_path / "helm.log").read_text()
         helm("helm rollback zraft 3")  # the revision that runs
         assert helm(f"{upgrade} --set restore=true") == []
         assert helm(roll_back) == [("--prepare", "1.0", "2.0"), ("--finish", "1.0", "1.0")]
+
+        kubernetes.kubectl("scale", "statefulset/zraft", "--replicas", "5")
+        scaled = row("`kubectl scale`")
+        assert helm(upgrade, fails=True, hooks_pass=True) == [("--prepare", "2.0", "1.0")]
+        assert scaled.message in (tmp_path / "helm.log").read_text()
+        assert helm(f"{upgrade} {scaled.code[-1]}")[-1] == ("--finish", "2.0", "2.0")
 
         check_run_job(kubernetes, tmp_path, environ)
 

@@ -51,7 +51,8 @@ def wait_until_missed(site):
 
 def scale_down(site):
     names = {"n4": node_of(site, 3), "n5": node_of(site, 4)}  # as `cluster status` shows them
-    site.play([re.sub(r"n[45]", lambda n: names[n[0]], line) for line in recipe("Scale down")])
+    lines = recipe("Scale down", "kustomize")
+    site.play([re.sub(r"n[45]", lambda n: names[n[0]], line) for line in lines])
 
 
 @pytest.mark.thorough
@@ -93,7 +94,7 @@ def test_kubernetes_with_codes():
         assert "the former n3 is removed" in site.play(replace_node)
         check_voters(site, 3)
 
-        assert "5 voters: two may fail" in site.play(recipe("Scale up"))
+        assert "5 voters: two may fail" in site.play(recipe("Scale up", "kustomize"))
         check_voters(site, 5)
         scale_down(site)
         check_voters(site, 3)

@@ -3,50 +3,25 @@
 import json
 import re
 import shutil
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 
-from tests.cluster.harness import wait_until
-from tests.deploy.engine import HOSTS, TIMEOUT_MS, Failed, new_engine
+from tests.deploy.application import (
+    acknowledged,
+    call,
+    check,
+    new_site,
+    release,
+    restore,
+    start_writer,
+    wait_for_logs,
+)
+from tests.deploy.engine import HOSTS, Failed
 from tests.deploy.platforms import Compose, Helm
-from tests.deploy.playing import DEPLOY
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
-
-# A receipt is a row's id and its fee in cents. No release may change one.
-BANK = """
-import zraft
-
-class Account(zraft.Database):
-    schema = {{1: "CREATE TABLE fees (id INTEGER PRIMARY KEY, fee INT NOT NULL)", {migration}}}
-
-    @zraft.command
-    def charge(self) -> int:
-        row = self.db.execute("INSERT INTO fees (fee) VALUES ({fee}) RETURNING id").fetchone()
-        return row[0] * 10**6 + {fee} * {cents}
-
-    @zraft.query
-    def receipts(self) -> list[int]:
-        return [row[0] * 10**6 + row[1] * {cents} for row in self.db.execute("SELECT * FROM fees")]
-"""
-MAIL = """
-import zraft
-
-class Outbox(zraft.Replicated):
-    sent: int = 0
-
-    @zraft.command
-    def send(self) -> int:
-        self.sent += 1
-        return self.sent
-"""
-IMAGES = {
-    "bank:1.0": BANK.format(fee=1, cents=100, migration=""),
-    "bank:2.0": BANK.format(fee=5, cents=100, migration=""),
-    "bank:cents": BANK.format(fee=700, cents=1, migration='2: "UPDATE fees SET fee = fee * 100"'),
-    "bank:null": BANK.format(fee=700, cents=1, migration='2: "UPDATE fees SET fee = NULL"'),
-    "bank:bad": "import a_library_that_is_missing",
-}
 
 
 @pytest.fixture(
@@ -57,50 +32,10 @@ IMAGES = {
 )
 def site(request, tmp_path):
     """A platform after its first start, with a writer that no release restarts."""
-    teller = (DEPLOY / "bank/teller.py").read_text().replace("sleep(1)", "sleep(0.1)", 1)
-    with new_engine() as engine:
-        for name, source in IMAGES.items():
-            image = engine.images[name] = tmp_path / name.partition(":")[2]
-            image.mkdir()
-            for module, text in {"bank": source, "mail": MAIL, "teller": teller}.items():
-                (image / f"{module}.py").write_text(text)
-        player = request.param(engine)
-        player.play(*player.recipe(player.first_start))
-        engine.start("writer", player.application())
-        check(player, fee=100)
-        yield player
-
-
-def acknowledged(site):
-    return {*map(int, re.findall(r"balance: (\d+)\n", site.engine.log("writer").read_text()))}
-
-
-def call(site, method):
-    words = ["zraft", "call", method, "--timeout", "1m"]
-    return json.loads(site.engine.exec("writer", words))
-
-
-def check(site, *, fee):
-    """The writer is charged this fee now, and all its earlier receipts stand."""
-    before = acknowledged(site)
-
-    def is_charged():
-        return any(one % 10**6 == fee for one in acknowledged(site) - before) or None
-
-    wait_until(f"a fee of {fee}", is_charged, timeout_ms=TIMEOUT_MS)
-    assert acknowledged(site) - {*call(site, "Account.receipts")} == set()
-
-
-def release(site, image):
-    site.configure(image)
-    site.play(*site.recipe(site.release))
-
-
-def wait_for_logs(site, text):
-    def all_say_it():
-        return all(text in site.engine.log(host).read_text() for host in HOSTS) or None
-
-    wait_until(text, all_say_it, timeout_ms=TIMEOUT_MS)
+    with new_site(request.param, tmp_path) as site:
+        site.play(*site.recipe(site.first_start))
+        start_writer(site)
+        yield site
 
 
 def test_releases_bad_images_and_a_rollback(site):
@@ -169,3 +104,30 @@ def test_a_backup_with_one_host_down_is_restored(site, keys):
     site.engine.start("writer", site.application()._replace(args=["sleep", "infinity"]))
     assert saved <= {*call(site, "Account.receipts")}
     assert call(site, "Account.charge") > max(saved)
+
+
+def test_a_lost_majority_keeps_all_that_the_survivor_has(site):
+    *lost, survivor = HOSTS
+    containers = {**site.engine.containers}
+    site.engine.remove(lost[0])
+    check(site, fee=100)  # from here on, no write is acknowledged without the survivor
+    site.engine.remove(lost[1])
+    for host in lost:
+        site.engine.delete_volume(host)
+        site.engine.start(host, containers[host])
+    site.engine.remove("writer")
+
+    *rescue, copy_in = site.recipe("Recover from a lost majority")
+    site.play(*rescue)
+    with closing(HTTPConnection(site.engine.hosts[survivor].address, 21099, 30)) as probe:
+        probe.request("GET", "/live")
+        assert probe.getresponse().status == 200  # or Kubernetes would restart the pod meanwhile
+    with pytest.raises(Failed, match=f"{site.page}.md#recover-from-a-lost-majority") as refusal:
+        site.engine.exec(survivor, f"zraft cluster up -C rescued --host {survivor}".split())
+    assert "delete" not in str(refusal.value)
+
+    restore(site, copy_in)
+    release(site, "bank:1.0")
+    receipts = site.engine.exec(survivor, ["zraft", "call", "Account.receipts"])
+    assert acknowledged(site) <= {*json.loads(receipts)}
+    start_writer(site)

@@ -8,7 +8,8 @@ from pathlib import Path
 from zraft.cluster.provision.bootstrap import adopt_entry, install_host_key, may_bootstrap
 from zraft.cluster.provision.first_start import begin_first_start
 from zraft.cluster.provision.hosts_file import HostEntry, HostsFile
-from zraft.errors import NotRunning
+from zraft.cluster.supervisors.record import find_supervisor
+from zraft.errors import Conflict, NotRunning
 from zraft.topology.advice import Advisor
 from zraft.topology.paths import ClusterFile, read_cluster
 
@@ -29,7 +30,7 @@ def claim_address(
     Raises:
         ControlError: only the file's first host may bootstrap (exit 2).
         Unavailable: a host that might have the cluster does not answer (exit 6).
-        Conflict: this host has a cluster without tcp, and another host has one too (exit 5).
+        Conflict: this host has a cluster without tcp, and a host runs another one (exit 5).
     """
     try:
         file = read_cluster(link)
@@ -42,6 +43,7 @@ def claim_address(
         return address or me.address, me.port
     if file.transport == "ipc":
         me = hosts.find(address)
+        _check_entry_is_free(link, me)
         adopt_entry(link, hosts, me, absent)
         begin_first_start(link, hosts)
         return address or me.address, me.port
@@ -52,6 +54,21 @@ def claim_address(
             f" says. Let them join with a code: {invite}"
         )
     return address, 0
+
+
+def _check_entry_is_free(link: Path, me: HostEntry) -> None:
+    """Refuse the key and port of a cluster that runs here, as a lost one does in its container."""
+    for other in (path.parent for path in link.parent.glob("*/cluster.toml")):
+        if find_supervisor(other) is not None and _is_entry(me, read_cluster(other)):
+            raise Conflict(
+                f'the supervisor of "{other.name}" has the key and the port of this host',
+                why="each host's key belongs to one cluster; nothing was changed",
+                try_=(
+                    "under Compose, follow docs/operate/compose.md#recover-from-a-lost-majority",
+                    "under Helm, follow docs/operate/helm.md#recover-from-a-lost-majority",
+                    "elsewhere, stop that cluster and its service on this host first",
+                ),
+            )
 
 
 def _is_entry(host: HostEntry, file: ClusterFile) -> bool:
