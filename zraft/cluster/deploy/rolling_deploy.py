@@ -65,12 +65,6 @@ from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout
 
 GRACE_MS = IdleTimeout(10_000)  # for members that are starting, as after a killed deploy
-_UNCHANGED = (
-    "no code has changed; the nodes restart, and read their data files again",
-    "neither this command's environment variables nor a switched symlink reach them",
-    "for a variable: zraft cluster down, and up with the new value",
-    "for another directory: zraft cluster up --object MODULE:CLASS there, and deploy",
-)
 
 
 class DeployResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -188,9 +182,22 @@ class Deploy(HoldingOperation):
         self._warn_of_early_commands()
         self._deadline.on_progress()
         self._checked = Build(installed[0].build if installed else {})
-        is_unchanged = self._running_builds() == {f"{build:014x}" for build in self._builds}
-        self._tell_checked(installed, *(_UNCHANGED if is_unchanged else ()))
+        self._tell_checked(installed, *self._notes_if_unchanged())
         return leader, installed
+
+    def _notes_if_unchanged(self) -> list[str]:
+        """Without an edit, the user may expect the deploy to apply something that it cannot."""
+        if self._running_builds() != {f"{build:014x}" for build in self._builds}:
+            return []
+        advisor = self._cluster.advisor
+        return [
+            "no code has changed; the nodes restart, and read their data files again",
+            "neither this command's environment variables nor a switched symlink reach them",
+            advisor.complete("for a variable: zraft cluster down, and up with its new value"),
+            advisor.complete(
+                "for another directory, there: zraft cluster up --object MODULE:CLASS"
+            ),
+        ]
 
     def _find_members(self, *, hold_only: bool) -> NodeStatus:
         """Find those that take part, and refuse if they cannot. Return the leader."""

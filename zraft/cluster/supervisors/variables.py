@@ -79,8 +79,8 @@ def review_import(section: Mapping[str, object], environ: Mapping[str, str]) -> 
         (
             f"importing your classes sets {', '.join(kept)} here, but differently or not at all in"
             " /, where nodes run. They get these values only if this command starts their"
-            " supervisor, and no deploy changes them. Load them by an absolute path, then:"
-            " zraft cluster down, and up"
+            " supervisor, and no deploy changes them. Load them by an absolute path, then stop and"
+            " start the cluster"
         ),
     ]
 
