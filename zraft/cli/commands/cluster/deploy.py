@@ -99,7 +99,10 @@ def deploy(
             if result.restarted or result.repaired
             else "a migration has failed on a copy of the cluster's rows; nothing was changed",
             why="\n".join(result.failed_migrations),
-            try_=f"correct the script or the rows, then: zraft cluster deploy{run.safe_suffix}",
+            try_=(
+                f"correct the script or the rows, then: zraft cluster deploy{run.safe_suffix}",
+                "if only a new command can mend the rows, deploy that first, without the script",
+            ),
         )
     return EXIT_OK
 
