@@ -113,6 +113,12 @@ def test_rights_to_jobs_and_claims_are_enough_to_drain_a_queue_with_a_failing_jo
             assert job.attempt == 5
         with pytest.raises(zraft.PermissionDenied):
             queue.consume().__enter__()
+        for number in range(4):
+            client.kv.put(f"zraft/queue/mail/job/{number}", "7")
+        queue.work(id, burst=True)
+        assert queue.size() == 0
+        with pytest.raises(zraft.PermissionDenied):
+            client.queue("other").work(id, concurrency=2)
 
 
 def test_names_cover_every_kind_of_recipe():
