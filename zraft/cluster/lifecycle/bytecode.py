@@ -23,11 +23,15 @@ def drop_stale_bytecode(module_names: Iterable[str]) -> None:
         spec = namespace_of(module).get("__spec__") if name.partition(".")[0] in packages else None
         if isinstance(spec, ModuleSpec) and isinstance(spec.loader, SourceFileLoader):
             with suppress(OSError):
-                if spec.cached and _is_stale(spec.loader):
+                if spec.cached and _is_stale(spec.loader, Path(spec.cached)):
                     Path(spec.cached).unlink()
 
 
-def _is_stale(loader: SourceFileLoader) -> bool:
+def _is_stale(loader: SourceFileLoader, cache: Path) -> bool:
+    source = Path(loader.path)
+    # Compiling large libraries takes many seconds. No tool can set a file's ctime back.
+    if "site-packages" in source.parts and cache.stat().st_mtime_ns > source.stat().st_ctime_ns:
+        return False
     with warnings.catch_warnings(action="ignore"):
         try:
             current = loader.source_to_code(loader.get_data(loader.path), loader.path)
