@@ -53,6 +53,8 @@ class ImportGuard:
         if sys.platform != "win32":  # an exit handler may wait for such a thread too
             signal.signal(signal.SIGALRM, lambda *_: os._exit(exit_code))
             signal.alarm(EXIT_HANDLERS_S)
+        for shut_down_pools in reversed(threading._threading_atexits):  # type: ignore[attr-defined]
+            shut_down_pools()
         atexit._run_exitfuncs()  # ours delete temporary files
         with suppress(OSError, ValueError):
             sys.stdout.flush()

@@ -3,7 +3,9 @@
 import psutil
 import pytest
 
+from tests.cluster.harness import wait_until
 from tests.cluster.supervised import home
+from tests.support.processes import with_variable
 from tests.support.shops import WORKER, ShopProject, source
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -78,6 +80,28 @@ def test_a_variable_from_a_relative_file_reaches_the_nodes_with_warnings(project
     assert missed in project.run("cluster up")
 
 
+def test_a_variable_that_is_read_before_it_is_loaded_still_reaches_the_nodes(project):
+    prelude = "import os\nEARLY = int(os.getenv('SHOP_FEE', 0))\nos.environ['SHOP_FEE'] = '7'"
+    project.write("shop.py", source(prelude, "EARLY"))
+    assert "sets SHOP_FEE here" in project.run(UP)
+    assert project.call("sell") == 7
+
+
+def test_no_command_or_check_leaves_a_pool_of_processes_behind(project):
+    project.write("till.py", IN_MEMORY)
+    project.run("cluster up -n 1 --object till:Till")
+    pool = "import concurrent.futures as f\nPOOL = f.ProcessPoolExecutor(1)\nPOOL.submit(abs, 1)"
+    project.write("till.py", f"{IN_MEMORY}\n{pool}.result()\n")
+    project.run("cluster up --object till:Till")
+    project.run("cluster deploy --check")
+    project.run("cluster down")
+    wait_until(
+        "no process is left",
+        lambda: not with_variable("ZRAFT_HOME", str(project.place.state)) or None,
+        timeout_ms=30_000,
+    )
+
+
 def test_a_start_that_fails_for_a_relative_file_says_so(project):
     project.write("shop.py", source("", 'int(open("fee.txt").read())'))
     project.write("fee.txt", "7")
@@ -109,7 +133,7 @@ def test_an_import_that_calls_the_cluster_gets_advice(project):
     assert "warning" not in project.run(UP)
     project.write("shop.py", source("import zraft\nzraft.Client(lazy=True).kv.get('limit')"))
     assert "connects to the cluster" in project.run("cluster deploy --check")
-    assert "connects to the cluster" in project.run("cluster up")
+    assert "connects to the cluster" in project.run(UP)
 
 
 def test_a_hidden_file_is_named_and_does_not_disturb_the_simulator(project):

@@ -7,6 +7,7 @@ values of variables, which may be secrets, so that stays on this host.
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -26,7 +27,7 @@ TIMEOUT_S = 30
 class ImportReport(msgspec.Struct, frozen=True, kw_only=True):
     """What an import has done. It is empty if the child has crashed or hung."""
 
-    variables: dict[bytes, bytes] = {}  # the environment after the import
+    variables: dict[bytes, bytes] = {}  # after the import, without those that it has read too early
     warnings: list[str] = []
 
     def has_set(self, name: str, value: str) -> bool:
@@ -39,7 +40,7 @@ def probe_import(settings: Machine, environ: Mapping[str, str]) -> ImportReport:
     failures = OSError, UnicodeError, subprocess.SubprocessError, msgspec.DecodeError
     with suppress(*failures), tempfile.TemporaryFile() as reply:
         arguments = msgspec.json.encode(settings).decode(), Path.cwd(), reply.fileno(), os.getpid()
-        subprocess.run(
+        with subprocess.Popen(
             [sys.executable, "-P", "-m", __name__, *map(str, arguments)],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
@@ -47,9 +48,13 @@ def probe_import(settings: Machine, environ: Mapping[str, str]) -> ImportReport:
             pass_fds=[reply.fileno()],
             cwd="/",
             env=environ,
-            timeout=TIMEOUT_S,
-            check=True,
-        )
+            start_new_session=True,
+        ) as child:
+            try:
+                child.wait(TIMEOUT_S)
+            finally:
+                with suppress(OSError):  # also what the import has started, such as a pool
+                    os.killpg(child.pid, signal.SIGKILL)
         reply.seek(0)
         return msgspec.json.decode(reply.read(), type=ImportReport)
     return ImportReport()
@@ -65,7 +70,7 @@ def _run_child(encoded_settings: str, project: str, reply_fd: str, parent: str) 
     watch = ImportWatch(settings)
     with suppress(ZraftError, SystemExit):  # a node reports that, and a warning may explain it
         load_with_build(settings)
-    report = ImportReport(variables={**os.environb}, warnings=watch.warnings(project))
+    report = ImportReport(variables=watch.variables(), warnings=watch.warnings(project))
     with open(int(reply_fd), "wb") as file:
         file.write(msgspec.json.encode(report))
     os._exit(0)  # A thread that an import has started must not keep this process alive.

@@ -191,9 +191,10 @@ class Deploy(HoldingOperation):
             return []
         advisor = self._cluster.advisor
         return [
-            "no code has changed; the nodes restart, and read their data files again",
+            "no code has changed; the nodes restart, and read files such as .env again",
             "neither this command's environment variables nor a switched symlink reach them",
-            advisor.complete("for a variable: zraft cluster down, and up with its new value"),
+            advisor.complete("for a shell's variable: zraft cluster down, and up with it"),
+            "under systemd: set it in the service, reload that on each host, and deploy",
             advisor.complete(
                 "for another directory, there: zraft cluster up --object MODULE:CLASS"
             ),

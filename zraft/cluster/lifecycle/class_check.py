@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -78,6 +79,7 @@ class ClassCheck:
                 pass_fds=[job.reply_fd],
                 cwd="/",
                 env=child_environment(environ),
+                start_new_session=True,
             )
             self._files = files.pop_all()
 
@@ -102,7 +104,9 @@ class ClassCheck:
 
     def close(self) -> None:
         """End the child if it still runs. This is idempotent."""
-        self.process.kill()
+        if not self._reply.closed:
+            with suppress(OSError):  # also what the import has started, such as a pool
+                os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
         self._files.close()
 

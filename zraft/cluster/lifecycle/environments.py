@@ -21,8 +21,8 @@ from zraft.cluster.supervisors.launch import (
     ensure_supervisor,
     greet,
     is_newer,
+    kept_in_upgrade,
     retire,
-    successors_environment,
 )
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.errors import ConfigError
@@ -49,7 +49,7 @@ def move_here(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> s
         if found is None or found.hello is None or not is_elsewhere(found.hello):
             return ""
         old = found.hello.environment
-        environ = successors_environment(directory, found, environ)
+        environ = {**environ, **kept_in_upgrade(directory, found, environ)}
         obstacle = _why_kept(found.hello) or _why_unfit(directory, cluster, environ)
         if obstacle:
             return f"this host's nodes stay in {old}, not in {sys.prefix}: {obstacle}"

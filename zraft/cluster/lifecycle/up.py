@@ -43,6 +43,7 @@ from zraft.cluster.supervisors.launch import (
     SupervisorHandle,
     ensure_supervisor,
     greet,
+    kept_in_upgrade,
     reap,
     wait_for_end,
 )
@@ -296,6 +297,11 @@ class UpOperation:
                 raise self._not_ours()
             check_own_supervisor(self._sockets, directory)
             version_before = supervisor_version(directory)
+            if kept := kept_in_upgrade(directory, greet(self._sockets, directory), self._environ):
+                warnings.append(
+                    f"the nodes keep {', '.join(kept)} from the old supervisor, until this host is"
+                    " stopped. Until then, no edit of a file such as .env changes those variables"
+                )
             note = self._existing and move_here(self._link, self._existing, self._environ)
             # A copy must first take its original's place, which its supervisor may refuse.
             pending = None if self._is_copy() else self._start_remote()
@@ -314,7 +320,8 @@ class UpOperation:
         existing = self._existing
         settings: Mapping[str, Mapping[str, object]] | None = self._spec.settings
         if settings is None and existing is not None and existing.members:
-            settings = existing.settings
+            is_running = supervisor_version(self._link) == __version__
+            settings = None if is_running else existing.settings
         warnings = []
         if settings is not None and not self._spec.owned:  # a test's cluster should start quickly
             with self._deadline.paused():

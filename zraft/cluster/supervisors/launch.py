@@ -23,7 +23,7 @@ import msgspec
 from zraft import clock
 from zraft._version import __version__
 from zraft.cluster.supervisors.record import find_supervisor
-from zraft.cluster.supervisors.variables import child_environment, upgrade_environment
+from zraft.cluster.supervisors.variables import child_environment, variables_to_keep
 from zraft.errors import EXIT_LOCKED, SupervisorError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply, Retire
@@ -101,9 +101,7 @@ def ensure_supervisor(
         else:
             found = greet(sockets, directory)
             if found is not None and _is_older(found):
-                began_ms = clock.now_ms()
-                environ = successors_environment(directory, found, environ)
-                deadline_ms += clock.now_ms() - began_ms  # that may have imported the classes
+                environ = {**environ, **kept_in_upgrade(directory, found, environ)}
                 retire(sockets, found, deadline_ms)
                 continue
         if found is not None:
@@ -114,13 +112,16 @@ def ensure_supervisor(
         clock.pause(_POLL_MS)
 
 
-def successors_environment(
-    directory: Path, found: SupervisorHandle, environ: Mapping[str, str]
-) -> Mapping[str, str]:
-    """Return the variables for the supervisor that will replace this one."""
-    if found.hello is None or not _is_older(found):
-        return environ
-    return upgrade_environment(directory, found.hello, environ)
+def kept_in_upgrade(
+    directory: Path, found: SupervisorHandle | None, environ: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the variables that an older supervisor leaves to its successor.
+
+    Its nodes may have settings only from there, and an upgrade must change no result.
+    """
+    if found is None or found.hello is None or found.hello.is_service or not _is_older(found):
+        return {}
+    return variables_to_keep(directory, found.running.pid, environ)
 
 
 def service_host(link: Path) -> str:

@@ -20,7 +20,6 @@ from zraft.cluster.checks.import_probe import probe_import
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import Machine
 from zraft.errors import ZraftError
-from zraft.protocol.supervisor import HelloReply
 from zraft.system.import_guard import guard
 from zraft.topology.paths import read_cluster_file
 
@@ -74,40 +73,27 @@ def review_import(section: Mapping[str, object], environ: Mapping[str, str]) -> 
             os.environ.pop(name, None)
     if not kept:
         return report.warnings
-    return [
-        *report.warnings,
-        (
-            f"importing your classes sets {', '.join(kept)} here, but differently or not at all in"
-            " /, where nodes run. They get these values only if this command starts their"
-            " supervisor, and no deploy changes them. Load them by an absolute path, then stop and"
-            " start the cluster"
-        ),
-    ]
+    warning = (
+        f"importing your classes sets {', '.join(kept)} here, but a trial in /, where nodes run,"
+        " did not set the same before its first use. Nodes get these values only if this command"
+        " starts their supervisor, and no deploy changes them. If they come from a file, load it"
+        " first and by an absolute path; then stop and start the cluster"
+    )
+    return [*report.warnings, warning]
 
 
-def upgrade_environment(
-    directory: Path, old: HelloReply, environ: Mapping[str, str]
-) -> Mapping[str, str]:
-    """Return the variables for the successor of an older supervisor, so that no result changes.
-
-    Its nodes may depend on variables that the shell of the upgrade lacks.
-    """
+def variables_to_keep(directory: Path, pid: int, environ: Mapping[str, str]) -> dict[str, str]:
+    """Return a supervisor's variables that `environ` lacks, if results may depend on them."""
     import psutil
 
     try:
-        settings = recorded_config(read_cluster_file(directory)).machine
-        theirs = psutil.Process(old.pid).environ()
+        if recorded_config(read_cluster_file(directory)).machine == Machine():
+            return {}
+        theirs = psutil.Process(pid).environ()
     except (ZraftError, psutil.Error):
-        return environ
-    lacking = [name for name in theirs if name not in environ and not _is_of_installation(name)]
-    if settings == Machine() or old.is_service or not lacking:
-        return environ
-    report = probe_import(settings, child_environment(environ))
-    return {**environ} | {
-        name: theirs[name]
-        for name in lacking
-        if _is_read_at_start(name) or not report.has_set(name, theirs[name])
-    }
+        return {}
+    lacking = sorted(theirs.keys() - environ.keys())
+    return {name: theirs[name] for name in lacking if not _is_of_installation(name)}
 
 
 def _is_of_installation(name: str) -> bool:
