@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.deploys import CENTS, FORMS, Nodes, migration
 from tests.support.objects import class_from
+from tests.support.server_bench import FakePort
 from zraft.machine.holds import HELD
 from zraft.machine.levels import NEWEST
 from zraft.machine.objects.addressed import encode_addressed
@@ -116,7 +117,7 @@ def test_a_refusal_names_the_migration(nodes, leader, call):
     assert text.startswith(f"{HELD}: Till waits for its migration to version 2")
 
 
-def test_an_idle_watch_goes_on_at_a_follower_that_is_ahead(nodes):
+def test_an_idle_watch_goes_on_at_a_follower_that_is_ahead(nodes, monkeypatch):
     def watch(seen):
         body, flags = pack(WatchedQuery(query, seen)), Flag.QUERY | Flag.WAIT
         request = nodes.request(
@@ -133,5 +134,10 @@ def test_an_idle_watch_goes_on_at_a_follower_that_is_ahead(nodes):
         query = encode_addressed("Till", query)
     seen = watch(b"").fingerprint
     assert watch(seen) == QueryNews()
+    assert not nodes.reconnects
     nodes.call("pay", 4)
     assert watch(seen).fingerprint not in {b"", seen}
+
+    monkeypatch.setattr(FakePort, "forward", lambda *_: True)  # the connection has gone silent
+    assert watch(seen) == watch(seen) == QueryNews()
+    assert len(nodes.reconnects) == 1

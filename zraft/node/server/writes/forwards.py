@@ -16,6 +16,7 @@ from operator import attrgetter, eq
 from zraft.core.model import NOBODY, MemberId
 from zraft.node.server.ports import ForwardPort
 from zraft.node.server.requests.tickets import FORWARDED, ID, Deadlines, Ticket
+from zraft.node.server.requests.users import is_watched_query
 from zraft.protocol.client import Code, Reply, Request, forwarded_requests, with_request_ids
 
 SILENCE_MS = 2000
@@ -53,9 +54,11 @@ class Forwards:
             requests += forwarded_requests(ticket.requests, self._next_id + len(requests), left_ms)
         if not self._port.forward(leader, requests):
             return False
-        if leader != self.awaited:
+        # The leader answers an idle watched query only at its deadline.
+        due_ms = tickets[0].deadline_ms if is_watched_query(requests[0]) else now_ms
+        if leader != self.awaited or due_ms < self._awaited_since_ms:
             self.awaited = leader
-            self._awaited_since_ms = now_ms
+            self._awaited_since_ms = due_ms
         for ticket in tickets:
             ticket.state, ticket.forward_id, ticket.leader = FORWARDED, self._next_id, leader
             self._next_id += len(ticket.requests)
