@@ -21,6 +21,7 @@ from zraft.storage.state_directories import StateDirectories
 from zraft.system.filesystem import replacing
 
 OPEN_FILE = "open"
+FORMAT = 1  # a record of another format costs only a scan
 
 
 class NodeDirectories(StateDirectories):
@@ -72,6 +73,7 @@ def _identity(directory: Path) -> bytes:
     try:
         # An unpacked archive may get the old inode numbers again, but no tool can set a ctime.
         changed_ns = (directory.parents[1] / MEMBER_FILE).stat().st_ctime_ns
-        return b"%d %d %d\n" % (tables.stat().st_ino, wal_of(tables).stat().st_ino, changed_ns)
+        inodes = tables.stat().st_ino, wal_of(tables).stat().st_ino
+        return b"%d %d %d %d\n" % (FORMAT, *inodes, changed_ns)
     except FileNotFoundError:
         return b"incomplete\n"

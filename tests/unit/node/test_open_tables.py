@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.support.databases import Sql
+from tests.support.databases import Sql, with_schema
 from tests.support.durable_logs import OnDisk
 from zraft.errors import StateFilesError, UnusableStateError
 from zraft.faults.sqlite_files import wal_of
@@ -101,6 +101,39 @@ def test_a_sound_copy_is_kept_and_scanned_only_once(node):
     node.restart()
     assert (len(node.rows()), node.events) == (2, [])
     assert not node.directories.is_copy(node.file.parent)
+
+
+@pytest.mark.slow
+def test_a_moved_volume_starts_after_a_restore_and_with_computed_indexes(tmp_path):
+    kind = with_schema(
+        Sql.schema[1],
+        "ALTER TABLE t ADD day TEXT DEFAULT '2020-01-02' CHECK (random() IS NOT NULL);"
+        "CREATE INDEX by_day ON t (substr(day, 1, 4), lower(name));"
+        "CREATE VIRTUAL TABLE words USING fts5 (text)",
+    )
+    node = Node(kind, tmp_path)
+    node.proxy.add("a")
+    node.proxy.run("INSERT INTO words VALUES ('some text')")
+    node.snapshot()
+    node.kill()
+    shutil.rmtree(node.file.parent)
+    node.start()
+    for name in "bc":
+        node.proxy.add(name)
+        node.restart()
+        assert node.events == []
+        node.checkpoint()
+    assert len(node.rows()) == 3
+    node.replica.close()
+
+
+@pytest.mark.parametrize("record", [b"", b"\0\xff", b"2 of a later release\n"])
+def test_an_unknown_record_is_replaced(node, record):
+    node.checkpoint()
+    node.file.with_name(OPEN_FILE).write_bytes(record)
+    node.restart()
+    assert (len(node.rows()), node.events) == (1, [])
+    assert node.file.with_name(OPEN_FILE).read_bytes().startswith(b"1 ")
 
 
 @pytest.mark.parametrize("is_of_earlier_release", [False, True])
