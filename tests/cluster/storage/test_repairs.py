@@ -100,6 +100,10 @@ def test_status_asks_for_a_restart_while_long_queries_fail(restart):
         site.fill()
         shutil.rmtree(site.state("n1"))
         wait_until("the advice", lambda: "node restart n1" in advice() or None)
+        site.state("n1").mkdir(exist_ok=True)  # as if only the tables were deleted
+        said = site.run("doctor", expect=8)
+        assert "of n1 are whole" not in said
+        assert "of n2 are whole" in said
         with pytest.raises(zraft.ZraftError):
             site.sql.ask(LONG, at="n1", timeout=3)
         site.run(*restart.split())

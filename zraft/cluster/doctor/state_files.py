@@ -13,6 +13,12 @@ from zraft.storage.directory import MEMBER_FILE, open_member
 from zraft.topology.paths import read_cluster_file, state_root
 
 
+def lacks_files(directory: Path, checks: Iterable[Check]) -> bool:
+    """Return whether these checks report that the node in a directory has lost a file."""
+    problems = (one.problem for one in checks if one.name == f"cluster {directory.parent.name}")
+    return any(one and one.code == "file-lost" and directory.name in one.nodes for one in problems)
+
+
 def local_members(environ: Mapping[str, str]) -> list[Path]:
     """Return the directories of the present nodes of all this user's clusters."""
     found = sorted(path.parent for path in state_root(environ).glob(f"*/*/{MEMBER_FILE}"))

@@ -125,12 +125,16 @@ def doctor(
 def _check_installation(run: CommandContext) -> int:
     """Check this machine and every cluster of this user."""
     from zraft.cluster.doctor.environment import check_clusters, check_environment
-    from zraft.cluster.doctor.state_files import check_state_files, local_members
+    from zraft.cluster.doctor.state_files import check_state_files, lacks_files, local_members
 
     with run.out.working("measuring the disk"):
         checks = [*check_environment(run.environ), *check_clusters(run.environ)]
     with run.out.working("reading the state's files"):
-        checks += check_state_files(local_members(run.environ))
+        for directory in local_members(run.environ):
+            for check in check_state_files([directory]):
+                # Deleted tables open as empty ones, which pass the scan.
+                if check.verdict != "ok" or not lacks_files(directory, checks):
+                    checks.append(check)
     wrong = any(check.verdict == "error" for check in checks)
     document = {
         "schema": "zraft.doctor/1",
