@@ -479,6 +479,7 @@ class AsyncQueue(Generic[Value]):
             if not delivery.lease.is_inherited:
                 await endings.acknowledge(delivery, keep_waiting=keep_waiting)
         finally:
+            endings.report_if_dead(delivery)
             await delivery.lease.end()
 
     async def _take(

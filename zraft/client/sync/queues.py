@@ -480,6 +480,7 @@ class Queue(Generic[Value]):
             if not delivery.lease.is_inherited:
                 endings.acknowledge(delivery, keep_waiting=keep_waiting)
         finally:
+            endings.report_if_dead(delivery)
             delivery.lease.end()
 
     def _take(

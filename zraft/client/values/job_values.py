@@ -70,7 +70,7 @@ def decode_job(job_id: str, data: bytes, kind: Any) -> Any:
         raise DecodeError(
             f"the value of job {printable(job_id)} cannot be decoded",
             why=str(error),
-            try_="catch this inside the block to drop the job; job.data has its bytes",
+            try_="to drop the job, catch this around job.value; job.data has its bytes",
         ) from error
 
 

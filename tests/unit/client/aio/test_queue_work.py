@@ -130,6 +130,13 @@ def test_a_failed_job_is_logged_and_backs_off(rig, caplog, error):
     assert [record.exc_info[1] for record in caplog.records] == [error]
 
 
+def test_the_last_failure_is_logged_before_the_death(rig, caplog):
+    rig.work(lambda _: throw(ValueError()), max_attempts=1)
+    failure, death = caplog.messages
+    assert failure.endswith("has failed in attempt 1")
+    assert death.endswith("is dead")
+
+
 def test_an_interrupt_releases_the_job(rig):
     with pytest.raises(KeyboardInterrupt):
         rig.work(lambda _: throw(KeyboardInterrupt), backoff=60)

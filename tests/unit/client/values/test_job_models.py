@@ -51,7 +51,7 @@ def test_a_model_arrives_as_it_was_put(kind, value):
 def test_producers_and_workers_without_the_type_take_part():
     assert decode_job("id", encode_job(MAIL, Mail), Any)["To"] == "ada"
     assert decode_job("id", encode_job({"To": "ada", "at": MAIL.at}, Any), Mail) == Mail(To="ada")
-    with pytest.raises(DecodeError):
+    with pytest.raises(DecodeError, match=r"catch this around job\.value"):
         decode_job("id", encode_job({"To": 7}, Any), Mail)
 
 

@@ -92,6 +92,7 @@ class AsyncEndings:
         self._memory = memory_of(client, self._keys.prefix)
         self._retries = retries
         self._dead = QueueKeys.of(name + DEAD_SUFFIX if dead is None else dead)
+        self._unreported_dead: set[AsyncDelivery] = set()
 
     async def acknowledge(self, delivery: AsyncDelivery, *, keep_waiting: bool) -> None:
         """Delete or move a job that is done; LockLost if it is no longer this worker's."""
@@ -168,6 +169,14 @@ class AsyncEndings:
         """Move a job to the dead-letter queue that was claimed once more than it may run."""
         last = await self._last_error(delivery)
         await self._bury(delivery, error_after(delivery.attempt - 1, last))
+        self.report_if_dead(delivery)
+
+    def report_if_dead(self, delivery: AsyncDelivery) -> None:
+        """Log that a job was buried. This is a step of its own, so that its failure comes first."""
+        if delivery in self._unreported_dead:
+            self._unreported_dead.remove(delivery)
+            text = '%s of the queue "%s" has used up its attempts, and is dead'
+            _logger.warning(text, printable(delivery.name), printable(self._name))
 
     async def _release(self, delivery: AsyncDelivery, errors: list[Operation]) -> None:
         await self._end(_release_of(delivery), errors, self._client.once().kv.transact)
@@ -178,8 +187,7 @@ class AsyncEndings:
         errors.append(Put(self._dead.errors + job_id, stored))
         t = _removal_of(delivery, to=self._dead)
         if await self._end(t, errors, self._client.once().kv.transact):
-            text = '%s of the queue "%s" has used up its attempts, and is dead'
-            _logger.warning(text, printable(delivery.name), printable(self._name))
+            self._unreported_dead.add(delivery)
 
     async def _back_off(
         self,

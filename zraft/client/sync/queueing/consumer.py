@@ -144,6 +144,7 @@ class Consumer:
             _logger.warning(
                 "the worker of %s has lost %s: %s", pool.title, printable(job.name), error
             )
+        pool.endings.report_if_dead(job)
         if pool.on_attempt is not None:
             pool.on_attempt(
                 Attempt(

@@ -93,6 +93,7 @@ class Endings:
         self._memory = memory_of(client, self._keys.prefix)
         self._retries = retries
         self._dead = QueueKeys.of(name + DEAD_SUFFIX if dead is None else dead)
+        self._unreported_dead: set[Delivery] = set()
 
     def acknowledge(self, delivery: Delivery, *, keep_waiting: bool) -> None:
         """Delete or move a job that is done; LockLost if it is no longer this worker's."""
@@ -169,6 +170,14 @@ class Endings:
         """Move a job to the dead-letter queue that was claimed once more than it may run."""
         last = self._last_error(delivery)
         self._bury(delivery, error_after(delivery.attempt - 1, last))
+        self.report_if_dead(delivery)
+
+    def report_if_dead(self, delivery: Delivery) -> None:
+        """Log that a job was buried. This is a step of its own, so that its failure comes first."""
+        if delivery in self._unreported_dead:
+            self._unreported_dead.remove(delivery)
+            text = '%s of the queue "%s" has used up its attempts, and is dead'
+            _logger.warning(text, printable(delivery.name), printable(self._name))
 
     def _release(self, delivery: Delivery, errors: list[Operation]) -> None:
         self._end(_release_of(delivery), errors, self._client.once().kv.transact)
@@ -179,8 +188,7 @@ class Endings:
         errors.append(Put(self._dead.errors + job_id, stored))
         t = _removal_of(delivery, to=self._dead)
         if self._end(t, errors, self._client.once().kv.transact):
-            text = '%s of the queue "%s" has used up its attempts, and is dead'
-            _logger.warning(text, printable(delivery.name), printable(self._name))
+            self._unreported_dead.add(delivery)
 
     def _back_off(
         self,
