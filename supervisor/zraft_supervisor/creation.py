@@ -150,7 +150,7 @@ def with_address(dirs: ClusterDirs, up: Up, cluster: ClusterFile, *, alive: bool
 
 
 def _stop_and_repeat(cluster: ClusterFile) -> tuple[str, str]:
-    which = "this host's nodes" if cluster.elsewhere else "this host's nodes, so the whole cluster"
+    which = "this host's nodes" if cluster.elsewhere else "the whole cluster"
     return (
         f"zraft cluster down --here -C {cluster.name}    stops {which}",
         "then the same command again",

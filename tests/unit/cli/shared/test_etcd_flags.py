@@ -121,7 +121,7 @@ def test_the_advice_for_other_settings_says_what_it_stops(zraft):
     up = Up(name="c", settings={"store": {"max_txn_operations": 1024}})
     with pytest.raises(ControlError) as refused:
         creation.with_settings(up, cluster, alive=True)
-    assert "--here -C c    stops this host's nodes, so the whole cluster" in refused.value.try_[0]
+    assert "--here -C c    stops the whole cluster" in refused.value.try_[0]
 
 
 def test_what_is_mistaken_for_a_snapshot_gets_the_command_that_fits(zraft):
