@@ -157,6 +157,16 @@ def test_a_real_api_server_takes_the_chart_and_helm_runs_its_hooks(tmp_path):
             assert "PodSecurity" not in running.output()
         return hooks
 
+    def kill_in_first_hook(line):
+        """Return the revision that is left."""
+        kubernetes.kubectl("delete", "jobs", "--all")
+        words = shlex.split(line)
+        with background(words, tmp_path / "killed.log", cwd=tmp_path, env=environ) as running:
+            running.wait_for("its hook exists", lambda: kubernetes.call("GET", JOBS)["items"])
+            running.process.kill()
+        end_job(kubernetes, *kubernetes.call("GET", JOBS)["items"], fails=False)
+        return json.loads(output_of(["helm", "history", "zraft", "-o", "json"], env=environ))[-1]
+
     def hosts_tag():
         hosts = kubernetes.call("GET", "/apis/apps/v1/namespaces/default/statefulsets/zraft")
         return hosts["spec"]["template"]["spec"]["containers"][0]["image"][-3:]
@@ -185,6 +195,15 @@ def test_a_real_api_server_takes_the_chart_and_helm_runs_its_hooks(tmp_path):
         assert helm(upgrade, fails=True, hooks_pass=True) == [("--prepare", "2.0", "1.0")]
         assert scaled.message in (tmp_path / "helm.log").read_text()
         assert helm(f"{upgrade} {scaled.code[-1]}")[-1] == ("--finish", "2.0", "2.0")
+
+        left = kill_in_first_hook(release)
+        assert left["status"] == "pending-upgrade"
+        (tmp_path / "helm.log").unlink()
+        assert helm(release, fails=True) == []
+        assert row("Helm was killed").message in (tmp_path / "helm.log").read_text()
+        hooks = helm(f"helm rollback zraft {left['revision']}")
+        assert hooks == [("--prepare", "1.0", "2.0"), ("--finish", "1.0", "1.0")]
+        helm(upgrade)
 
         check_run_job(kubernetes, tmp_path, environ)
 
