@@ -60,6 +60,23 @@ def value(mail: Mail): ...
 def hidden(job: zraft.Delivery[OnlyForTypeCheckers]): ...
 def two(context, job): ...
 """
+UNTIDY = """
+import weakref
+
+report = open("report.txt", "w")
+
+class Page: ...
+
+def handle(job):
+    print("handling")
+    pages = weakref.WeakSet()
+    for _ in range(20_000):
+        page = Page()
+        page.parent = page
+        pages.add(page)
+        assert len(pages) < 5_000
+    report.write(job.value)
+"""
 WAITING = ["tasks:wait", "tasks:wait --concurrency 3", "tasks:wait_async --concurrency 3"]
 
 
@@ -137,6 +154,15 @@ def test_sigterm_ends_the_child_of_a_job_and_an_idle_worker(client, queue, start
     eventually("it is idle", lambda: client.kv.count("zraft/queue/mail/waiting/") or None)
     worker.terminate()
     assert worker.wait(PATIENCE_S) == 0
+
+
+def test_garbage_and_open_files_are_treated_as_in_a_script(queue, start, tmp_path):
+    (tmp_path / "untidy.py").write_text(UNTIDY)
+    queue.put("buffered")
+    out, err = start("untidy:handle --burst --json").communicate()
+    assert (tmp_path / "report.txt").read_text() == "buffered", err
+    assert json.loads(out)["outcome"] == "done"
+    assert "handling" in err
 
 
 @pytest.mark.thorough

@@ -78,10 +78,9 @@ def job_type(handler: Handler) -> Any:
     # Only this annotation counts: others may name what only a type checker imports.
     alone = SimpleNamespace(__annotations__={"job": job.annotation})
     names = {"zraft": zraft, "Delivery": zraft.Delivery, "AsyncDelivery": zraft.AsyncDelivery}
+    names |= getattr(function_of(handler), "__globals__", {})
     try:
-        hint = get_type_hints(alone, names | getattr(function_of(handler), "__globals__", {}))[
-            "job"
-        ]
+        hint = get_type_hints(alone, names)["job"]
     except (NameError, AttributeError, SyntaxError) as error:
         advice = "the jobs' type must be imported, and not only under TYPE_CHECKING"
         raise TypeError(f"{error}; {advice}") from None

@@ -5,6 +5,8 @@ Exit 130 or 143: a second signal has released the running jobs.
 
 from __future__ import annotations
 
+import atexit
+import gc
 import inspect
 import os
 import sys
@@ -33,6 +35,8 @@ from zraft.errors import ControlError
 if TYPE_CHECKING:
     from zraft.client.aio.queueing.pool import AsyncPool
     from zraft.client.sync.queueing.pool import Pool
+
+USUAL_GC_THRESHOLD = 700  # that of Python 3.11
 
 
 @command(
@@ -93,6 +97,7 @@ def work(
     )
     if "cluster" in run.given:
         os.environ["ZRAFT_CLUSTER"] = run.cluster  # for the handler's own clients
+    _collect_as_usual()
     handler = import_handler(function, run.out)
     try:
         check_handler(handler)
@@ -101,6 +106,12 @@ def work(
         raise ControlError(f"{function} cannot handle jobs", why=str(error)) from None
     _run_worker(run, name, kind, handler, options)
     return EXIT_OK
+
+
+def _collect_as_usual() -> None:
+    """Undo what `main` does to the garbage collector, which suits only short commands."""
+    gc.set_threshold(USUAL_GC_THRESHOLD)
+    atexit.unregister(gc.freeze)  # or a file that the module leaves open is never flushed
 
 
 def _delays(text: str) -> float | list[float]:
