@@ -15,6 +15,7 @@ from tests.cluster.recipe_fixtures import (  # noqa: F401
     shared,
     until_count,
 )
+from zraft.client.aio.queueing.worker import claim_first_free
 from zraft.client.net.threads import make_event
 
 # ruff: noqa: F811
@@ -112,6 +113,40 @@ def test_a_burst_keeps_its_concurrency_for_the_jobs_that_a_job_puts(run_async):
         await queue.put("first")
         await queue.work(handler, burst=True, concurrency=3)
         assert await queue.size() == 0
+
+    run_async(test)
+
+
+def test_the_tasks_of_a_worker_do_not_race_for_long_jobs(run_async, monkeypatch):
+    def note_claim(keys, candidates, *rest):
+        first_choices.append(candidates[0].slot.decode())
+        return claim_first_free(keys, candidates, *rest)
+
+    async def test(queue, _):
+        together = asyncio.Barrier(30)
+        ids = await asyncio.gather(*map(queue.put, range(30)))
+        await queue.work(lambda _: together.wait(), burst=True, concurrency=30)
+        assert sorted(first_choices) == sorted(ids)
+
+    first_choices = []
+    monkeypatch.setattr("zraft.client.aio.queueing.worker.claim_first_free", note_claim)
+    run_async(test)
+
+
+def test_idle_workers_take_turns(run_async, monkeypatch):
+    monkeypatch.setattr("zraft.client.aio.queueing.worker.STALLED_MS", 1000 * PATIENCE_S)
+
+    async def test(queue, client):
+        takers, turns = asyncio.Queue(), ""
+        async with (
+            queue.work_in_background(lambda _: takers.put("a")),
+            queue.work_in_background(lambda _: takers.put("b")),
+        ):
+            for number in range(4):
+                await until_count(client, "zraft/queue/mail/waiting/", 2)
+                await queue.put(number)
+                turns += await takers.get()
+        assert turns in {"abab", "baba"}
 
     run_async(test)
 

@@ -69,8 +69,22 @@ class Candidates:
             self._ready = [*takewhile(lambda job: job.created <= turn, free)]
             self._revision, self._read_ms, self._is_reading = revision, now_ms, False
 
+    def draw_from(self, found: list[StoredJob], searching: int) -> list[StoredJob]:
+        """Return the jobs of a search to try, while so many other consumers search too."""
+        with self._lock:
+            self._drawn.intersection_update(found)
+            first, *others = [job for job in found if job not in self._drawn] or found
+            self._drawn.add(first)
+        self.discard(first.slot)
+        return [first, *(others[searching:] or others)]
+
+    def put_back(self, job: StoredJob) -> None:
+        """Let a search draw a job again that its consumer has not got."""
+        with self._lock:
+            self._drawn.discard(job)
+
     def discard(self, slot: bytes) -> None:
-        """Drop a job that a consumer has got by a search, or instead of its first choice."""
+        """Drop a job that a consumer has found by a search, or got instead of its first choice."""
         with self._lock:
             self._ready = [job for job in self._ready if job.slot != slot]
 

@@ -70,6 +70,8 @@ class AsyncJobSearch:
     def __init__(
         self, client: AsyncBaseClient, keys: QueueKeys, memory: QueueMemory, wait: AsyncWait
     ) -> None:
+        self.siblings = 0
+        """For how many other consumers of its worker the search has to find jobs too."""
         self._client = client
         self._kv = client.kv
         self._keys = keys
@@ -141,7 +143,8 @@ class AsyncJobSearch:
 
     async def _search(self, first: bytes, end: bytes | None, failing: FailingJobs) -> list[_Page]:
         """Read a range of slots up to its first visible job that does not keep failing."""
-        limit = min(FIRST_PAGE + self._memory.running + self._memory.spread.width, MAX_PAGE_ITEMS)
+        for_others = self._memory.running + self._memory.spread.width + self.siblings
+        limit = min(FIRST_PAGE + for_others, MAX_PAGE_ITEMS)
         pages = [await self._read(first, end, limit)]
         has_skipped = False
         failing.round_revision = failing.round_revision or pages[0].revision

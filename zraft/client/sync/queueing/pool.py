@@ -47,6 +47,9 @@ class Pool:
         self.error: BaseException | None = None
         """What has ended the worker."""
         self.first_revision = 0
+        """The revision at which a burst has begun."""
+        self.claiming: set[Worker] = set()
+        """The waits of the consumers that have no job."""
         self._idle: set[Worker] = set()
         self._is_cut_off = False
 
@@ -59,9 +62,11 @@ class Pool:
         """Wait for a job, and claim it with the last result of `lease`; None after a stop."""
         wait = _Wait(self.client, self.stop)
         worker = _Worker(self, wait, lease)
+        self.claiming.add(worker)
         try:
             return wait.repeat(partial(self._attempt, worker))
         finally:
+            self.claiming.remove(worker)
             worker.leave(is_cut_off=wait.is_cut_off)
 
     def _attempt(self, worker: Worker) -> KeyValue | Blocked | None:
@@ -76,7 +81,6 @@ class Pool:
         if not isinstance(found, Blocked):
             self._note_contact(None)
             job, _ = found
-            self.chain.candidates.discard(job.key.removeprefix(self.keys.jobs))
             return job
         self._note_contact(found.error if found.prefix is None else None)
         if self.options.burst and found.prefix is not None:
@@ -106,7 +110,7 @@ class _Wait(Wait):
 
 
 class _Worker(Worker):
-    """Claims as `consume` does, except after a stop and in a burst."""
+    """Claims as `consume` does, but heeds a stop, a burst and the other consumers."""
 
     def __init__(
         self,
@@ -117,8 +121,33 @@ class _Worker(Worker):
         super().__init__(pool.client, pool.keys, pool.title, pool.options.visibility, wait)
         self._pool = pool
         self._new_lease = lease
-        self._lease = lease()  # the last job may have left one
-        self._may_line_up = not pool.options.burst
+        self._lease = self._earlier_lease = lease()  # the last job may have left one
+
+    def attempt(self) -> tuple[KeyValue, KeyLease] | Blocked:
+        self._search.siblings = len(self._pool.claiming) - 1
+        return super().attempt()
+
+    def _line_up(self) -> bool:
+        if self._pool.options.burst or self._pool.stop.is_requested:
+            return False
+        if self._lease is self._earlier_lease:  # the line goes by the age of the leases
+            self.leave(is_cut_off=False)
+        return super()._line_up()
+
+    def _race_for(
+        self, ready: list[StoredJob], revision: int, *, overtakes: bool
+    ) -> tuple[KeyValue, KeyLease] | Blocked | None:
+        candidates, won = self._pool.chain.candidates, b""
+        ready = candidates.draw_from(ready, len(self._pool.claiming) - 1)
+        try:
+            found = super()._race_for(ready, revision, overtakes=overtakes)
+            if found is not None and not isinstance(found, Blocked):
+                won = found[0].key.removeprefix(self._keys.jobs)
+                candidates.discard(won)
+            return found
+        finally:
+            if won != ready[0].slot:
+                candidates.put_back(ready[0])
 
     def _choose(
         self, visible: set[StoredJob], revision: int, *, heeds_pauses: bool
