@@ -5,11 +5,23 @@ pydantic is no dependency: it is imported only for a type whose module has impor
 
 from __future__ import annotations
 
+from datetime import datetime
 from functools import lru_cache
+from math import isnan
 from typing import TYPE_CHECKING, Any, get_args
 
 if TYPE_CHECKING:
     from pydantic import TypeAdapter
+
+_WAYS_TO_DUMP: tuple[dict[str, Any], ...] = (
+    {"by_alias": True},
+    {"by_alias": False},  # an alias may be meant only for output
+    {"by_alias": True, "exclude_none": True},  # `name: str = None` takes no explicit None
+)
+_WHY_CHANGED = (
+    "a secret, a subclass, an excluded field, a validator that changes a value each time,"
+    " or a field of type Any with a value that JSON lacks, such as a date or a tuple"
+)
 
 
 def has_model(kind: Any) -> bool:
@@ -33,15 +45,36 @@ def dump_model(value: object, kind: Any) -> object:
         value = adapter.validate_python(value)
     except ValueError as error:
         raise TypeError(f"this job does not have the queue's type: {error}") from error
-    why = "a secret, a subclass, an excluded field, or a validator that changes a value each time"
-    for by_alias in (True, False):  # an alias may be meant only for output
+    reasons = []
+    for options in _WAYS_TO_DUMP:
         try:
-            data = adapter.dump_python(value, mode="json", by_alias=by_alias, round_trip=True)
-            if load_model(data, kind) == value:
+            data = adapter.dump_python(value, mode="json", round_trip=True, **options)
+            if _is_same(value, load_model(data, kind)):
                 return data
+            reasons.append(_WHY_CHANGED)
         except ValueError as error:
-            why = f"this error: {error}" if by_alias else why
-    raise TypeError(f"a worker would get another value, because of {why}")
+            reasons.append(f"this error: {error}")
+    raise TypeError(f"a worker would get another value, because of {reasons[0]}")
+
+
+def _is_same(put: Any, got: Any) -> bool:
+    """Like `==`, which is never true for NaN, or for a time in the repeated hour of autumn."""
+    if put == got:
+        return True
+    if isinstance(put, float) and isinstance(got, float):
+        return isnan(put) and isnan(got)
+    if type(put) is not type(got):
+        return False
+    if isinstance(put, datetime):
+        return bool(put.isoformat() == got.isoformat())
+    if isinstance(put, list | tuple):
+        return len(put) == len(got) and all(map(_is_same, put, got))
+    if isinstance(put, dict):
+        return put.keys() == got.keys() and all(_is_same(put[key], got[key]) for key in put)
+    parts = "__dict__", "__pydantic_extra__", "__pydantic_private__"
+    return has_model(type(put)) and all(
+        _is_same(getattr(put, part, None), getattr(got, part, None)) for part in parts
+    )
 
 
 def load_model(data: object, kind: Any) -> Any:

@@ -2,8 +2,10 @@
 
 from datetime import UTC, datetime
 from decimal import Decimal
+from math import isnan, nan
 from typing import Any
 from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
 
 import pytest
 from pydantic import BaseModel, Field, HttpUrl, SecretStr, computed_field
@@ -36,6 +38,12 @@ class Login(BaseModel):
     password: SecretStr
 
 
+class Reading(BaseModel):
+    values: list[float] = []
+    unit: str = None
+    details: dict[str, Any] = {}
+
+
 MAIL = Mail(To="ada", tags={1, 2}, link="https://example.org/")
 
 
@@ -46,6 +54,22 @@ MAIL = Mail(To="ada", tags={1, 2}, link="https://example.org/")
 def test_a_model_arrives_as_it_was_put(kind, value):
     check_job_type(kind)
     assert decode_job("id", encode_job(value, kind), kind) == value
+
+
+@pytest.mark.parametrize("fold", [0, 1])
+def test_a_time_in_the_repeated_hour_of_autumn_arrives(fold):
+    at = datetime(2030, 10, 27, 2, 30, fold=fold, tzinfo=ZoneInfo("Europe/Berlin"))
+    arrived = decode_job("id", encode_job(Mail(To="ada", at=at), Mail), Mail)
+    assert arrived.at.isoformat() == at.isoformat()
+
+
+def test_nan_arrives():
+    data = encode_job(Reading(values=[nan], unit="m"), Reading)
+    assert isnan(decode_job("id", data, Reading).values[0])
+
+
+def test_a_default_of_none_need_not_have_the_fields_type():
+    assert decode_job("id", encode_job(Reading(), Reading), Reading) == Reading()
 
 
 def test_producers_and_workers_without_the_type_take_part():
@@ -62,6 +86,7 @@ def test_producers_and_workers_without_the_type_take_part():
         (Mail, {"To": 7}, "does not have the queue's type"),
         (Mail, Urgent(To="ada"), "a subclass"),
         (Login, Login(password="word"), "a secret"),
+        (Reading, Reading(unit="m", details={"at": MAIL.at}), "a field of type Any"),
     ],
 )
 def test_a_model_that_would_arrive_changed_is_refused(kind, value, text):
