@@ -10,6 +10,7 @@ TIERS = ("quick", "slow", "thorough")
 ROOT = Path(__file__).parents[2]
 
 VITAL = (
+    "tests/apps/",
     "tests/degraded/test_matrix.py::test_the_cluster_serves_",
     "tests/cluster/storage/test_durability.py::test_no_acknowledged_write_is_lost[8]",
     "tests/cluster/storage/test_backups.py::test_a_cluster_is_restored_",

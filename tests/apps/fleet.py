@@ -1,0 +1,48 @@
+"""Three hosts over tcp that run an application in its own environment."""
+
+import json
+import os
+from contextlib import contextmanager
+
+from tests.hosts.clusters import invitation_in
+from tests.hosts.network import hosts
+from tests.support.shops import STEADY, WAIT_S
+
+
+class Fleet:
+    """Each host imports its own copy of the application, although they share a disk."""
+
+    def __init__(self, made, python):
+        self.hosts = made
+        self.python = python
+        for host in made:
+            self.use_zraft(host)
+
+    def use_zraft(self, host, source=None):
+        """Let a host's commands use the release in `source`, or else today's zraft."""
+        path = [host.directory, *([source, source / "supervisor"] if source else [])]
+        host.environ["PYTHONPATH"] = os.pathsep.join(map(str, path))
+
+    def install(self, files):
+        for host in self.hosts:
+            for name, text in files.items():
+                (host.directory / name).parent.mkdir(exist_ok=True)
+                (host.directory / name).write_text(text)
+
+    def run(self, host, line):
+        return host.run(f"{self.python} -P -m zraft {line} --timeout 200s", timeout_s=WAIT_S)
+
+    def call(self, host, method):
+        return json.loads(self.run(host, f"call Shop.{method}"))
+
+    def form(self, name):
+        first, *others = self.hosts
+        printed = self.run(first, f"cluster up --host {first.address} --object {name}")
+        for host in others:
+            self.run(host, invitation_in(printed))
+
+
+@contextmanager
+def three_hosts(python):
+    with hosts(3, STEADY) as made:
+        yield Fleet(made, python)
