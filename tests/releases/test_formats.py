@@ -5,9 +5,11 @@ import subprocess
 
 import pytest
 
-from tests.releases.programs import RELEASES, python, release, unpack
+from tests.releases.programs import COMMAND, RELEASES, python, release, unpack
 from tests.unit.protocol.test_wire import EXAMPLES, encode
 from tests.unit.topology.test_cluster_file_format import KEYS_OF_FORMAT
+from zraft.cluster.access.credentials import parse_access_file
+from zraft.cluster.provision.hosts_file import read_hosts_file
 from zraft.core.messages import DigestReport, DigestsAndTail, ReportTail
 from zraft.storage.base import Identity
 from zraft.storage.settled import VerifiedDigestFile
@@ -97,3 +99,16 @@ from zraft.protocol import wire
 print(wire.decode_message(*wire.decode_header({frame!r})).tail.start_term)
 """
     assert subprocess.check_output([*old, "-c", program]) == b"7\n"
+
+
+def test_the_hosts_file_and_the_access_files_of_0_11_0_are_read(tmp_path):
+    old = python(unpack(release("0.11.0"), tmp_path / "release"))
+    names, keys = ["127.0.0.11", "127.0.0.12", "127.0.0.13"], tmp_path / "keys"
+    subprocess.run([*old, "-c", COMMAND, "host", "keys", *names, "--into", keys], check=True)
+    hosts = read_hosts_file(keys / "hosts.toml")
+    assert (hosts.format, [host.name for host in hosts.hosts]) == (2, names)
+    assert hosts.may_create()
+    for label, key in (("app", hosts.app_key), ("admin", hosts.admin_key)):
+        access = parse_access_file((keys / f"{label}.zraft").read_text(), label)
+        assert (access.format, access.key_pair.public.hex()) == (2, key)
+        assert [member.key for member in access.members] == [host.key for host in hosts.hosts]
