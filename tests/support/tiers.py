@@ -10,7 +10,11 @@ TIERS = ("quick", "slow", "thorough")
 ROOT = Path(__file__).parents[2]
 
 VITAL = (
-    "tests/apps/",
+    "tests/apps/test_imports.py",
+    "tests/apps/test_layouts.py",
+    "tests/apps/test_service.py",
+    "tests/apps/test_upgrades.py::test_a_node_has_the_build_",
+    "tests/apps/test_upgrades.py::test_an_upgrade_names_",
     "tests/degraded/test_matrix.py::test_the_cluster_serves_",
     "tests/cluster/storage/test_durability.py::test_no_acknowledged_write_is_lost[8]",
     "tests/cluster/storage/test_backups.py::test_a_cluster_is_restored_",
