@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+from types import SimpleNamespace
 from urllib.parse import urlsplit
 from urllib.request import ProxyHandler, Request, build_opener
 
@@ -16,7 +17,8 @@ import zraft
 from tests.cluster.faults.test_check_run import place, processes_in  # noqa: F401
 from tests.cluster.harness import NAME, live_cluster, wait_until
 from tests.etcd.gateways import etcd_cluster
-from zraft.cluster.checks.gateways import INSECURE, find_gateway
+from tests.unit.system.test_any_system import running
+from zraft.cluster.checks.gateways import INSECURE, find_gateway, gateway_row
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ConfigError
 from zraft.inputs.text import install_hint
@@ -207,3 +209,18 @@ def test_a_program_starts_gateways(tmp_path):
     assert not is_open(url)
     with pytest.raises(ConfigError, match="needs the key-value store"):
         zraft.start("examples.bank:Bank", etcd=True, environ=environ).up()
+
+
+@pytest.mark.parametrize(
+    ("steps", "state"),
+    [("", "starting"), ("port.listen(); loop = asyncio.new_event_loop()", "running")],
+)
+def test_a_gateway_counts_as_running_only_once_its_socket_listens(
+    steps, state, tmp_path, monkeypatch
+):
+    bind = "import asyncio, socket; port = socket.socket(); port.bind(('127.0.0.1', 0))"
+    file = SimpleNamespace(etcd_url=lambda _: "http://127.0.0.1", settings={"etcd": {}})
+    with running(f"{bind}\n{steps}\nprint()") as (child, _):
+        found = child.pid, processes.read_stat(child.pid)
+        monkeypatch.setattr("zraft.cluster.checks.gateways.find_gateway", lambda *_: found)
+        assert gateway_row(tmp_path, file, "n1").state == state

@@ -130,12 +130,12 @@ def has_open(pid: int, file: os.stat_result) -> bool:
     return False
 
 
-def has_socket(pid: int) -> bool:
-    """Return whether a process has a socket other than its standard streams."""
+def has_sockets(pid: int, count: int) -> bool:
+    """Return whether a process has at least this many sockets beside its standard streams."""
     import psutil
 
     try:
-        return any(one.fd > 2 for one in psutil.Process(pid).net_connections("all"))
+        return sum(one.fd > 2 for one in psutil.Process(pid).net_connections("all")) >= count
     except (psutil.Error, OSError):
         return False
 

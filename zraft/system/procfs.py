@@ -166,16 +166,18 @@ def shares_user_and_mounts(pid: int) -> bool:
         return False
 
 
-def has_socket(pid: int) -> bool:
-    """Return whether a process has a socket other than its standard streams.
+def has_sockets(pid: int, count: int) -> bool:
+    """Return whether a process has at least this many sockets beside its standard streams.
 
     Those are inherited, and sockets under some CI systems.
     """
+    found = 0
     with contextlib.suppress(OSError):
         for path in Path(f"/proc/{pid}/fd").iterdir():
             with contextlib.suppress(OSError):
-                if int(path.name) > 2 and path.is_socket():
-                    return True
+                found += int(path.name) > 2 and path.is_socket()
+            if found >= count:
+                return True
     return False
 
 

@@ -107,7 +107,8 @@ def test_the_process_behind_a_connection_is_found():
         running(program, server.getsockname()[1]) as (child, _),
         server.accept()[0] as accepted,
     ):
-        assert processes.has_socket(child.pid)
+        assert processes.has_sockets(child.pid, 1)
+        assert not processes.has_sockets(child.pid, 2)
         assert PeerProcesses().pid_of(accepted.getpeername(), accepted.getsockname()) == child.pid
 
 

@@ -59,8 +59,9 @@ def gateway_row(directory: Path, cluster: ClusterFile, name: str) -> GatewayRow 
     if found is None:
         return GatewayRow(url=url, state="down", insecure=insecure)
     pid, stat = found
-    # It takes its lock at once, and its first socket is the one that listens.
-    state: ProcessState = "running" if processes.has_socket(pid) else "starting"
+    # It takes its lock at once. Its first socket is the port's, which exists before it listens.
+    # Only after that does its event loop open further ones.
+    state: ProcessState = "running" if processes.has_sockets(pid, 2) else "starting"
     return GatewayRow(
         url=url, state="paused" if stat.stopped else state, pid=pid, insecure=insecure
     )
