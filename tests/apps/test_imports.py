@@ -9,9 +9,14 @@ from tests.support.shops import source
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 PRELUDES = LIBRARIES | HABITS
+ENDING = '\n\nif __name__ == "__main__":\n    sys.exit("this is the application")\n'
+"""The layout here is one file that is also a program. test_layouts.py has the others."""
 
 
 @pytest.mark.parametrize("name", PRELUDES)
 def test_a_class_lives_with(project, name):
+    def install(fee):
+        project.write("shop.py", source(PRELUDES[name], fee, ENDING))
+
     project.write(".env", "SHOP_NAME=corner\n")
-    go_through_life(project, lambda fee: project.write("shop.py", source(PRELUDES[name], fee)))
+    go_through_life(project, install)

@@ -30,22 +30,11 @@ def pip_install(project, *arguments):
     subprocess.run([*words, *arguments], cwd=project.directory, check=True)
 
 
-def test_one_file_that_is_also_a_program(project):
-    ending = '\n\nif __name__ == "__main__":\n    sys.exit("this is the application")\n'
-    go_through_life(project, lambda fee: project.write("shop.py", source("", fee, ending)))
-
-
 def test_a_package_that_creates_its_application(project):
     text = "import flask\nfrom shop.state import Shop\napp = flask.Flask(__name__)\n"
     project.write("shop/__init__.py", text)
     go_through_life(
         project, lambda fee: project.write("shop/state.py", source(fee=fee)), "shop.state"
-    )
-
-
-def test_a_namespace_package(project):
-    go_through_life(
-        project, lambda fee: project.write("firm/shop/state.py", source(fee=fee)), "firm.shop.state"
     )
 
 
@@ -69,15 +58,15 @@ def test_a_wheel_that_pip_upgrades(project, tmp_path):
     go_through_life(project, install)
 
 
-def test_a_current_symlink_on_the_path(project):
+def test_a_namespace_package_behind_a_current_symlink(project):
     def install(fee):
-        project.write(f"releases/{fee}/shop.py", source(fee=fee))
+        project.write(f"releases/{fee}/firm/shop/state.py", source(fee=fee))
         link.unlink(missing_ok=True)
         link.symlink_to(f"releases/{fee}")
 
     link = project.directory / "current"
     project.environ["PYTHONPATH"] = str(link)
-    go_through_life(project, install)
+    go_through_life(project, install, "firm.shop.state")
 
 
 def test_the_project_of_the_guide(project):

@@ -1,4 +1,4 @@
-"""The sample of the matrix that CI always runs. `scripts/degraded` plays every pair."""
+"""A sample of the matrix, of which CI runs half. `scripts/degraded` plays every pair."""
 
 import pytest
 

@@ -26,9 +26,9 @@ from zraft import clock
 
 pytestmark = [
     pytest.mark.cluster,
+    pytest.mark.thorough,
     pytest.mark.needs("namespaces", "prometheus", "nft", "openssl", "faketime"),
 ]
-slow, thorough = pytest.mark.slow, pytest.mark.thorough
 needs_ext4 = pytest.mark.needs("loop-devices")
 
 CONTROL_PORT, CLIENT_PORT, PEER_PORT = 21001, 21002, 21003
@@ -57,7 +57,7 @@ def pytest_generate_tests(metafunc):
     sample = [*incidents[: int(os.environ.get("ZRAFT_TEST_INCIDENTS", "5"))], *ALWAYS_WITHOUT_B]
     variants = [pytest.param(False, id="whole")]
     if metafunc.function.__name__ in sample:
-        variants.append(pytest.param(True, id="b-lost", marks=[thorough, needs_ext4]))
+        variants.append(pytest.param(True, id="b-lost", marks=needs_ext4))
     metafunc.parametrize("is_b_lost", variants)
 
 
@@ -102,7 +102,6 @@ def fill_store(drill, kib):
 # Hosts and the network
 
 
-@thorough
 def test_a_followers_host_is_lost(drill):
     host, node = (drill.c, "n3") if drill.is_b_lost else (drill.b, "n2")
     host.power_off()
@@ -111,7 +110,6 @@ def test_a_followers_host_is_lost(drill):
     drill.resolve(problem)
 
 
-@thorough
 def test_the_quorum_is_lost(drill):
     drill.b.power_off()
     drill.is_b_lost = False  # its loss is a part of this incident
@@ -126,7 +124,6 @@ def test_the_quorum_is_lost(drill):
     drill.resolve(problem | {"advice": problem["advice"].partition("; if they")[0]})
 
 
-@thorough
 def test_a_rule_drops_all_from_the_leader_to_a_follower(drill):
     drill.drop(drill.c, f"ip saddr {drill.a.address}")
     # Only b could tell that n3 is alive.
@@ -136,7 +133,6 @@ def test_a_rule_drops_all_from_the_leader_to_a_follower(drill):
     drill.resolve(problem)
 
 
-@slow
 def test_a_rule_between_followers_costs_the_spare(drill):
     drill.drop(drill.c, f"ip saddr {drill.b.address} tcp dport {PEER_PORT}")
     if drill.is_b_lost:  # the rule hits nothing until b is back
@@ -151,7 +147,6 @@ def test_a_rule_between_followers_costs_the_spare(drill):
     drill.resolve(problem)
 
 
-@thorough
 def test_the_client_ports_are_blocked(drill):
     for host in drill.living:
         drill.drop(host, f"tcp dport {CLIENT_PORT}", spares_loopback=False)
@@ -162,7 +157,6 @@ def test_the_client_ports_are_blocked(drill):
     drill.resolve(problem)
 
 
-@thorough
 @pytest.mark.parametrize(
     ("port", "code"), [(CLIENT_PORT, "client-port-closed"), (CONTROL_PORT, "node-unreachable")]
 )
@@ -174,7 +168,6 @@ def test_one_port_is_blocked(drill, port, code):
     drill.resolve(problem)
 
 
-@thorough
 def test_a_port_that_is_blocked_only_for_clients_is_named_on_their_machine(drill):
     laptop = drill.monitor
     shutil.rmtree(laptop.cluster_directory(), ignore_errors=True)
@@ -190,7 +183,6 @@ def test_a_port_that_is_blocked_only_for_clients_is_named_on_their_machine(drill
     laptop.run("nft flush ruleset")
 
 
-@thorough
 def test_a_member_never_catches_up(drill):
     """It is a learner, unless the quorum needs its vote."""
     if not drill.is_b_lost:
@@ -212,7 +204,6 @@ def test_a_member_never_catches_up(drill):
     drill.a.zraft("node promote n3")
 
 
-@thorough
 def test_firewalls_close_the_client_ports_to_other_hosts(drill):
     for host in drill.living:
         drill.drop(host, f"tcp dport {CLIENT_PORT}")
@@ -236,7 +227,6 @@ def watch(drill, rounds=8):
     return [one for _ in range(rounds) for one in drill.problems().values()]
 
 
-@thorough
 @pytest.mark.parametrize(
     ("how", "word"), [({"loss": 0.25}, "packets"), ({"most_bytes": 1200}, "MTU")]
 )
@@ -253,7 +243,6 @@ def test_the_leaders_network_loses_packets(drill, how, word):
     drill.wait_for_only()
 
 
-@thorough
 def test_a_hosts_address_changes(drill):
     address = drill.c.address
     drill.c.move("10.77.0.33")
@@ -269,7 +258,6 @@ def named_on(host):
     return {one["code"]: one for one in problems if one["severity"] != "note"}
 
 
-@thorough
 def test_one_host_cannot_resolve_a_name(is_b_lost):
     with hosts(3) as (a, b, c):
         name = {c.full_name: c.address}
@@ -295,7 +283,6 @@ def test_one_host_cannot_resolve_a_name(is_b_lost):
 # Disks and clocks
 
 
-@thorough
 @needs_ext4
 def test_the_leaders_disk_stalls(drill):
     lead_from_c(drill)
@@ -307,7 +294,6 @@ def test_the_leaders_disk_stalls(drill):
     drill.resolve(problem)
 
 
-@thorough
 @needs_ext4
 def test_a_disk_stalls_that_has_only_the_nodes_files(is_b_lost):
     with hosts(3) as (a, b, c):
@@ -329,7 +315,6 @@ def test_a_disk_stalls_that_has_only_the_nodes_files(is_b_lost):
             eventually("it ends", lambda: [*named_on(c)] == left)
 
 
-@thorough
 @needs_ext4
 def test_a_file_system_turns_read_only(drill):
     drill.disk.order("remount abort")  # as after an I/O error
@@ -340,7 +325,6 @@ def test_a_file_system_turns_read_only(drill):
     drill.resolve(problem)
 
 
-@thorough
 @needs_ext4
 def test_a_disk_is_full_for_a_user_other_than_root(drill):
     """The user has another id in its namespace, and no right to the reserved blocks."""
@@ -351,7 +335,6 @@ def test_a_disk_is_full_for_a_user_other_than_root(drill):
     drill.restart_c()
 
 
-@thorough
 @pytest.mark.parametrize(
     "damage",
     ["rm -r *", "find . -name '*.sqlite*' -o -name '*.db' | xargs shred -n 1 -x"],
@@ -371,7 +354,6 @@ def test_a_nodes_data_is_unusable(drill, damage):
     drill.resolve(problem | {"advice": f"{problem['advice']} --yes"})
 
 
-@thorough
 def test_a_disk_is_97_percent_full(drill):
     free, total, block = map(int, drill.c.run(f"stat -fc '%f %b %S' {drill.n3}").split())
     drill.c.run(f"fallocate -l {(free - total * 28 // 1000) * block} {drill.ballast}")
@@ -381,7 +363,6 @@ def test_a_disk_is_97_percent_full(drill):
     drill.resolve(problem)
 
 
-@thorough
 def test_a_disk_is_full(drill):
     drill.true_codes.add("disk-filling")
     drill.sh(drill.c, f"! cat /dev/zero >{drill.ballast}")
@@ -395,7 +376,6 @@ def test_a_disk_is_full(drill):
     drill.resolve(problem)
 
 
-@thorough
 @pytest.mark.needs("strace")
 def test_a_sync_takes_120_ms(drill):
     writer = program("kv = zraft.Client(timeout=30).kv", "while kv.put('a', '1'): time.sleep(0.5)")
@@ -404,7 +384,6 @@ def test_a_sync_takes_120_ms(drill):
     drill.resolve(problem)
 
 
-@thorough
 def test_snapshots_keep_failing(drill):
     drill.sh(drill.c, f"cd {drill.n3} && mkdir -p snap && mount --bind -o ro snap snap")
     drill.sh(drill.a, f"{PROGRAM} kv put a 1 && ! {PROGRAM} snapshot take n3")
@@ -414,7 +393,6 @@ def test_snapshots_keep_failing(drill):
     drill.resolve(problem)
 
 
-@thorough
 def test_a_log_is_deleted(drill):
     drill.sh(drill.c, f"rm {drill.n3}/wal/*.wal")
     problem = drill.expect("file-lost", "n3")
@@ -427,7 +405,6 @@ def test_a_log_is_deleted(drill):
     drill.resolve(problem | {"advice": f"{problem['advice']} --yes"})
 
 
-@thorough
 def test_a_clock_is_ten_minutes_off(drill):
     """Hosts share the kernel's clock, so a library shifts it for all processes of one."""
     offset = drill.c.directory / "offset"
@@ -450,7 +427,6 @@ def test_a_clock_is_ten_minutes_off(drill):
 # Processes
 
 
-@thorough
 def test_the_leader_is_starved_of_cpu(drill):
     lead_from_c(drill)
     pid, core = drill.pid("n3"), min(os.sched_getaffinity(0))
@@ -465,13 +441,11 @@ def test_the_leader_is_starved_of_cpu(drill):
     drill.wait_for_only()
 
 
-@slow
 def test_a_node_hangs(drill):
     drill.signal("STOP", "n3")
     drill.resolve(drill.expect("node-hung", "n3"))
 
 
-@thorough
 @pytest.mark.needs("strace")
 def test_a_node_hangs_in_a_sync(drill):
     with drill.delay_syncs("delay_enter=900s"):
@@ -482,7 +456,6 @@ def test_a_node_hangs_in_a_sync(drill):
     drill.resolve(problem)
 
 
-@thorough
 @pytest.mark.parametrize(("every_s", "crashes"), [(2, 5), (17, 3)])
 def test_a_node_keeps_crashing(drill, every_s, crashes):
     for _ in range(crashes):
@@ -493,13 +466,11 @@ def test_a_node_keeps_crashing(drill, every_s, crashes):
     drill.resolve(problem)
 
 
-@slow
 def test_a_supervisor_is_dead(drill):
     drill.signal("KILL", "supervisor")
     drill.resolve(drill.expect("supervisor-down", "n3"))
 
 
-@thorough
 def test_the_descriptors_are_exhausted(drill):
     drill.restart_c(f"prlimit --nofile=256 {PROGRAM}")
     hog = program(
@@ -514,7 +485,6 @@ def test_the_descriptors_are_exhausted(drill):
     drill.restart_c()
 
 
-@thorough
 @pytest.mark.needs("history")
 def test_an_upgrade_is_half_finished(drill):
     directory = Path(tempfile.mkdtemp(dir=drill.c.directory))
@@ -524,7 +494,6 @@ def test_an_upgrade_is_half_finished(drill):
     drill.resolve(problem)
 
 
-@thorough
 def test_a_setting_differs(drill):
     drill.restart_c(f"env ZRAFT_STORE_MAX_BYTES=5MiB {PROGRAM}")
     problem = drill.expect("settings-differ", "cluster")
@@ -536,7 +505,6 @@ def test_a_setting_differs(drill):
 # The etcd API
 
 
-@thorough
 def test_a_gateway_is_dead(drill):
     """Another program takes its port."""
     drill.signal("STOP", "supervisor")
@@ -551,13 +519,11 @@ def test_a_gateway_is_dead(drill):
     drill.resolve(problem)
 
 
-@thorough
 def test_a_gateway_hangs(drill):
     drill.signal("STOP", GATEWAY)
     drill.resolve(drill.expect("gateway-hung", "n3"))
 
 
-@thorough
 def test_a_hung_gateway_is_restarted_without_its_node(drill):
     node, gateway = drill.pid("n3"), drill.pid(GATEWAY)
     drill.signal("STOP", GATEWAY)
@@ -567,7 +533,6 @@ def test_a_hung_gateway_is_restarted_without_its_node(drill):
     drill.a.zraft("node start n3")  # forgets the crash
 
 
-@thorough
 def test_a_certificate_is_renewed_by_another_ca(drill):
     drill.c.run("cp tls.pem trusted.pem")
     drill.issue_certificate(drill.c, age_days=2)
@@ -579,7 +544,6 @@ def test_a_certificate_is_renewed_by_another_ca(drill):
         drill.resolve(problem)
 
 
-@thorough
 def test_a_gateway_keeps_crashing(drill):
     for _ in range(3):
         drill.signal("KILL", GATEWAY)
@@ -587,7 +551,6 @@ def test_a_gateway_keeps_crashing(drill):
     drill.resolve(drill.expect("gateway-crashing", "n3"))
 
 
-@thorough
 @pytest.mark.parametrize(
     ("age_days", "code"),
     [(364, "certificate-expiring"), (366, "certificate-expired"), (-1, "tls-files")],
@@ -602,7 +565,6 @@ def test_a_certificate_is_outside_its_time_or_nearly(drill, age_days, code):
 # The state, and the user's code
 
 
-@thorough
 def test_the_store_is_89_percent_full(drill):
     fill_store(drill, 3648)
     problem = drill.expect("store-filling", "cluster")
@@ -612,14 +574,12 @@ def test_the_store_is_89_percent_full(drill):
     drill.resolve(problem)
 
 
-@thorough
 def test_the_store_is_full(drill):
     with pytest.raises(AssertionError, match="Full"):
         fill_store(drill, 8192)
     drill.resolve(drill.expect("store-full", "cluster"))
 
 
-@thorough
 def test_a_command_never_returns(drill):
     """tests/cluster/state/test_fatal_entries.py follows the page that the advice names."""
     end = Path(tempfile.mkdtemp(dir=drill.a.directory)) / "end"
@@ -630,7 +590,6 @@ def test_a_command_never_returns(drill):
     drill.resolve(problem)
 
 
-@thorough
 @pytest.mark.parametrize("code", ["deploy-held", "builds-differ"])
 def test_new_code_reaches_only_one_node(drill, code):
     if code == "deploy-held":
@@ -640,7 +599,6 @@ def test_new_code_reaches_only_one_node(drill, code):
     drill.resolve(drill.expect(code, "cluster"))
 
 
-@thorough
 def test_the_applications_workers_hang(drill):
     queue = "queue = zraft.Client(timeout=30).queue('mail')"
     worker = program(queue, "queue.put(1), queue.put(2)", "with queue.consume(): time.sleep(900)")
@@ -654,7 +612,6 @@ def test_the_applications_workers_hang(drill):
     eventually("it ends", lambda: not drill.query(alert))
 
 
-@thorough
 def test_a_dependency_of_the_class_is_missing_after_a_reboot(drill):
     source = drill.a.directory / "long_commands.py"
     drill.sh(drill.c, "kill -KILL -1")
@@ -670,7 +627,6 @@ def test_a_dependency_of_the_class_is_missing_after_a_reboot(drill):
 # Routine
 
 
-@thorough
 def test_a_restart_is_done_and_warns_if_the_voter_is_needed(drill):
     said = drill.sh(drill.a, f"{PROGRAM} node restart n3 2>&1 >/dev/null")
     if drill.is_b_lost:
@@ -679,7 +635,6 @@ def test_a_restart_is_done_and_warns_if_the_voter_is_needed(drill):
         assert "writes stop" not in said
 
 
-@thorough
 def test_routine_work_fires_no_alert():
     """A start, joins, a restart, a deploy, a backup and a failover, with the rules as shipped."""
     with new_drill(is_shortened=False) as drill:

@@ -46,9 +46,7 @@ LEVELS = {
     "both": range(WITH_OBJECTS, WITH_USERS),
     "all": range(WITH_USERS, NEWEST.number + 1),  # what "both" has, and a database and users
 }
-LIBRARIES = {"oldest": (), "installed": pytest.mark.thorough}
-if not HAS_OLDEST_LIBRARIES:
-    LIBRARIES = {"installed": ()}
+LIBRARIES = ("oldest", "installed") if HAS_OLDEST_LIBRARIES else ("installed",)
 """Those with which the release writes. Today's zraft reads with the installed ones."""
 CHANGES_OF_USERS = (
     "role add team{0}",
@@ -176,11 +174,21 @@ def keys_of(documents, lines):
     return {path for path in paths if not BY_CHANCE.search(path)}
 
 
+def kinds_in_ci(release, kinds):
+    """Return all kinds for the last release; for the others, those that cover store and classes."""
+    if release == RELEASES[-1]:
+        return kinds
+    return kinds[-1:] if release.level >= WITH_OBJECTS else ["store", kinds[-1]]
+
+
 def cases():
     for release in RELEASES:
         kinds = [kind for kind in MACHINES if kind not in LEVELS or release.level in LEVELS[kind]]
-        for libraries, marks in LIBRARIES.items():
-            for kind in kinds[-1:] if marks else kinds:  # the last kind has the most
+        for libraries in LIBRARIES:
+            is_first = libraries == LIBRARIES[0]
+            for kind in kinds if is_first else kinds[-1:]:  # the last kind has the most
+                is_in_ci = is_first and kind in kinds_in_ci(release, kinds)
+                marks = () if is_in_ci else pytest.mark.thorough
                 name = f"{release}-{kind}-{libraries}"
                 yield pytest.param(release, kind, libraries, id=name, marks=marks)
 

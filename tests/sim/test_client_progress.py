@@ -27,7 +27,7 @@ def test_a_few_worlds_reach_every_situation():
     reach(required(WORLD), named(WORLD), time_s=TIME_S)
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_stall_breaks_a_rule(bug):
     latency_us, complaint = BUGS[bug]

@@ -57,6 +57,7 @@ def test_other_seeds_are_other_runs() -> None:
     assert len(set(hashes)) == len(hashes)
 
 
+@pytest.mark.thorough
 def test_keeping_more_steps_or_the_trace_changes_nothing() -> None:
     """Who looks at a run does not change it: a replay is the run."""
     plain = run_seed(0, time_s=TIME_S, world="snapshots")

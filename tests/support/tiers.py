@@ -15,7 +15,9 @@ VITAL = (
     "tests/apps/test_service.py",
     "tests/apps/test_upgrades.py::test_a_node_has_the_build_",
     "tests/apps/test_upgrades.py::test_an_upgrade_names_",
-    "tests/degraded/test_matrix.py::test_the_cluster_serves_",
+    "tests/degraded/test_matrix.py::test_the_cluster_serves_beside_a_member_that_is[dead]",
+    "tests/degraded/test_matrix.py::test_the_cluster_serves_beside_a_member_that_is[receiving]",
+    "tests/degraded/test_matrix.py::test_the_cluster_serves_beside_a_member_that_is[unresolved]",
     "tests/cluster/storage/test_durability.py::test_no_acknowledged_write_is_lost[8]",
     "tests/cluster/storage/test_backups.py::test_a_cluster_is_restored_",
     "tests/cluster/lifecycle/test_deploy.py::test_a_deploy_repairs_the_node_",
@@ -48,7 +50,7 @@ SAMPLE = (
         "::test_runs_equal_single_entries_and_the_release[KV-1-1]"
     ),
     "tests/runbook/test_lost_hosts.py::test_one_survivor_of_three_",
-    "tests/sim/test_determinism.py::test_the_same_seed_twice_",
+    "tests/sim/test_determinism.py::test_keeping_more_steps_",
     "tests/stories/test_releases.py::test_with_prepare_no_row_is_wrong[rolling-1]",
     "tests/unit/storage/test_wal_damage.py::test_one_changed_byte_of_the_last_batch_",
 )
