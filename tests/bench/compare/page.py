@@ -116,7 +116,8 @@ def headlines_in_words(results: Mapping[str, Result]) -> str:
     failover_ms = median(results["tcp-failover"].times_ms["idle"])
     return f"""\
 - **Under the same load generator,** with one call at a time, zraft's etcd API serves
-  {both(PUT, "puts/s")} and {both(GET, "gets/s")}. Round trips and syncs are the main limit.
+  {both(PUT, "puts/s")} and {both(GET, "gets/s")}.
+  The delays limit both, and Python also limits zraft.
 - **With 64 calls in flight,** it serves {both(PUTS, "puts/s")} and {both(GETS, "gets/s")}.
   The two shared cores are then a limit too.
 - **zraft's own Python client** does not go through that API. With 64 in flight on those cores,
