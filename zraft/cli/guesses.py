@@ -58,6 +58,7 @@ _GUESSES = {
     "node add": "member add, scale, cluster scale, node create",
     "node inspect": "describe, node describe, node show, node info",
     "node kill NODE --signal KILL": "node kill -9, node kill -s",
+    "node kill NODE --wait": "node kill -w",
     "node list": "member, members, nodes, list-units, get nodes, get node, get pods, node ls,"
     " ls, node ps, node status, cluster members",
     "node promote": "member promote",

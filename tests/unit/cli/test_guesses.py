@@ -43,6 +43,7 @@ def test_each_guess_of_the_table_is_refused_and_leads_to_a_command_that_exists(o
         ("logs wiat election.won", ["logs wait"]),
         ("logs --tail=5", ["logs tail -n N"]),
         ("kv get a -w json", ["--output"]),
+        ("node kill leader -w", ["node kill NODE --wait"]),
         ("cluster down -y", ["--yes"]),
         ("cluster list -y", []),
     ],

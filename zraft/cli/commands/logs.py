@@ -44,15 +44,18 @@ class TailByDefault(GroupWithDefault):
     default_verb = "tail"
 
     def with_verb(self, args: list[str]) -> list[str]:
-        """Add `tail`, unless the first argument is meant as a verb, or the help is wanted."""
-        parameters = [*self.commands[self.default_verb].params, *GLOBAL_FLAGS]
-        word = next((one.words[0] for one in items(args, parameters) if not one.flag), None)
+        """Add `tail`, unless the first argument is meant as a verb, or `logs` is to give help."""
+        own = self.commands[self.default_verb].params
+        given = [*items(args, [*own, *GLOBAL_FLAGS])]
+        word = next((one.words[0] for one in given if not one.flag), None)
         if word is not None:
             is_tail = not (
                 did_you_mean(word, [*self.commands, "help"]) or equivalent(["logs", word])
             )
+        elif {"-h", "--help"}.intersection(args):
+            is_tail = any(one.parameter in own for one in given)
         else:
-            is_tail = {"-h", "--help"}.isdisjoint(args) if args else sys.stdout.isatty()
+            is_tail = bool(args) or sys.stdout.isatty()
         return [self.default_verb, *args] if is_tail else args
 
 

@@ -40,6 +40,12 @@ def test_logs_alone_is_the_story_only_on_a_terminal(scene, capsys, monkeypatch, 
     assert expected in capsys.readouterr().out
 
 
+@pytest.mark.parametrize(("given", "usage"), [("-f -h", "tail"), ("-C shop --help", "COMMAND")])
+def test_a_flag_of_tail_leads_to_its_help(capsys, given, usage):
+    assert main(["logs", *given.split()]) == 0
+    assert f"Usage: zraft logs {usage}" in capsys.readouterr().out
+
+
 def test_the_story_as_json_has_each_line_of_its_rows_as_logged(scene, capsys):
     scene.fail_over()
     for index in range(4, 104):
