@@ -8,7 +8,7 @@ import pytest
 
 import zraft
 from tests.cluster.harness import STEADY, read_events
-from tests.cluster.state.test_databases import MARKED, site_of, wait_until
+from tests.cluster.state.test_databases import KEPT_LOG, MARKED, site_of, wait_until
 from tests.cluster.storage.test_lost_files import (
     COMPACTED,
     SMALL_SEGMENTS,
@@ -96,7 +96,8 @@ def test_status_asks_for_a_restart_while_long_queries_fail(restart):
         problems = json.loads(site.run("cluster", "status", "--json"))["problems"]
         return str([one for one in problems if one["code"] == "file-lost"])
 
-    with site_of(3, **STEADY) as site:
+    # If n1 lagged behind a short log, the leader's snapshot would give it new tables.
+    with site_of(3, snapshot=KEPT_LOG, **STEADY) as site:
         site.fill()
         shutil.rmtree(site.state("n1"))
         wait_until("the advice", lambda: "node restart n1" in advice() or None)
