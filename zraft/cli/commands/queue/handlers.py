@@ -12,7 +12,7 @@ from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import zraft
 from zraft.cli.output import Output
@@ -80,10 +80,12 @@ def job_type(handler: Handler) -> Any:
     names = {"zraft": zraft, "Delivery": zraft.Delivery, "AsyncDelivery": zraft.AsyncDelivery}
     names |= getattr(function_of(handler), "__globals__", {})
     try:
-        hint = get_type_hints(alone, names)["job"]
+        hint = get_type_hints(alone, names, include_extras=True)["job"]
     except (NameError, AttributeError, SyntaxError) as error:
         advice = "the jobs' type must be imported, and not only under TYPE_CHECKING"
         raise TypeError(f"{error}; {advice}") from None
+    if get_origin(hint) is Annotated:
+        hint = get_args(hint)[0]
     if (get_origin(hint) or hint) not in (zraft.Delivery, zraft.AsyncDelivery, Any, object):
         raise TypeError(
             f"a handler gets the job, and not its value; write `{job.name}:"
