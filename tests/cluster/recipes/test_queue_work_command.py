@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 TASKS = """
 from __future__ import annotations
-import asyncio, dataclasses, functools, multiprocessing, signal, sqlite3, sys
+import asyncio, dataclasses, functools, multiprocessing, select, signal, sqlite3, sys
 import zraft
 
 client = zraft.Client()
@@ -40,7 +40,9 @@ own_loop = functools.wraps(send_async)(lambda job: asyncio.run(send_async(job)))
 
 def wait(job):
     print("running", flush=True)
-    sys.stdin.readline()
+    # Python would not handle a signal that comes just before a read until that returns.
+    while not select.select([sys.stdin], [], [], 0.05)[0]:
+        pass
     job.check()
 
 async def wait_async(job):

@@ -164,6 +164,16 @@ def test_one_signal_stops_all_workers_of_a_loop(run_async):
     run_async(test)
 
 
+def test_a_signal_that_reaches_the_thread_of_a_job_stops_the_worker(queue, caplog):
+    def handler(_):
+        signal.raise_signal(signal.SIGTERM)
+        eventually("it stops", lambda: "stopping" in caplog.text or None)
+
+    queue.put("stop")
+    queue.work(handler, concurrency=2, burst=True, backoff=3600)
+    assert queue.size() == 0
+
+
 def test_the_exit_of_the_programs_own_signal_handler_is_no_failure_of_a_job(queue):
     def leave(*_):
         raise SystemExit

@@ -23,6 +23,8 @@ from zraft.client.sync.queueing.pool import Pool
 from zraft.client.values.job_handlers import check_handler
 from zraft.errors import ControlError, RequestError
 
+SIGNAL_CHECK_S = 0.25  # a signal that reaches another thread does not wake the main one
+
 _logger = logging.getLogger("zraft")
 
 
@@ -108,7 +110,8 @@ class QueueWorker:
         else:
             try:
                 for thread in [self._spawn(partial(self._consume, one)) for one in self._consumers]:
-                    thread.join()
+                    while thread.is_alive():
+                        thread.join(SIGNAL_CHECK_S)
             except BaseException:
                 self._release_jobs()
                 raise
