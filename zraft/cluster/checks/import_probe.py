@@ -62,15 +62,16 @@ def probe_import(settings: Machine, environ: Mapping[str, str]) -> ImportReport:
 
 def _run_child(encoded_settings: str, project: str, reply_fd: str, parent: str) -> None:
     from zraft.cluster.checks.import_watch import ImportWatch  # only the child needs these
+    from zraft.cluster.checks.variable_watch import VariableWatch
     from zraft.machine.object_settings import load_with_build
 
     if not end_with_parent(int(parent)):
         return
     settings = msgspec.json.decode(encoded_settings, type=Machine)
-    watch = ImportWatch(settings)
+    watch, variables = ImportWatch(settings), VariableWatch()
     with suppress(ZraftError, SystemExit):  # a node reports that, and a warning may explain it
         load_with_build(settings)
-    report = ImportReport(variables=watch.variables(), warnings=watch.warnings(project))
+    report = ImportReport(variables=variables.set_in_time(), warnings=watch.warnings(project))
     with open(int(reply_fd), "wb") as file:
         file.write(msgspec.json.encode(report))
     os._exit(0)  # A thread that an import has started must not keep this process alive.

@@ -35,13 +35,6 @@ class ImportWatch:
         self._stat, os.stat = os.stat, self._watched_stat
         for functions in (os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks):
             functions.add(os.stat)  # shutil looks there
-        self._first_values: dict[str, str | None] = {}
-        self._get = os.environ.get  # which `os.getenv` calls too
-        os.environ.get = self._watched_get  # type: ignore[method-assign]
-
-    def _watched_get(self, key: str, default: Any = None) -> Any:
-        self._first_values.setdefault(key, self._get(key))
-        return self._get(key, default)
 
     def _watched_stat(self, path: Any, **options: Any) -> os.stat_result:
         self._note(path)
@@ -56,14 +49,6 @@ class ImportWatch:
     def _note(self, path: object) -> None:
         if isinstance(path, str | Path):
             self._paths.add(os.path.abspath(path))  # noqa: PTH100  # `resolve` would call `stat`
-
-    def variables(self) -> dict[bytes, bytes]:
-        """Return the environment, without the variables that were read before they were set."""
-        return {
-            os.fsencode(name): os.fsencode(value)
-            for name, value in os.environ.items()
-            if self._first_values.get(name, value) == value
-        }
 
     def directories(self) -> list[str]:
         """Return the directories from which the classes were loaded."""
