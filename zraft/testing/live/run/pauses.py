@@ -15,7 +15,7 @@ import psutil
 from zraft import clock
 from zraft.calls.strikes import Strike
 from zraft.system.portable import read_name
-from zraft.system.processes import has_socket
+from zraft.system.processes import has_sockets
 from zraft.testing.live.faults.nemesis import PAUSE_PROGRAM
 from zraft.testing.live.faults.target import InjectedFault
 from zraft.testing.rng import RandomStream
@@ -129,7 +129,7 @@ def _candidates(command: psutil.Process) -> list[psutil.Process]:
     """
     running = _running(command)
     leaves = [process for process in running if process.pid not in running.values()]
-    return [process for process in running if has_socket(process.pid)] or leaves
+    return [process for process in running if has_sockets(process.pid, 1)] or leaves
 
 
 def _running(command: psutil.Process) -> dict[psutil.Process, int]:
