@@ -36,7 +36,8 @@ def leader_restarts(stage, operator):
 
 
 def forced_elections(stage, operator):
-    operator.run("node step-down leader --timeout 40s")
+    with stage.until_logged("election.won", pre_vote=False):  # `stage.leader` reads the logs
+        operator.run("node step-down leader --timeout 40s")
     follower = next(node for node in stage.sound() if node != stage.leader())
     operator.run(f"node campaign {follower} --timeout 40s")
 
