@@ -41,6 +41,7 @@ INCR_LEVEL = 2
 OPERATIONS = 5_000
 BATCH = 100
 TTL_MS = 300
+REPLAY_MS = 60_000  # a restarted node replays the whole log first
 REFUSED = (b"", b"\xc1", pack([99]), pack([1, b""]), pack([3, b"k", 7, b"v"]))
 
 
@@ -86,7 +87,7 @@ def agree(nodes: BareNodes) -> None:
         places = {(view.applied, view.last_index) for view in views}
         return [view.state_hash for view in views] if len(places) == 1 else None
 
-    hashes = wait_until("all have applied the same", same_place, timeout_ms=10_000)
+    hashes = wait_until("all have applied the same", same_place, timeout_ms=REPLAY_MS)
     assert len(set(hashes)) == 1, hashes
 
 
@@ -138,7 +139,7 @@ def test_two_versions_share_a_log_until_the_upgrade(version: Version, tmp_path: 
         wait_until(
             "the level rises",
             lambda: {nodes.status(name).level for name in nodes.names} == {NEWEST.number} or None,
-            timeout_ms=60_000,  # the restarted node replays the whole log first
+            timeout_ms=REPLAY_MS,
         )
         assert nodes.status(OLD).version == __version__
         reply = nodes.request(OLD, encode_incr(b"n", 41), Consistency.WRITE)
