@@ -46,7 +46,9 @@ LEVELS = {
     "both": range(WITH_OBJECTS, WITH_USERS),
     "all": range(WITH_USERS, NEWEST.number + 1),  # what "both" has, and a database and users
 }
-LIBRARIES = ("oldest", "installed") if HAS_OLDEST_LIBRARIES else ("installed",)
+LIBRARIES = {"oldest": (), "installed": pytest.mark.thorough}
+if not HAS_OLDEST_LIBRARIES:
+    LIBRARIES = {"installed": ()}
 """Those with which the release writes. Today's zraft reads with the installed ones."""
 CHANGES_OF_USERS = (
     "role add team{0}",
@@ -184,11 +186,9 @@ def kinds_in_ci(release, kinds):
 def cases():
     for release in RELEASES:
         kinds = [kind for kind in MACHINES if kind not in LEVELS or release.level in LEVELS[kind]]
-        for libraries in LIBRARIES:
-            is_first = libraries == LIBRARIES[0]
-            for kind in kinds if is_first else kinds[-1:]:  # the last kind has the most
-                is_in_ci = is_first and kind in kinds_in_ci(release, kinds)
-                marks = () if is_in_ci else pytest.mark.thorough
+        for libraries, tier in LIBRARIES.items():
+            for kind in kinds[-1:] if tier else kinds:  # the last kind has the most
+                marks = tier if kind in kinds_in_ci(release, kinds) else pytest.mark.thorough
                 name = f"{release}-{kind}-{libraries}"
                 yield pytest.param(release, kind, libraries, id=name, marks=marks)
 
