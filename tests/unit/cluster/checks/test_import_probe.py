@@ -11,15 +11,25 @@ from zraft.config import Machine
 
 pytestmark = pytest.mark.slow
 
-PRELUDE = """\
-import contextlib, os, wsgiref.handlers
+DOTENV = """\
+import os
 
 def load_dotenv(*names):
+    dict(os.environ)
     for name in names:
         if name not in os.environ:
             os.environ[name] = "7"
+"""
+LISTINGS = [
+    "{name.lower(): value for name, value in os.environ.items()}",  # as in pydantic-settings
+    "os.environ.copy()",
+    "{**os.environ}",
+    "[name for name in os.environ]",
+]
+PRELUDE = """\
+import contextlib, os, wsgiref.handlers
+from dotenv import load_dotenv
 
-os.environ.copy()  # as for a subprocess
 os.getenv("SHOP_GOT")
 "SHOP_TESTED" in os.environ
 with contextlib.suppress(KeyError):
@@ -27,14 +37,16 @@ with contextlib.suppress(KeyError):
 os.environ.setdefault("SHOP_DEFAULT", "7")
 load_dotenv("SHOP_GOT", "SHOP_TESTED", "SHOP_INDEXED", "SHOP_IN_TIME")
 
-settings = {name.lower(): value for name, value in os.environ.items()}  # as in pydantic-settings
+settings = {listing}
 load_dotenv("SHOP_IN_TIME", "SHOP_SEARCHED")
-os.environ.items()
+{listing}
 """
 
 
-def test_a_variable_that_was_looked_for_earlier_does_not_count_as_set(tmp_path):
-    (tmp_path / "shop.py").write_text(source(PRELUDE))
+@pytest.mark.parametrize("listing", LISTINGS)
+def test_a_variable_that_was_looked_for_earlier_does_not_count_as_set(tmp_path, listing):
+    (tmp_path / "dotenv.py").write_text(DOTENV)
+    (tmp_path / "shop.py").write_text(source(PRELUDE.format(listing=listing)))
     settings = Machine(objects="shop:Shop", directory=str(tmp_path))
     report = probe_import(settings, child_environment(os.environ))
     found = {name for name in report.variables if name.startswith(b"SHOP_")}
