@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import gzip
 import os
 import shutil
 import sys
-import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
 from tests.bench.command import tell
 from tests.conformance.processes import Command, attempt
+from tests.support.archives import untar
 from zraft.errors import ConfigError
 
 HOME = Path(__file__).parents[2] / "build" / "conformance"
@@ -62,8 +63,7 @@ def aetcd() -> tuple[Path, Path]:
 
     def unpack(directory: Path) -> None:
         _run([*PIP, "download", "--no-deps", "--no-binary=aetcd", f"aetcd=={AETCD}"], directory)
-        with tarfile.open(directory / f"aetcd-{AETCD}.tar.gz") as archive:
-            archive.extractall(directory, filter="data")
+        untar(gzip.decompress((directory / f"aetcd-{AETCD}.tar.gz").read_bytes()), directory)
 
     packages = [f"aetcd=={AETCD}", "pytest-asyncio==1.3.0", "pytest-mock"]
     python = _from_pypi(f"aetcd-{AETCD}", packages, sys.executable) / "python"

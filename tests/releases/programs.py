@@ -2,17 +2,17 @@
 
 import compileall
 import fcntl
-import io
 import json
 import os
 import re
 import shutil
 import subprocess
 import sys
-import tarfile
 import tomllib
 from pathlib import Path
 from typing import NamedTuple
+
+from tests.support.archives import untar
 
 ROOT = Path(__file__).parents[2]
 COMMAND = "import sys; from zraft.cli.main import main; sys.exit(main())"
@@ -148,8 +148,7 @@ def _mend_commands(source):
 def extract(version, directory, *paths):
     """Put only these files and folders of a version into `directory`."""
     words = ["git", "archive", version.commit, *paths]
-    with tarfile.open(fileobj=io.BytesIO(subprocess.check_output(words, cwd=ROOT))) as archive:
-        archive.extractall(directory, filter="data")
+    untar(subprocess.check_output(words, cwd=ROOT), directory)
 
 
 def python(source):

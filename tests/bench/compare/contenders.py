@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import compileall
 import contextlib
-import io
 import json
 import os
 import shutil
 import socket
 import subprocess
-import tarfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -21,6 +19,7 @@ from tests.bench.cpu import cpu_s
 from tests.bench.helper import Helper
 from tests.bench.place import BUILD, NAME, Place, cpu_seconds
 from tests.bench.yardstick import BareLoop
+from tests.support.archives import untar
 from zraft import clock
 from zraft.bench.cluster_load import succeeded
 from zraft.bench.generator import Histogram, Load
@@ -120,8 +119,7 @@ def git(*words: str) -> bytes:
 def check_out(commit: str, place: Place) -> Path:
     """Return a new directory with the program of a commit."""
     directory = place.make("source")
-    with tarfile.open(fileobj=io.BytesIO(git("archive", commit, "zraft", "supervisor"))) as archive:
-        archive.extractall(directory, filter="data")
+    untar(git("archive", commit, "zraft", "supervisor"), directory)
     # With PYTHONDONTWRITEBYTECODE, each of its processes would compile it again.
     assert compileall.compile_dir(directory, quiet=1)
     return directory
