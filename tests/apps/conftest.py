@@ -27,7 +27,7 @@ def python():
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not stamp.exists():
             venv.create(path, symlinks=True, with_pip=True)
-            wanted = "-r", REQUIREMENTS, "-e", ROOT
+            wanted = "--no-compile", "-r", REQUIREMENTS, "-e", ROOT  # most modules are never used
             subprocess.run([path / "bin/pip", "install", "--quiet", *wanted], check=True)
             stamp.touch()
     return str(path / "bin/python")
