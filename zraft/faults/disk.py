@@ -92,8 +92,8 @@ class FaultyFiles(FilesLayer):
             self._block(fault, delay_ms if left_ms is None else min(delay_ms, left_ms))
 
     def _block(self, fault: NodeFault, delay_ms: float) -> None:
-        end_ms = clock.host_now_ms() + delay_ms
-        while (left_ms := end_ms - clock.host_now_ms()) > LOOK_MS:
+        began_ns = clock.host_now_ns()  # whole milliseconds could end the delay too early
+        while (left_ms := delay_ms - (clock.host_now_ns() - began_ns) / 1e6) > LOOK_MS:
             clock.pause(LOOK_MS)
             if self._is_healed(fault.rule.id):
                 fault.is_healed = True

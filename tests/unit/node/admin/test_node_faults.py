@@ -103,6 +103,20 @@ def test_a_slow_disk_blocks_but_not_beyond_the_end_of_the_fault(node, host, tmp_
     assert events == [("fault.injected", text), ("fault.cleared", text)]
 
 
+def test_a_slow_disk_takes_its_whole_delay_if_it_begins_within_a_millisecond(
+    node, monkeypatch, tmp_path
+):
+    def sleep_a_little_longer(ms):
+        times_ns.append(times_ns[-1] + round(ms * 1e6) + 200_000)
+
+    times_ns = [START_MS * 1_000_000 + 900_000]
+    monkeypatch.setattr(clock, "host_now_ns", lambda: times_ns[-1])
+    monkeypatch.setattr(clock, "pause", sleep_a_little_longer)
+    node.hold([rule("disk-slow", on=["sync"], delay_ms=400)])
+    write_new_file(node.files, tmp_path / "f", b"data")
+    assert times_ns[-1] - times_ns[0] == 400_200_000
+
+
 def test_a_blocked_node_reads_that_its_fault_is_healed(node, host, tmp_path):
     record = tmp_path / "faults.json"
     record.write_text('{"healed": ["f1"]}')
