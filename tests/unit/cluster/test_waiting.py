@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -146,6 +147,21 @@ def test_waiting_tells_why_and_ends_with_the_last_reason() -> None:
         cluster.watch(n2_answers, Deadline(0), "n2 was away")
     assert (refused.value.why, refused.value.exit_code) == ("4 looks are left", 6)
     assert refused.value.try_ == ("zraft cluster status -C t",)
+
+
+def test_a_distant_node_that_misses_the_last_poll_does_not_become_the_reason() -> None:
+    class Distant(Answers):
+        def statuses(self, *, timeout_ms: int = 1_000) -> dict[str, NodeStatus | None]:
+            deadline.left_ms, deadline.over = 0, timeout_ms < 100
+            return super().statuses() | ({"n2": None} if timeout_ms < 100 else {})
+
+    def runs_new_code(statuses: Statuses) -> NotYet:
+        return NotYet("n2 runs other code" if statuses["n2"] else "n2 is down")
+
+    deadline = SimpleNamespace(left_ms=1_000, timeout_ms=1_000, over=False, is_renewable=False)
+    with pytest.raises(Unavailable) as refused:
+        Distant({}, looks=0).watch(runs_new_code, deadline, "the release was not complete")
+    assert refused.value.why == "n2 runs other code"
 
 
 def test_a_leader_that_cannot_be_is_not_waited_for() -> None:

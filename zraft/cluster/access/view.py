@@ -389,14 +389,20 @@ class ClusterView:
             Unavailable: the time is up (exit 6).
         """
         meter = ProgressMeter(deadline, self.table)
+        why, answers = "", 0
         while True:
             self.reload()  # the membership may have changed
-            statuses = self.statuses(timeout_ms=min(ASK_MS, max(50, deadline.left_ms)))
+            ask_ms = min(ASK_MS, max(50, deadline.left_ms))
+            statuses = self.statuses(timeout_ms=ask_ms)
             found = until(statuses)
             if not isinstance(found, NotYet):
                 return found
             meter.observe(statuses)
-            why = "; ".join(filter(None, [found.why, preparation_text(statuses)]))
+            answering = sum(status is not None for status in statuses.values())
+            # A distant node misses the short polls before the deadline, but it is not down.
+            if ask_ms == ASK_MS or answering >= answers:
+                why = "; ".join(filter(None, [found.why, preparation_text(statuses)]))
+                answers = answering
             if deadline.over:
                 own_rows = rows_without_supervisor(self.directory, self.file)  # asks no process
                 raise Unavailable(
