@@ -8,7 +8,8 @@ from zraft.errors import did_you_mean
 
 _GUESSES = {
     "backup restore": "snapshot restore",
-    "backup save": "snapshot save, save, bgsave, backup create",
+    "backup restore FILE": "backup restore -f, backup restore --file",
+    "backup save": "snapshot save, save, bgsave, backup create, backup store",
     "backup verify": "snapshot status, backup status, backup show, backup inspect",
     "bench run": "check perf, benchmark",
     "call": "exec, eval",
@@ -19,11 +20,12 @@ _GUESSES = {
     "cluster restart --rolling": "rollout restart",
     "cluster status": "ps, info, ping, health, leader, alarm, endpoint, cluster-info, compose ps,"
     " rollout, cluster ps, cluster info, cluster health, cluster leader, cluster nodes,"
-    " host status",
+    " cluster restarts, host status",
     "cluster status --exit-code": "is-active, is-failed",
     "cluster status --watch": "top, stats, cluster status -w, node list -w, node list --watch",
     "cluster up": "start, create, cluster start, cluster create, cluster init, compose up,"
     " cluster up --detach",
+    "cluster up --config FILE": "cluster up -f, cluster up --file",
     "cluster up -n N": "cluster up --replicas, cluster up --scale",
     "config show": "config get, config view",
     "elect NAME -- COMMAND": "kv elect",
@@ -60,7 +62,7 @@ _GUESSES = {
     "node kill NODE --signal KILL": "node kill -9, node kill -s",
     "node kill NODE --wait": "node kill -w",
     "node list": "member, members, nodes, list-units, get nodes, get node, get pods, node ls,"
-    " ls, node ps, node status, cluster members",
+    " ls, node ps, node status, node addr, node restarts, cluster members",
     "node promote": "member promote",
     "node remove": "rm, member remove, delete node, node rm, node delete",
     "node restart all": "node restart --all",
@@ -97,11 +99,12 @@ EQUIVALENTS = {guess: ours for ours, guesses in _GUESSES.items() for guess in gu
 
 _LOOKING = frozenset(
     "cat check count describe diff dump events explain get health history info inspect list log"
-    " logs ls print ps query read report scan search show stat state stats status tail top validate"
-    " verify version view watch".split()
+    " logs ls print ps query read report scan search show stat state stats status tail top usage"
+    " validate verify version view watch".split()
 )
 """Verbs that promise to change nothing."""
 _OVERVIEWS = ("status", "list", "ls", "show")
+MIN_TYPO_LIKENESS = 0.75  # one wrong letter of four
 
 
 def equivalent(words: Sequence[str]) -> str | None:
@@ -120,7 +123,17 @@ def by_spelling(noun: Sequence[str], word: str, verbs: Sequence[str]) -> str | N
         if not noun:
             return "cluster status"
         nearest = next((verb for verb in _OVERVIEWS if verb in verbs), None)
+    elif nearest and noun and not (swapped or nearest in _LOOKING or _is_typo(word, nearest)):
+        return None  # `queue progress` resembles `queue purge`
     return nearest and " ".join([*noun, nearest])
+
+
+def _is_typo(word: str, verb: str) -> bool:
+    from difflib import SequenceMatcher
+
+    if verb.startswith(word) or len(word) == len(verb) == 3:
+        return True
+    return SequenceMatcher(None, word, verb).ratio() >= MIN_TYPO_LIKENESS
 
 
 def for_flag(command: Sequence[str], flag: str, known: Sequence[str]) -> str | None:

@@ -38,6 +38,10 @@ def test_each_guess_of_the_table_is_refused_and_leads_to_a_command_that_exists(o
         ("member list", ["node list"]),
         ("node unpause n1", ["node resume"]),
         ("node strat n1", ["node start"]),
+        ("node kull n1", ["node kill"]),
+        ("node prom n1", ["node promote"]),
+        ("kv pur a 1", ["kv put"]),
+        ("backup restore -f a.zbak", ["backup restore FILE"]),
         ("node inspect n1 log", ["wal"]),
         ("logs tial -f", ["logs tail"]),
         ("logs wiat election.won", ["logs wait"]),
@@ -57,3 +61,10 @@ def test_a_guess_leads_to_its_meaning(guess, meant, hints):
 def test_a_guess_that_only_looks_is_never_led_to_a_change(noun, verb, hints):
     verbs = {hint.split()[1] for hint in hints(f"{noun} {verb}")}
     assert verbs <= {"status", "list", "inspect", "verify"}
+
+
+@pytest.mark.parametrize(
+    "guess", ["queue progress", "backup storage", "cluster display", "node address", "fault errors"]
+)
+def test_another_word_is_no_typo_of_a_verb_that_changes_something(guess, hints):
+    assert hints(guess) == []
