@@ -71,6 +71,23 @@ def test_a_stop_lets_tasks_finish_and_wakes_the_idle_ones(run_async):
     run_async(test)
 
 
+@pytest.mark.parametrize("run", [lambda stop: stop, asyncio.create_task], ids=["itself", "subtask"])
+def test_a_handler_that_stops_its_worker_does_not_wait_for_itself(run_async, run):
+    async def test(queue, _):
+        async def handler(_):
+            await run(worker.stop())
+            has_returned.set()
+
+        has_returned = asyncio.Event()
+        worker = queue.work_in_background(handler)
+        await queue.put("stop")
+        await asyncio.wait_for(has_returned.wait(), PATIENCE_S)
+        await worker.stop()
+        assert (worker.is_running, await queue.size()) == (False, 0)
+
+    run_async(test)
+
+
 def test_cancelling_work_releases_a_job_even_if_its_handler_swallows_that(run_async):
     async def test(queue, _):
         async def handler(_):

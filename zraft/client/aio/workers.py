@@ -7,6 +7,7 @@ import inspect
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Self
 
@@ -19,6 +20,8 @@ from zraft.client.recipes.stop_signals import stop_signals
 from zraft.client.values.job_handlers import check_handler
 
 _logger = logging.getLogger("zraft")
+_own_pool: ContextVar[AsyncPool | None] = ContextVar("own_pool", default=None)
+"""Set for a handler, and so for the tasks that it starts, as `wait_for` and `gather` do."""
 
 
 class AsyncQueueWorker:
@@ -32,7 +35,6 @@ class AsyncQueueWorker:
         self._pool = pool
         self._handler: Callable[[Any], object] = handler
         self._process = Process.current
-        self._consumers: list[asyncio.Task[None]] = []
 
     @property
     def is_running(self) -> bool:
@@ -49,14 +51,14 @@ class AsyncQueueWorker:
 
             await worker.stop(timeout=20)
 
-        A handler may call this too, and then does not wait.
+        A handler may call this too, also in a task that it has started, and then does not wait.
 
         Args:
             timeout: in seconds, after which this returns while the jobs go on; see `is_running`
                 then. None: wait without a limit.
         """
         self._pool.stop.request()
-        if self.is_running and asyncio.current_task() not in self._consumers:
+        if self.is_running and _own_pool.get() is not self._pool:
             with suppress(TimeoutError):
                 async with nullcontext() if timeout is None else alarms.timeout(timeout):
                     await asyncio.wait({self._task})
@@ -96,10 +98,11 @@ class AsyncQueueWorker:
 
     async def _supervise(self, _: AsyncBaseClient) -> None:
         count = self._pool.options.concurrency
-        self._consumers = [asyncio.create_task(self._consume()) for _ in range(count)]
-        await asyncio.gather(*self._consumers, return_exceptions=True)  # each releases its job
+        consumers = [asyncio.create_task(self._consume()) for _ in range(count)]
+        await asyncio.gather(*consumers, return_exceptions=True)  # each releases its job
 
     async def _consume(self) -> None:
+        _own_pool.set(self._pool)
         try:
             await AsyncConsumer(self._pool, self._call).run()
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001  # see `self.error`
