@@ -24,10 +24,15 @@ _WHY_CHANGED = (
 )
 
 
-def has_model(kind: Any) -> bool:
+def has_model(kind: Any, within: tuple[Any, ...] = ()) -> bool:
     """Return whether a type names a model. A dataclass of pydantic is an ordinary record."""
-    is_model = hasattr(kind, "__pydantic_validator__") and hasattr(kind, "model_validate")
-    return is_model or any(map(has_model, get_args(kind)))
+    if hasattr(kind, "__pydantic_validator__") and hasattr(kind, "model_validate"):
+        return True
+    if kind in within:  # an alias may refer to itself
+        return False
+    # `type Job = Mail | Sms` keeps its meaning in `__value__`.
+    parts = *get_args(kind), *([kind.__value__] if hasattr(kind, "__value__") else [])
+    return any(has_model(part, (*within, kind)) for part in parts)
 
 
 @lru_cache(maxsize=256)

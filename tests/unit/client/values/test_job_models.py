@@ -9,6 +9,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from pydantic import BaseModel, Field, HttpUrl, SecretStr, computed_field
+from typing_extensions import TypeAliasType
 
 from zraft.client.values.job_values import check_job_type, decode_job, encode_job, fingerprint
 from zraft.errors import DecodeError
@@ -49,7 +50,13 @@ MAIL = Mail(To="ada", tags={1, 2}, link="https://example.org/")
 
 @pytest.mark.parametrize(
     ("kind", "value"),
-    [(Mail, MAIL), (list[Mail], [MAIL]), (Mail | Order, Order()), (Mail | None, None)],
+    [
+        (Mail, MAIL),
+        (list[Mail], [MAIL]),
+        (Mail | Order, Order()),
+        (Mail | None, None),
+        (TypeAliasType("Job", Mail | Order), Order()),
+    ],
 )
 def test_a_model_arrives_as_it_was_put(kind, value):
     check_job_type(kind)
