@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import os
 import sys
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterator
+from types import FrameType
 from typing import Any
 
 from zraft.machine.own_modules import is_given
@@ -18,33 +19,46 @@ class VariableWatch:
     """Make one just before the import."""
 
     def __init__(self) -> None:
-        self._first_values: dict[str, str | None] = {}
-        self._misses: Counter[str] = Counter()
+        self._reads: defaultdict[str, list[str | None]] = defaultdict(list)
+        self._last_look: tuple[str, FrameType] | None = None
         self._first_listing: dict[str, str] | None = None
         self._get, self._iter = os.environ.get, os.environ.__iter__
-        self._getitem = os.environ.__getitem__
+        self._getitem, self._setitem = os.environ.__getitem__, os.environ.__setitem__
         methods = {
             "get": self._watched_get,  # which `os.getenv` calls too
-            "__getitem__": self._watched_getitem,  # and `in` this one
+            "__getitem__": self._watched_getitem,  # and `in` and `setdefault` this one
+            "__setitem__": self._watched_setitem,
             "__iter__": self._watched_iter,  # any copy or search, as by pydantic-settings
         }
         os.environ.__class__ = type("WatchedEnviron", (type(os.environ),), methods)
 
     def _watched_get(self, key: str, default: Any = None) -> Any:
-        self._first_values.setdefault(key, self._get(key))
+        self._reads[key].append(self._get(key))
         return self._get(key, default)
 
     def _watched_getitem(self, key: str) -> str:
+        caller = _caller()
         try:
-            return self._getitem(key)
+            value = self._getitem(key)
         except KeyError:
-            self._misses[key] += 1
+            self._note_look(key, None, caller)
             raise
+        if not _only_copies(caller):
+            self._note_look(key, value, caller)
+        return value
+
+    def _note_look(self, key: str, value: str | None, caller: FrameType) -> None:
+        self._reads[key].append(value)
+        self._last_look = key, caller
+
+    def _watched_setitem(self, key: str, value: str) -> None:
+        if self._last_look == (key, _caller()):  # it only looked in order to set, as loaders do
+            self._reads[key].pop()
+        self._last_look = None
+        self._setitem(key, value)
 
     def _watched_iter(self) -> Iterator[str]:
-        caller = _calling_package()
-        # wsgiref only keeps a copy, and dotenv makes one to expand its own values.
-        if self._first_listing is None and not is_given(caller) and caller != "dotenv":
+        if self._first_listing is None and not _only_copies(_caller()):
             self._first_listing = {name: self._getitem(name) for name in self._iter()}
         return self._iter()
 
@@ -53,15 +67,20 @@ class VariableWatch:
         return {
             os.fsencode(name): os.fsencode(value)
             for name, value in os.environ.items()
-            if self._first_values.get(name, value) == value
-            and self._misses[name] <= 1  # `load_dotenv` and `setdefault` look once themselves
+            if all(read == value for read in self._reads[name])
             and (self._first_listing is None or self._first_listing.get(name) == value)
         }
 
 
-def _calling_package() -> str:
-    """Return the package that uses `os.environ`, behind methods such as `copy` and `items`."""
+def _caller() -> FrameType:
+    """Return the frame that uses `os.environ`, behind methods such as `copy` and `items`."""
     frame = sys._getframe(2)
     while frame.f_back and frame.f_globals.get("__name__") in {"os", "collections.abc"}:
         frame = frame.f_back
-    return str(frame.f_globals.get("__name__")).partition(".")[0]
+    return frame
+
+
+def _only_copies(caller: FrameType) -> bool:
+    """wsgiref only keeps a copy of the environment, and dotenv makes one to expand its values."""
+    package = str(caller.f_globals.get("__name__")).partition(".")[0]
+    return is_given(package) or package == "dotenv"

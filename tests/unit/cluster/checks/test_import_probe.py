@@ -14,10 +14,10 @@ pytestmark = pytest.mark.slow
 DOTENV = """\
 import os
 
-def load_dotenv(*names):
+def load_dotenv(*names, override=False):
     dict(os.environ)
     for name in names:
-        if name not in os.environ:
+        if name not in os.environ or override:
             os.environ[name] = "7"
 """
 LISTINGS = [
@@ -41,13 +41,38 @@ settings = {listing}
 load_dotenv("SHOP_IN_TIME", "SHOP_SEARCHED")
 {listing}
 """
+OVERRIDES = """\
+import os
+from dotenv import load_dotenv
+
+def overwrite(*names):  # as django-environ does
+    for name in names:
+        os.environ[name] = "7"
+
+"SHOP_TESTED" in os.environ
+overwrite("SHOP_TESTED", "SHOP_IN_TIME")
+
+os.environ.update(SHOP_READ_BETWEEN="3", SHOP_LAYERED="3", SHOP_EXTENDED="3")
+os.environ["SHOP_EXTENDED"] += "4"
+os.environ["SHOP_READ_BETWEEN"]
+load_dotenv("SHOP_READ_BETWEEN", "SHOP_LAYERED", override=True)
+os.environ["SHOP_LAYERED"]
+"""
+
+
+def set_in_time(directory, prelude):
+    (directory / "dotenv.py").write_text(DOTENV)
+    (directory / "shop.py").write_text(source(prelude))
+    settings = Machine(objects="shop:Shop", directory=str(directory))
+    report = probe_import(settings, child_environment(os.environ))
+    return {name for name in report.variables if name.startswith(b"SHOP_")}
 
 
 @pytest.mark.parametrize("listing", LISTINGS)
 def test_a_variable_that_was_looked_for_earlier_does_not_count_as_set(tmp_path, listing):
-    (tmp_path / "dotenv.py").write_text(DOTENV)
-    (tmp_path / "shop.py").write_text(source(PRELUDE.format(listing=listing)))
-    settings = Machine(objects="shop:Shop", directory=str(tmp_path))
-    report = probe_import(settings, child_environment(os.environ))
-    found = {name for name in report.variables if name.startswith(b"SHOP_")}
+    found = set_in_time(tmp_path, PRELUDE.format(listing=listing))
     assert found == {b"SHOP_DEFAULT", b"SHOP_IN_TIME"}
+
+
+def test_nor_does_one_that_was_read_before_it_was_overwritten(tmp_path):
+    assert set_in_time(tmp_path, OVERRIDES) == {b"SHOP_IN_TIME", b"SHOP_LAYERED", b"SHOP_EXTENDED"}
