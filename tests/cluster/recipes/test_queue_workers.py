@@ -88,6 +88,23 @@ def test_a_handler_that_stops_its_worker_does_not_wait_for_itself(run_async, run
     run_async(test)
 
 
+def test_a_stop_that_outlives_its_handler_waits_for_the_worker(run_async):
+    async def test(queue, _):
+        async def shut_down():
+            await worker.stop()
+            return worker.is_running
+
+        async def handler(_):
+            tasks.put_nowait(asyncio.create_task(shut_down()))
+
+        tasks = asyncio.Queue()
+        worker = queue.work_in_background(handler)
+        await queue.put("stop")
+        assert await (await tasks.get()) is False
+
+    run_async(test)
+
+
 def test_cancelling_work_releases_a_job_even_if_its_handler_swallows_that(run_async):
     async def test(queue, _):
         async def handler(_):

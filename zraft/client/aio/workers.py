@@ -20,7 +20,7 @@ from zraft.client.recipes.stop_signals import stop_signals
 from zraft.client.values.job_handlers import check_handler
 
 _logger = logging.getLogger("zraft")
-_own_pool: ContextVar[AsyncPool | None] = ContextVar("own_pool", default=None)
+_own_job: ContextVar[object] = ContextVar("own_job", default=None)
 """Set for a handler, and so for the tasks that it starts, as `wait_for` and `gather` do."""
 
 
@@ -35,6 +35,7 @@ class AsyncQueueWorker:
         self._pool = pool
         self._handler: Callable[[Any], object] = handler
         self._process = Process.current
+        self._jobs_in_handlers: set[object] = set()
 
     @property
     def is_running(self) -> bool:
@@ -51,14 +52,15 @@ class AsyncQueueWorker:
 
             await worker.stop(timeout=20)
 
-        A handler may call this too, also in a task that it has started, and then does not wait.
+        A handler may call this too, and then does not wait. Neither does a task that it has
+        started, while that handler still runs.
 
         Args:
             timeout: in seconds, after which this returns while the jobs go on; see `is_running`
                 then. None: wait without a limit.
         """
         self._pool.stop.request()
-        if self.is_running and _own_pool.get() is not self._pool:
+        if self.is_running and _own_job.get() not in self._jobs_in_handlers:
             with suppress(TimeoutError):
                 async with nullcontext() if timeout is None else alarms.timeout(timeout):
                     await asyncio.wait({self._task})
@@ -102,7 +104,6 @@ class AsyncQueueWorker:
         await asyncio.gather(*consumers, return_exceptions=True)  # each releases its job
 
     async def _consume(self) -> None:
-        _own_pool.set(self._pool)
         try:
             await AsyncConsumer(self._pool, self._call).run()
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001  # see `self.error`
@@ -110,8 +111,13 @@ class AsyncQueueWorker:
                 self._pool.end_with(error)
 
     async def _call(self, job: object) -> None:
-        if inspect.isawaitable(result := self._handler(job)):
-            await result
+        _own_job.set(job)
+        self._jobs_in_handlers.add(job)
+        try:
+            if inspect.isawaitable(result := self._handler(job)):
+                await result
+        finally:
+            self._jobs_in_handlers.remove(job)
 
     def _log_end(self, _: object) -> None:
         if self.error is not None:
