@@ -22,11 +22,11 @@ from zraft.machine.base import StateMachine
 from zraft.machine.objects.calls import BECOMES_DICT
 from zraft.machine.objects.classes import Replicated
 from zraft.machine.objects.machine import ObjectMachine
+from zraft.machine.own_modules import is_given, is_own_module
 from zraft.system.import_guard import guard
 
 METHODS = ("apply", "query", "snapshot", "restore", "digest")
 _BY_SIGNAL = 128  # a command exits with this plus the number of the signal that ends it
-_PACKAGE = Path(__file__).parents[1]
 EXAMPLES = {"--state-machine": "examples.bank:Bank", "--object": "examples.inventory:Inventory"}
 importing: list[str] = []
 """The modules that are being imported because of their state machines, the innermost last."""
@@ -132,10 +132,15 @@ def _describe(error: BaseException) -> str:
         text = f"{type(error).__name__}: {error.what}"
     if isinstance(error, SyntaxError) and error.filename and error.filename.endswith(".py"):
         return f"{text} ({error.filename}, line {error.lineno})"  # That file has no frame.
-    frames = traceback.extract_tb(error.__traceback__)
-    own = [frame for frame in frames if "importlib" not in frame.filename]
-    own = [frame for frame in own if not Path(frame.filename).is_relative_to(_PACKAGE)]
-    return f"{text} ({own[-1].filename}, line {own[-1].lineno})" if own else text
+    place, users_packages = "", set[str]()
+    for frame, line in traceback.walk_tb(error.__traceback__):
+        module, file = str(frame.f_globals.get("__name__")), frame.f_code.co_filename
+        package = module.partition(".")[0]
+        if not (users_packages or is_given(package)):  # the user's, even if pip has installed it
+            users_packages = {package}
+        if is_own_module(module, file, users_packages):
+            place = f" ({file}, line {line})"
+    return text + place
 
 
 def _find(module: object, module_name: str, class_name: str, flag: str) -> type:

@@ -112,6 +112,14 @@ def test_an_import_that_fails_inside_zraft_names_the_line_of_the_caller(tmp_path
     assert "\n" not in why
 
 
+@pytest.mark.parametrize("failing", ["os.environ['SHOP_UNSET']", "pytest.approx([[1]])"])
+@pytest.mark.parametrize("folder", ["project", "site-packages"])
+def test_an_import_that_fails_in_a_library_names_the_users_line(tmp_path, folder, failing) -> None:
+    (tmp_path / folder).mkdir()
+    (tmp_path / folder / "unset_app.py").write_text(f"import os, pytest\n{failing}\n")
+    assert refused("unset_app:X", str(tmp_path / folder)).why.endswith("unset_app.py, line 2)")
+
+
 def test_a_syntax_error_is_placed_in_its_own_file_and_not_at_the_import(tmp_path) -> None:
     (tmp_path / "typo_app.py").write_text("import typo_helper\n")
     (tmp_path / "typo_helper.py").write_text("FEE = 1\n\ndef fee(:\n")
