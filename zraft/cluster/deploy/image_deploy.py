@@ -324,7 +324,7 @@ class ImageDeploy(HoldingOperation):
             self._cluster.refresh(now=True)
 
         advice = (
-            "zraft cluster status",
+            "zraft cluster status    says how to bring back a member that is down",
             "give every host this image, then repeat this command",
             (
                 "if they have it, remove the cause of the difference, such as a thread that imports"

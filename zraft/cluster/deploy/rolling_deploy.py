@@ -258,7 +258,11 @@ class Deploy(HoldingOperation):
             return
         down = [row for row in absent if row.name in tally.voters]
         why = f"{tally.have} of {len(tally.voters)} voters run, and {tally.need} must stay up"
-        spare = start_commands([row.name for row in down], {row.name: row for row in down})
+        hosts = self._cluster.file.hosts
+        silent = [row.name for row in down if row.state == "unknown" and row.name in hosts]
+        supervised = {row.name: row for row in down if row.name not in silent}
+        spare = [f"on {host}: zraft cluster up" for host in sorted({hosts[n] for n in silent})]
+        spare += start_commands(supervised, supervised)
         raise Unavailable(
             "restarting a node would lose the quorum; nothing was changed",
             why="\n".join([why, *map(why_not_serving, down)]),

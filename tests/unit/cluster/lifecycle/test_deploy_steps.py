@@ -1,5 +1,6 @@
 """The order of a deploy's steps, and what it refuses before the first one."""
 
+import msgspec
 import pytest
 
 from tests.unit.cluster.lifecycle.scripted import Scripted
@@ -324,6 +325,18 @@ def test_a_member_that_is_cut_off_after_the_checks_is_not_awaited():
     with pytest.raises(Unavailable, match="would lose the quorum; nothing was changed"):
         cluster.run()
     assert cluster.steps == []
+
+
+@pytest.mark.parametrize(
+    ("state", "advice"), [("down", "zraft node start n1"), ("unknown", "on db1: zraft cluster up")]
+)
+def test_a_deploy_without_a_spare_voter_advises_the_start_that_can_work(state, advice):
+    cluster = Deployed(3)
+    cluster.file = msgspec.structs.replace(cluster.file, host="db1")
+    cluster.rows["n1"] = NodeRow(name="n1", desired="down", state=state)
+    with pytest.raises(Unavailable, match="would lose the quorum") as refused:
+        cluster.run()
+    assert refused.value.try_[0] == advice
 
 
 def test_five_nodes_restart_two_at_a_time():
