@@ -76,7 +76,7 @@ _GUESSES = {
     "queue purge NAME": "queue empty",
     "queue retry NAME JOB": "queue requeue",
     "queue show NAME": "queue jobs",
-    "queue work NAME MODULE:FUNCTION": "queue worker",
+    "queue work NAME MODULE:FUNCTION": "queue worker, worker",
     "role grant": "role grant-permission",
     "role revoke": "role revoke-permission",
     "role show": "role get",

@@ -470,6 +470,8 @@ def _translate(error: typer.TyperException, command: Any, ctx: Any) -> ControlEr
     guess = [f"did you mean {meant}?"] if meant else []
     if what.startswith("too many arguments"):
         guess = ["put quotes around an argument that has spaces"]
+        if all(known.param_type_name == "option" for known in command.get_params(ctx)):
+            guess = ["give each value after its flag, in quotes if it has spaces"]
     if not meant and re.match(r"-\d|\S*\s", flag):  # a negative number, or SQL with a comment
         guess = [f"{path} -- …    (what follows -- is not a flag, even if it starts with -)"]
     return ControlError(what, try_=(*guess, f"{path} --help"))

@@ -68,3 +68,12 @@ def test_a_guess_that_only_looks_is_never_led_to_a_change(noun, verb, hints):
 )
 def test_another_word_is_no_typo_of_a_verb_that_changes_something(guess, hints):
     assert hints(guess) == []
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [("node transfer-leadership n2", "after its flag"), ("kv put a two words", "put quotes")],
+)
+def test_the_advice_for_a_surplus_word_fits_the_command(line, advice, capsys):
+    assert main(line.split()) == 2
+    assert advice in capsys.readouterr().err
