@@ -13,8 +13,11 @@ from zraft.protocol.supervisor import LastExit, NodeRow
 from zraft.storage.state_directories import STATE_DIRECTORY
 
 _WHAT_IS_LEFT = "zraft doctor DIR...    with the directories of all nodes: what is left"
-COMPARE_LOGS = "if a disk was restored: zraft doctor DIR...; else: zraft logs tail -e 'digest.*'"
-"""The advice for states that differ: there are two histories, or the state machine is at fault."""
+COMPARE_LOGS = (
+    "if a disk was restored: zraft doctor DIR...; else compare the hosts' .env files and variables,"
+    " and see: zraft logs tail -e 'digest.*'"
+)
+"""The advice for states that differ: two histories, other settings, or a faulty state machine."""
 
 
 def has_failed(row: NodeRow) -> bool:
