@@ -84,11 +84,13 @@ class Forks:
         with suppress(EOFError):
             while not self._node.has_received:
                 ready = _wait_for(self._node, fork)
+                # Ask before reading, or an answer just before the fork's end would be lost.
+                has_ended = not (ready or _is_running(pid))
                 if message := fork.receive():
                     self._node.send(decode(message, type=Outcome))
                     _wait_for(fork)  # it may linger
                     return True
-                if self._node in ready or not (ready or _is_running(pid)):
+                if self._node in ready or has_ended:
                     break
         return False
 
