@@ -9,7 +9,7 @@ import os
 import sys
 from collections import defaultdict
 from collections.abc import Iterator
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any
 
 from zraft.machine.own_modules import is_given
@@ -20,7 +20,7 @@ class VariableWatch:
 
     def __init__(self) -> None:
         self._reads: defaultdict[str, list[str | None]] = defaultdict(list)
-        self._last_look: tuple[str, FrameType] | None = None
+        self._last_look: tuple[str, int, CodeType] | None = None
         self._first_listing: dict[str, str] | None = None
         self._get, self._iter = os.environ.get, os.environ.__iter__
         self._getitem, self._setitem = os.environ.__getitem__, os.environ.__setitem__
@@ -43,17 +43,19 @@ class VariableWatch:
         except KeyError:
             self._note_look(key, None, caller)
             raise
-        if not _only_copies(caller):
+        # django-environ loads a file with `setdefault`, and ignores what that returns.
+        is_ignored = _method() == "setdefault" and _package_of(caller) == "environ"
+        if not (is_ignored or _only_copies(caller)):
             self._note_look(key, value, caller)
         return value
 
     def _note_look(self, key: str, value: str | None, caller: FrameType) -> None:
         self._reads[key].append(value)
-        self._last_look = key, caller
+        self._last_look = _look(key, caller)
 
     def _watched_setitem(self, key: str, value: str) -> None:
-        if self._last_look == (key, _caller()):  # it only looked in order to set, as loaders do
-            self._reads[key].pop()
+        if self._last_look == _look(key, _caller()) and _method() != "update":
+            self._reads[key].pop()  # it only looked in order to set, as loaders do
         self._last_look = None
         self._setitem(key, value)
 
@@ -80,7 +82,20 @@ def _caller() -> FrameType:
     return frame
 
 
+def _look(key: str, caller: FrameType) -> tuple[str, int, CodeType]:
+    return key, id(caller), caller.f_code  # the frame itself would keep its files open
+
+
+def _method() -> str:
+    """Return the name of the function that has called one of the watch's methods."""
+    return sys._getframe(2).f_code.co_name
+
+
+def _package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
 def _only_copies(caller: FrameType) -> bool:
     """wsgiref only keeps a copy of the environment, and dotenv makes one to expand its values."""
-    package = str(caller.f_globals.get("__name__")).partition(".")[0]
+    package = _package_of(caller)
     return is_given(package) or package == "dotenv"

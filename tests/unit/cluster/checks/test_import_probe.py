@@ -41,8 +41,14 @@ settings = {listing}
 load_dotenv("SHOP_IN_TIME", "SHOP_SEARCHED")
 {listing}
 """
-OVERRIDES = """\
+ENVIRON = """\
 import os
+
+def read_env(name):
+    os.environ.setdefault(name, "3")
+"""
+OVERRIDES = """\
+import environ, os
 from dotenv import load_dotenv
 
 def overwrite(*names):  # as django-environ does
@@ -57,6 +63,13 @@ os.environ["SHOP_EXTENDED"] += "4"
 os.environ["SHOP_READ_BETWEEN"]
 load_dotenv("SHOP_READ_BETWEEN", "SHOP_LAYERED", override=True)
 os.environ["SHOP_LAYERED"]
+
+environ.read_env("SHOP_OF_DJANGO")
+os.environ.setdefault("SHOP_RETURNED", "3")
+overwrite("SHOP_OF_DJANGO", "SHOP_RETURNED")
+
+"SHOP_UPDATED" in os.environ
+os.environ.update(SHOP_UPDATED="7")
 """
 
 
@@ -75,4 +88,6 @@ def test_a_variable_that_was_looked_for_earlier_does_not_count_as_set(tmp_path, 
 
 
 def test_nor_does_one_that_was_read_before_it_was_overwritten(tmp_path):
-    assert set_in_time(tmp_path, OVERRIDES) == {b"SHOP_IN_TIME", b"SHOP_LAYERED", b"SHOP_EXTENDED"}
+    (tmp_path / "environ.py").write_text(ENVIRON)
+    found = set_in_time(tmp_path, OVERRIDES)
+    assert found == {b"SHOP_IN_TIME", b"SHOP_LAYERED", b"SHOP_EXTENDED", b"SHOP_OF_DJANGO"}
