@@ -138,7 +138,8 @@ def _describe(error: BaseException) -> str:
         package = module.partition(".")[0]
         if not (users_packages or is_given(package)):  # the user's, even if pip has installed it
             users_packages = {package}
-        if is_own_module(module, file, users_packages):
+        # The file names of Cython's frames are relative, and so do not show a library.
+        if is_own_module(module, str(frame.f_globals.get("__file__", file)), users_packages):
             place = f" ({file}, line {line})"
     return text + place
 
