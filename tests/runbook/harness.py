@@ -46,6 +46,7 @@ from typing import NamedTuple
 from tests.cluster.harness import end_everything, print_last_events, processes_of, wait_until
 from tests.cluster.machines import CODE, PROGRAM, Machine
 from tests.support.ports import own_address
+from zraft import Cluster
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs" / "operate"
@@ -145,6 +146,19 @@ class Host(Machine):
         if code := re.search(r"zh1:[^\s']+", said):
             self._site.host_code = code[0]
         return said
+
+    def wait_until_missed(self, name: str) -> None:
+        """Wait until the leader misses a node. Before that, it refuses `join --replace` at once."""
+
+        def is_missed() -> bool | None:
+            for status in filter(None, cluster.statuses().values()):
+                if status.role == "leader":
+                    (peer,) = (one for one in status.peers if one.name == name)
+                    return (peer.contact_ms or 0) >= status.election_max_ms or None
+            return None
+
+        with contextlib.closing(Cluster.open("default", self.environ)) as cluster:
+            wait_until(f"the leader misses {name}", is_missed, timeout_ms=30_000)
 
     def power_off(self) -> None:
         """Kill all its processes. Its files stay."""

@@ -48,6 +48,7 @@ def test_the_advice_for_a_deleted_host_brings_it_back():
         stop, flag = re.search(r"run (zraft .+) there, and join again with (.+)", text).groups()
         c.sh(stop)
         a.sh("zraft cluster invite")
+        a.wait_until_missed("n3")
         c.sh(f"zraft cluster join zr1:… --host 10.77.0.3 {flag}")
         a.sh("zraft cluster wait --for up=3 --for converged")
         assert c.sh("zraft kv get hello") == "world\n"

@@ -113,5 +113,6 @@ def test_an_image_from_before_the_joins_stops_and_takes_its_own_place() -> None:
         assert "node replace" not in a.sh("zraft node start n1", expect=65)
         a.sh("zraft cluster down --here --purge --yes")
         code = re.search(r"zr1:\S+", site.b.sh("zraft cluster invite"))[0]
+        site.b.wait_until_missed("n1")
         a.sh(f"zraft cluster join {code} --host {a.address} --replace n1")
         assert a.sh("zraft kv get hello") == "world\n"
