@@ -212,6 +212,9 @@ def test_a_reply_to_a_client_that_is_gone_is_a_counted_loss(bench: Bench) -> Non
     bench.node.on_gone = gone.append
 
     def lost() -> bool:
+        # As in a node's turn. A ROUTER forgets a connection only once it has read up to its end.
+        bench.node.on_ready(dict(bench.pollers[bench.node].poll(1)))
+        assert not [*bench.node.receive()]
         bench.node.reply(batch.client, reply(1))
         bench.node.flush_replies()
         return bool(gone)  # while the connection closes, a reply may be dropped with EAGAIN
