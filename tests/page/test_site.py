@@ -139,7 +139,7 @@ def test_search_and_playground_work_without_other_hosts(url):
         page.keyboard.insert_text("add_nod")  # or each letter would start a search
         page.keyboard.press("e")
         page.wait_for_selector("a[href$='#zraft.Cluster.add_node']", state="attached")
-        page.keyboard.press("Escape")
+        page.goto(url)  # after Escape, the theme may leave the search open over the tabs
         page.click(".md-tabs >> text=Playground")
         page.wait_for_selector(".node.leader", state="attached")
     assert [one for one in requested if one.startswith("http") and not one.startswith(url)] == []
