@@ -96,6 +96,9 @@ def _package_of(frame: FrameType) -> str:
 
 
 def _only_copies(caller: FrameType) -> bool:
-    """wsgiref only keeps a copy of the environment, and dotenv makes one to expand its values."""
+    """Return whether to take a caller's reads for a mere copy of the environment.
+
+    Modules of Python such as wsgiref keep one, and dotenv makes one to expand its values.
+    """
     package = _package_of(caller)
     return is_given(package) or package == "dotenv"
