@@ -106,7 +106,7 @@ def build(wanted: str) -> None:
                 try_=f"install venv (Debian: sudo apt install python{version}-venv), check that "
                 f"{ROOT} is writable, and repeat the command",
             )
-    target = f"{ROOT}[dev]" if wanted == "dev" else f"{ROOT}[web,etcd]"
+    target = f"{ROOT}[dev]" if wanted == "dev" else f"{ROOT}[web,etcd,sqlite]"
     packages = ["--quiet", "--editable", target, TYPER]
     is_installed = wanted == "dev" and install_with_uv(packages)
     trouble = None if is_installed else run([*PIP, "install", *packages])
