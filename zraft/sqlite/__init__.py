@@ -1,5 +1,6 @@
 """SQLite databases in a zraft cluster, with the interface of `sqlite3`.
 
+dbapi           the interface of `sqlite3` over APSW
 file_controls   how the DB-API layer tells the VFS what a statement is going to do
 """
 

@@ -1,0 +1,144 @@
+"""Users' functions that SQLite calls.
+
+APSW passes on what a callback raises. `sqlite3` turns it into an error of SQL, or ignores it.
+Here, as there, only a signal's exception that is no `Exception`, such as Ctrl-C, gets through.
+"""
+
+import operator
+from collections.abc import Callable
+from typing import Any
+
+import apsw
+
+from zraft.sqlite.dbapi.parameters import NATIVE_TYPES
+
+Function = Callable[..., Any]
+
+
+def scalar(function: Function) -> Function:
+    """Wrap a function of SQL."""
+
+    def call(*arguments: object) -> object:
+        try:
+            return _result(function(*arguments))
+        except Exception as error:
+            raise _failure("user-defined function raised exception", error) from error
+
+    return call
+
+
+class Aggregate:
+    """One group of an aggregate or a window function, with the methods that APSW calls.
+
+    Internal: any release may change this class.
+    """
+
+    def __init__(self, aggregate_class: Function) -> None:
+        self._class = aggregate_class
+        self._instance: object = None  # over no rows, `sqlite3` makes none, and gives NULL
+
+    def step(self, *arguments: object) -> None:
+        """Add a row."""
+        self._call("step", arguments)
+
+    def inverse(self, *arguments: object) -> None:
+        """Take a row out of the window."""
+        self._call("inverse", arguments)
+
+    def value(self) -> Any:
+        """Return the result for the current window."""
+        return self._call("value", (), returns=True)
+
+    def final(self) -> Any:
+        """Return the result."""
+        return None if self._instance is None else self._call("finalize", (), returns=True)
+
+    def _call(self, name: str, arguments: tuple[object, ...], *, returns: bool = False) -> object:
+        failure = "'__init__' method raised error"
+        try:
+            if self._instance is None:
+                self._instance = self._class()
+            failure = f"'{name}' method not defined"
+            method = getattr(self._instance, name)
+            failure = f"'{name}' method raised error"
+            result = method(*arguments)
+            return _result(result) if returns else None
+        except Exception as error:
+            self._instance = None  # SQLite still calls `final`, which must not hide this error
+            raise _failure(f"user-defined aggregate's {failure}", error) from error
+
+
+def collation(compare: Function) -> Callable[[str, str], int]:
+    """Wrap a collation. If it fails, the texts are equal."""
+
+    def call(left: str, right: str) -> int:
+        try:
+            order = operator.index(compare(left, right))
+        except Exception:  # noqa: BLE001
+            return 0
+        return (order > 0) - (order < 0)
+
+    return call
+
+
+def authorizer(decide: Function) -> Callable[..., int]:
+    """Wrap an authorizer. If it fails, access is denied."""
+
+    def call(*arguments: object) -> int:
+        try:
+            verdict = decide(*arguments)
+        except Exception:  # noqa: BLE001
+            return apsw.SQLITE_DENY
+        is_c_int = isinstance(verdict, int) and abs(verdict) < 2**31
+        return int(verdict) if is_c_int else apsw.SQLITE_DENY
+
+    return call
+
+
+def progress_handler(handler: Function) -> Callable[[], bool]:
+    """Wrap a progress handler. If it fails, the statement is interrupted."""
+
+    def call() -> bool:
+        try:
+            return bool(handler())
+        except Exception:  # noqa: BLE001
+            return True
+
+    return call
+
+
+def tracer(trace: Function) -> Callable[[apsw.Cursor, str, Any], bool]:
+    """Wrap a trace callback as an `exec_trace` of APSW. If it fails, the statement still runs."""
+
+    def call(cursor: apsw.Cursor, sql: str, _bindings: object) -> bool:
+        try:
+            trace(_with_values(cursor, sql))
+        except Exception:  # noqa: BLE001
+            return True
+        return True
+
+    return call
+
+
+def _with_values(cursor: apsw.Cursor, sql: str) -> str:
+    try:
+        return cursor.expanded_sql
+    except MemoryError:  # longer than SQLite's limit
+        return sql
+
+
+def _result(value: Any) -> object:
+    """Return a function's result for APSW, or raise if SQLite cannot store it."""
+    if isinstance(value, int) and not -(2**63) <= value < 2**63:
+        raise OverflowError("Python int too large to convert to SQLite INTEGER")
+    if type(value) in NATIVE_TYPES or isinstance(value, int | float | str):
+        return value
+    return memoryview(value)
+
+
+def _failure(message: str, error: Exception) -> Exception:
+    if isinstance(error, MemoryError):
+        return MemoryError()
+    if isinstance(error, OverflowError):
+        return apsw.TooBigError("string or blob too big")
+    return apsw.SQLError(message)

@@ -1,0 +1,308 @@
+"""`Connection`, as in `sqlite3`, and the `Target` that it opens."""
+
+# The base class is there for `isinstance` alone, and its methods name its own cursor.
+# mypy: disable-error-code="override"
+
+from __future__ import annotations
+
+import functools
+import sqlite3
+import sqlite3.dump
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any, Literal, NoReturn, Self
+
+import apsw
+
+from zraft.sqlite.dbapi import backups, callbacks
+from zraft.sqlite.dbapi.callbacks import Function
+from zraft.sqlite.dbapi.cursor import Cursor
+from zraft.sqlite.dbapi.errors import CLOSED_DATABASE, translate
+from zraft.sqlite.dbapi.handle import Handle
+from zraft.sqlite.dbapi.transactions import LEGACY_TRANSACTION_CONTROL
+
+
+@dataclass(frozen=True)
+class Target:
+    """What a connection opens: SQLite's name of a file, and the name of the VFS that has it.
+
+    Internal: any release may change this class.
+    """
+
+    filename: str
+    vfs: str | None
+
+
+class Connection(sqlite3.Connection):
+    """A connection to a database, like `sqlite3.Connection`. `zraft.sqlite.connect` makes one."""
+
+    def __init__(
+        self,
+        database: Target | str,
+        timeout: float = 5.0,
+        detect_types: int = 0,
+        isolation_level: str | None = "",
+        check_same_thread: bool = True,
+        factory: object = None,
+        cached_statements: int = 128,
+        uri: bool = False,
+        *,
+        autocommit: int = LEGACY_TRANSACTION_CONTROL,
+    ) -> None:
+        # Hooks for `PRAGMA foreign_keys` test for the base class. It is a closed connection, so
+        # that C code which takes it for an ordinary one fails cleanly.
+        super().__init__(":memory:", check_same_thread=False)
+        super().close()
+        wait_ms = int(min(max(timeout * 1000.0, 0), 2**31 - 1))
+        self._handle = Handle(
+            _open(database, uri, cached_statements), detect_types, check_same_thread
+        )
+        try:
+            with self._handle.use() as db:
+                db.execute(f"PRAGMA busy_timeout = {wait_ms}").fetchall()  # the VFS sees a pragma
+                self._handle.transactions.set_isolation_level(isolation_level)
+                self._handle.transactions.set_autocommit(autocommit)
+        except BaseException:
+            self._handle.close()
+            raise
+
+    @property
+    def _db(self) -> apsw.Connection:
+        """APSW's connection. A transaction must end on the side on which it began."""
+        return self._handle.db
+
+    def close(self) -> None:
+        """Close the connection. An open transaction is rolled back."""
+        self._handle.close()
+
+    # Statements
+
+    def cursor(self, factory: Callable[[Self], Cursor] = Cursor) -> Cursor:
+        """Return a new cursor, of `Cursor` or a subclass."""
+        self._handle.lock()
+        cursor: object = factory(self)
+        if not isinstance(cursor, Cursor):
+            raise TypeError(
+                f"factory must return a zraft.sqlite.Cursor, not {type(cursor).__name__}"
+            )
+        if self.row_factory is not None:
+            cursor.row_factory = self.row_factory
+        return cursor
+
+    def execute(self, sql: str, parameters: Any = (), /) -> Cursor:
+        """Call `execute` of a new cursor, and return that."""
+        return Connection.cursor(self).execute(sql, parameters)
+
+    def executemany(self, sql: str, parameters: Iterable[Any], /) -> Cursor:
+        """Call `executemany` of a new cursor, and return that."""
+        return Connection.cursor(self).executemany(sql, parameters)
+
+    def executescript(self, sql_script: str, /) -> Cursor:
+        """Call `executescript` of a new cursor, and return that."""
+        return Connection.cursor(self).executescript(sql_script)
+
+    def interrupt(self) -> None:
+        """Abort the statements that run now. Any thread may call this."""
+        if self._handle.is_closed:
+            raise sqlite3.ProgrammingError(CLOSED_DATABASE)
+        self._db.interrupt()
+
+    @property
+    def total_changes(self) -> int:
+        """How many rows this connection has inserted, changed or deleted."""
+        with self._handle.use() as db:
+            return db.total_changes()
+
+    # Transactions
+
+    def commit(self) -> None:
+        """Commit the open transaction, if there is one."""
+        with self._handle.use():
+            self._handle.transactions.commit()
+
+    def rollback(self) -> None:
+        """Roll the open transaction back, if there is one."""
+        with self._handle.use():
+            self._handle.transactions.rollback()
+
+    def __enter__(self) -> Self:
+        """Return the connection. This begins no transaction."""
+        self._handle.lock()
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object, /) -> Literal[False]:
+        """Commit; or roll back, after an exception or a failed commit."""
+        if kind is not None:
+            Connection.rollback(self)
+            return False
+        try:
+            Connection.commit(self)
+        except BaseException:
+            Connection.rollback(self)
+            raise
+        return False
+
+    @property
+    def in_transaction(self) -> bool:
+        """Whether a transaction waits for its commit or rollback."""
+        with self._handle.use():
+            return self._handle.transactions.is_open
+
+    @property
+    def isolation_level(self) -> str | None:
+        """How an INSERT, UPDATE, DELETE or REPLACE begins a transaction; with None, it does not."""
+        return self._handle.transactions.isolation_level
+
+    @isolation_level.setter
+    def isolation_level(self, level: str | None) -> None:
+        with self._handle.use():
+            self._handle.transactions.set_isolation_level(level)
+
+    @property
+    def autocommit(self) -> int:
+        """False keeps a transaction open, True begins none, and -1 follows `isolation_level`."""
+        with self._handle.use():
+            return self._handle.transactions.autocommit
+
+    @autocommit.setter
+    def autocommit(self, mode: int) -> None:
+        with self._handle.use():
+            self._handle.transactions.set_autocommit(mode)
+
+    # Callbacks
+
+    def create_function(
+        self, name: str, narg: int, func: Function | None, *, deterministic: bool = False
+    ) -> None:
+        """Define a function of SQL with `narg` arguments; with -1, any number."""
+        call = None if func is None else callbacks.scalar(func)
+        with self._handle.use() as db:
+            db.create_scalar_function(name, call, narg, deterministic=bool(deterministic))
+
+    def create_aggregate(self, name: str, n_arg: int, aggregate_class: Function | None) -> None:
+        """Define an aggregate function by a class with `step` and `finalize`."""
+        with self._handle.use() as db:
+            db.create_aggregate_function(name, _aggregates(aggregate_class), n_arg)
+
+    def create_window_function(
+        self, name: str, num_params: int, aggregate_class: Function | None, /
+    ) -> None:
+        """Define a window function by a class with `step`, `inverse`, `value` and `finalize`."""
+        with self._handle.use() as db:
+            db.create_window_function(name, _aggregates(aggregate_class), num_params)
+
+    def create_collation(self, name: str, callback: Function | None, /) -> None:
+        """Define an order of texts by a function that returns a negative, zero or positive int."""
+        if not (callback is None or callable(callback)):
+            raise TypeError("parameter must be callable")
+        with self._handle.use() as db:
+            db.create_collation(name, None if callback is None else callbacks.collation(callback))
+
+    def set_authorizer(self, authorizer_callback: Function | None) -> None:
+        """Ask a function before each access to a table or column."""
+        decide = authorizer_callback
+        with self._handle.use() as db:
+            db.authorizer = None if decide is None else callbacks.authorizer(decide)
+
+    def set_progress_handler(self, progress_handler: Function | None, n: int) -> None:
+        """Call a function after each `n` instructions. A true result aborts the statement."""
+        call = None if progress_handler is None else callbacks.progress_handler(progress_handler)
+        with self._handle.use() as db:
+            db.set_progress_handler(call, n)
+
+    def set_trace_callback(self, trace_callback: Function | None) -> None:
+        """Call a function with the text of each statement that runs."""
+        with self._handle.use() as db:
+            db.exec_trace = None if trace_callback is None else callbacks.tracer(trace_callback)
+
+    # Whole databases
+
+    def backup(
+        self,
+        target: sqlite3.Connection,
+        *,
+        pages: int = -1,
+        progress: backups.Progress | None = None,
+        name: str = "main",
+        sleep: float = 0.25,
+    ) -> None:
+        """Copy the database into another connection, of `zraft.sqlite` or of `sqlite3`."""
+        if not isinstance(target, sqlite3.Connection):
+            raise TypeError(f"target must be a connection, not {type(target).__name__}")
+        if target is self:
+            raise ValueError("target cannot be the same connection instance")
+        if not (progress is None or callable(progress)):
+            raise TypeError("progress argument must be a callable")
+        with self._handle.use() as db:
+            if isinstance(target, Connection):
+                with target._handle.use() as target_db:
+                    backups.copy(db, name, target_db, pages, progress)
+            else:
+                backups.copy_to_sqlite3(db, name, target, pages, progress, sleep)
+
+    def iterdump(self, **options: str | None) -> Iterator[str]:
+        """Return the statements that build the database again. `filter` needs Python 3.13."""
+        self._handle.lock()
+        dump: Callable[..., Iterator[str]] = sqlite3.dump._iterdump  # type: ignore[attr-defined]
+        return dump(self, **options)
+
+    def serialize(self, *, name: str = "main") -> bytes:
+        """Return the bytes that the database would have as a file."""
+        with self._handle.use() as db:
+            return db.serialize(name)
+
+    def deserialize(self, data: bytes, /, *, name: str = "main") -> None:
+        """Leave the database, and continue with one in memory that has these bytes."""
+        with self._handle.use() as db:
+            db.deserialize(name, data)
+
+    # Settings
+
+    def getlimit(self, category: int, /) -> int:
+        """Return one of SQLite's limits."""
+        return self.setlimit(category, -1)
+
+    def setlimit(self, category: int, limit: int, /) -> int:
+        """Set one of SQLite's limits, and return its former value."""
+        with self._handle.use() as db:
+            former = db.limit(category, limit)
+        if former < 0:
+            raise sqlite3.ProgrammingError("'category' is out of bounds")
+        return former
+
+    def enable_load_extension(self, enable: bool, /) -> None:
+        """Allow or forbid extensions of SQLite."""
+        with self._handle.use() as db:
+            db.enable_load_extension(bool(enable))
+
+    def load_extension(self, path: str, /, *, entrypoint: str | None = None) -> None:
+        """Load an extension of SQLite from a shared library."""
+        with self._handle.use() as db:
+            db.load_extension(path, entrypoint)
+
+    def blobopen(self, *arguments: object, **options: object) -> NoReturn:
+        """Raise `NotSupportedError`."""
+        raise sqlite3.NotSupportedError("blobopen() is not supported: use SELECT and UPDATE")
+
+
+def _open(database: object, uri: bool, cached_statements: int) -> apsw.Connection:
+    if database == ":memory:":
+        database = Target(":memory:", None)
+    if not isinstance(database, Target):
+        raise sqlite3.ProgrammingError(
+            f"Connection() cannot open {database!r} by itself. Call zraft.sqlite.connect(),"
+            " with factory= for a subclass"
+        )
+    flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
+    if uri:
+        flags |= apsw.SQLITE_OPEN_URI
+    try:
+        return apsw.Connection(database.filename, flags, database.vfs, cached_statements)
+    except apsw.Error as error:
+        raise translate(error) from error.__cause__
+
+
+def _aggregates(aggregate_class: Function | None) -> Any:
+    if aggregate_class is None:
+        return None
+    return functools.partial(callbacks.Aggregate, aggregate_class)

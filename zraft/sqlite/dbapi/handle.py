@@ -1,0 +1,69 @@
+"""What a connection and its cursors share: APSW's connection and its lock."""
+
+import sqlite3
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import apsw
+
+from zraft.sqlite.dbapi.errors import CLOSED_DATABASE, translate
+from zraft.sqlite.dbapi.transactions import Transactions
+
+
+class Handle:
+    """An open database. One thread at a time may use it, because APSW refuses a second one.
+
+    Internal: any release may change this class.
+    """
+
+    def __init__(self, db: apsw.Connection, detect_types: int, check_same_thread: bool) -> None:
+        self.db = db
+        self.transactions = Transactions(db)
+        self.detect_types = detect_types
+        self.is_closed = False
+        self._lock = threading.RLock()  # a user's function may use its own connection
+        self._owner = threading.get_ident() if check_same_thread else None
+
+    def lock(self) -> threading.RLock:
+        """Return the lock, if the database is open and this thread may use it."""
+        if self._owner is not None and self._owner != threading.get_ident():
+            raise self._wrong_thread()
+        if self.is_closed:
+            raise sqlite3.ProgrammingError(CLOSED_DATABASE)
+        return self._lock
+
+    def _wrong_thread(self) -> sqlite3.Error:
+        return sqlite3.ProgrammingError(
+            "SQLite objects created in a thread can only be used in that same thread."
+            f" The object was created in thread id {self._owner}"
+            f" and this is thread id {threading.get_ident()}."
+        )
+
+    def report(self, error: BaseException) -> None:
+        """Note what has come out of APSW. If it is APSW's own, raise `sqlite3`'s in its place."""
+        if not self.is_closed:
+            self.transactions.note_failure(error)
+        if isinstance(error, apsw.Error):
+            raise translate(error)
+
+    @contextmanager
+    def use(self) -> Iterator[apsw.Connection]:
+        """Hold the lock, and report errors. The frequent calls spell this out, for speed."""
+        with self.lock():
+            try:
+                yield self.db
+            except BaseException as error:
+                self.report(error)
+                raise
+
+    def close(self) -> None:
+        """Close the database and its cursors. An open transaction is rolled back."""
+        if self._owner is not None and self._owner != threading.get_ident():
+            raise self._wrong_thread()
+        with self._lock:
+            self.is_closed = True
+            try:
+                self.db.close(True)
+            except apsw.Error as error:
+                raise translate(error) from error.__cause__

@@ -1,0 +1,69 @@
+"""What the text of a statement tells, before SQLite sees it."""
+
+import functools
+import re
+import sqlite3
+from dataclasses import dataclass
+
+_GAP = r"(?:\s|--[^\n]*+|/\*.*?(?:\*/|\Z))"
+"""White space or a comment."""
+
+_FLAGS = re.IGNORECASE | re.DOTALL | re.ASCII
+_FIRST_WORDS = re.compile(rf"(?:{_GAP}|;)*+(\w*+){_GAP}*+(\w*+){_GAP}*+(\w*+)", _FLAGS)
+_BLANK = re.compile(rf"(?:{_GAP}|;)*+", _FLAGS)
+
+_LONGEST_CACHED = 16_384
+"""A longer text mostly has its values written out, and never comes again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    """The text of a statement, and its kind.
+
+    Internal: any release may change this class.
+    """
+
+    sql: str
+    is_select: bool
+    """It is one SELECT for certain, so it needs no look between preparing and running."""
+    is_dml: bool
+    """It starts with INSERT, UPDATE, DELETE or REPLACE. Only these begin a transaction."""
+    starts_with_cte: bool
+    """It starts with WITH, so the text does not tell whether it writes."""
+    begins_write: bool
+    """It is BEGIN IMMEDIATE or BEGIN EXCLUSIVE."""
+    commits: bool
+    rolls_back: bool
+    """It rolls back the whole transaction, and not to a savepoint."""
+
+
+def parse(sql: object) -> Statement:
+    """Return the kind of a statement. Only its first words count."""
+    if not isinstance(sql, str):
+        raise TypeError(f"the statement must be str, not {type(sql).__name__}")
+    return _parse_cached(sql) if len(sql) <= _LONGEST_CACHED else _parse(sql)
+
+
+def is_blank(sql: str) -> bool:
+    """Tell whether a text has nothing but white space, comments and semicolons."""
+    return _BLANK.fullmatch(sql) is not None
+
+
+def _parse(sql: str) -> Statement:
+    if "\0" in sql:
+        raise sqlite3.ProgrammingError("the query contains a null character")
+    words = _FIRST_WORDS.match(sql)
+    assert words is not None  # each part of the pattern may be empty
+    first, second, third = (word.upper() for word in words.groups())
+    return Statement(
+        sql,
+        is_select=first == "SELECT" and ";" not in sql.rstrip("; \t\r\n"),
+        is_dml=first in {"INSERT", "UPDATE", "DELETE", "REPLACE"},
+        starts_with_cte=first == "WITH",
+        begins_write=first == "BEGIN" and second in {"IMMEDIATE", "EXCLUSIVE"},
+        commits=first in {"COMMIT", "END"},
+        rolls_back=first == "ROLLBACK" and "TO" not in {second, third},
+    )
+
+
+_parse_cached = functools.lru_cache(512)(_parse)
