@@ -18,7 +18,7 @@ from zraft.errors import CorruptLogError, ForeignDataError, StorageError
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.base import Identity
 from zraft.storage.batch import Batch, BatchType, make_seed, read_batches
-from zraft.storage.files import OS_FILES, Files
+from zraft.storage.files import OS_FILES, WHAT_TO_TRY, Files
 from zraft.storage.mark import LogEnd, check_segment
 from zraft.storage.replay import Replay, split_at_gap
 from zraft.storage.segment import (
@@ -165,7 +165,9 @@ def _numbers(directory: Path, files: Files) -> list[int]:
 
 def _unreadable(directory: Path, error: OSError) -> StorageError:
     return StorageError(
-        f"{error.filename or directory} cannot be read", why=error.strerror or str(error)
+        f"{error.filename or directory} cannot be read",
+        why=error.strerror or str(error),
+        try_=WHAT_TO_TRY.get(error.errno or 0, ()),
     )
 
 

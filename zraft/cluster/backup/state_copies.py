@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import stat
 from pathlib import Path
 
 from zraft.cluster.backup.scratch import ScratchDirectories
@@ -19,8 +21,9 @@ def copy_state(member: Member) -> ScratchDirectories:
         LockedError: the node has changed the files meanwhile.
         StorageError: they cannot be read, or the copy has no room.
     """
-    source, copy = member.directory / STATE_DIRECTORY, ScratchDirectories(member.identity)
-    before = _stamps(source)
+    source = member.directory / STATE_DIRECTORY
+    _require_access(source)
+    copy, before = ScratchDirectories(member.identity), _stamps(source)
     try:
         for directory in source.glob("*"):
             if directory.is_dir() and directory.suffix != SUFFIX_TEMPORARY:
@@ -34,6 +37,20 @@ def copy_state(member: Member) -> ScratchDirectories:
             try_=f"zraft node stop {member.name} -C {member.cluster}",
         )
     return copy
+
+
+def _require_access(path: Path) -> None:
+    """Raise StorageError for what this user may not read. A copy would lack it, as if lost."""
+    try:
+        if stat.S_ISDIR(path.stat().st_mode):
+            for inner in path.iterdir():
+                _require_access(inner)
+        else:
+            os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+    except PermissionError as error:
+        raise io_error("read", path, error) from error
+    except OSError:
+        return  # the copy finds out whether the node has changed it
 
 
 def _stamps(directory: Path) -> dict[Path, tuple[int, int]] | None:

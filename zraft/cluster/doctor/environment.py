@@ -16,6 +16,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -44,6 +45,7 @@ from zraft.inputs.text import pip_install, quoted
 from zraft.protocol.supervisor import FULL_DISK_BYTES
 from zraft.storage.audit import audit_member
 from zraft.storage.directory import open_member
+from zraft.storage.files import is_gone
 from zraft.system import IS_LINUX, processes
 from zraft.system.files import fdatasync, fsync
 from zraft.system.memory import memory_limits
@@ -320,21 +322,25 @@ def _leftovers(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> 
     owners = {node: find_owner(directory / node) for node in cluster.names}
     running = {node: owner for node, owner in owners.items() if owner.kind == "ours"}
     alive = _is_alive(directory, cluster)
-    losses = {
-        node: _loss(directory / node, is_unused=owner.kind == "nobody")
+    refusals = {
+        node: _refusal(directory / node, is_unused=owner.kind == "nobody")
         for node, owner in owners.items()
     }
-    whole = [node for node, loss in losses.items() if not loss]
+    whole = [node for node, refusal in refusals.items() if refusal is None]
     reported = False
     for node, owner in owners.items():
         if owner.kind == "foreign":
             reported = True
             says = f"process {owner.pid}, which is not a node, holds the lock of {node}"
             yield Check(name=title, verdict="error", says=says, try_=f"look at {owner.pid}")
-        if losses[node]:
+        if (refusal := refusals[node]) is not None:
             reported = True
-            try_ = refusal_advice(link, environ, node, whole)
-            yield Check(name=title, verdict="error", says=losses[node], try_=try_)
+            try_ = (
+                refusal_advice(link, environ, node, whole)
+                if refusal.is_loss
+                else f"check the owner and the permissions: ls -lR {quoted(directory / node)}"
+            )
+            yield Check(name=title, verdict="error", says=refusal.says, try_=try_)
     free = free_bytes(directory)  # with --dir, this can be another disk than STATE's
     if owners and free is not None and free < FULL_DISK_BYTES:
         reported = True
@@ -389,21 +395,24 @@ def _given_up(directory: Path, cluster: ClusterFile, title: str) -> Iterator[Che
             yield Check(name=title, verdict="error", says=says, try_=try_)
 
 
-def _loss(directory: Path, *, is_unused: bool) -> str:
-    """Return what a node's directory has lost, or nothing. One that is in use is not read."""
-    if not directory.is_dir():
-        return f"the data of {directory.name} is gone"
-    refusal = _refusal(directory) if is_unused else ""
-    return refusal and f"{directory.name} will not start: {refusal}"
+class _Refusal(NamedTuple):
+    says: str
+    is_loss: bool = True  # or else its data may be whole, and must not be given up
 
 
-def _refusal(directory: Path) -> str:
-    """Return why a start would refuse the directory of a stopped node, or nothing."""
+def _refusal(directory: Path, *, is_unused: bool) -> _Refusal | None:
+    """Return why a start would refuse a node's directory. One that is in use is not read."""
+    if is_gone(directory):
+        return _Refusal(f"the data of {directory.name} is gone")
+    if not is_unused:
+        return None
+    refused = f"{directory.name} will not start"
     try:
         damage = audit_member(open_member(directory)).damage
     except ZraftError as error:
-        return f"{error.what}: {error.why}"
-    return "" if damage is None else f"{damage.what}: {damage.why}"
+        is_denied = isinstance(error.__cause__, PermissionError)
+        return _Refusal(f"{refused}: {error.what}: {error.why}", is_loss=not is_denied)
+    return None if damage is None else _Refusal(f"{refused}: {damage.what}: {damage.why}")
 
 
 def _sockets(cluster: ClusterFile) -> list[Path]:
@@ -418,6 +427,7 @@ def _interrupted(directory: Path, cluster: ClusterFile) -> list[Path]:
     found = [path for path in directory.glob("*.tmp") if path.is_file()]
     found += [directory / f".{name}.new" for name in cluster.names]
     for name in cluster.names:
-        found += (directory / name).glob("*.tmp")
-        found += (directory / name / "snap").glob("*.tmp")
-    return sorted(path for path in found if path.exists())
+        with contextlib.suppress(PermissionError):  # `_refusal` reports that
+            found += (directory / name).glob("*.tmp")
+            found += (directory / name / "snap").glob("*.tmp")
+    return sorted(filter(os.path.exists, found))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -10,6 +11,7 @@ from zraft.errors import ControlError, ZraftError
 from zraft.inputs.text import join_and
 from zraft.storage.audit import audit_member, newest_whole_snapshot
 from zraft.storage.directory import MEMBER_FILE, has_stale_marks, open_member
+from zraft.storage.files import io_error
 from zraft.storage.survivors import Survivor, SurvivorComparison, compare
 from zraft.storage.watermarks import WatermarkFile
 from zraft.system.locks import LOCK_FILE, lock_holder
@@ -85,17 +87,41 @@ def find_survivors(directories: Sequence[Path]) -> list[Survivor]:
             why=join_and(names),
             try_="pass the directories of one cluster",
         )
+    # A member that is passed over would count as lost, although it may have the best log.
+    for name in sorted({name for one in found.values() for name in _known_names(one)}):
+        if all(one.member.name != name for one in found.values()):
+            for directory in directories:
+                _require_access(directory / name)
     return list(found.values())
+
+
+def _known_names(survivor: Survivor) -> set[str]:
+    first = {one.name for one in survivor.member.members}
+    return first | {one.name for one in survivor.configuration.members}
+
+
+def _require_access(directory: Path) -> None:
+    """Raise StorageError if this user may not look into a directory. `glob` takes it for empty."""
+    try:
+        os.listdir(directory)
+        (directory / MEMBER_FILE).stat()
+    except PermissionError as error:
+        raise io_error("read", directory, error) from error
+    except OSError:
+        return  # it holds no member
 
 
 def _member_directories(directories: Sequence[Path]) -> list[Path]:
     found: list[Path] = []
     for directory in directories:
+        _require_access(directory)
         if (directory / MEMBER_FILE).exists():
             found.append(directory)
             continue
         inside = sorted(path.parent for path in directory.glob(f"*/{MEMBER_FILE}"))
         if not inside:
+            for path in sorted(directory.glob("*/")):
+                _require_access(path)
             raise ControlError(
                 f"{directory} holds no data of a node",
                 why=f"there is no {MEMBER_FILE} in it or in its subdirectories",
