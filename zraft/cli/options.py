@@ -147,7 +147,7 @@ class CommandContext(typer.Context):
                 why="a variable of a script may be unset",
                 try_="name the cluster to delete; zraft cluster list shows all",
             )
-        self.out.warning(f'-C is empty, so this uses the cluster "{self.cluster}"')
+        self.out.early_warning(f'-C is empty, so this uses the cluster "{self.cluster}"')
 
     def _choose_cluster(self) -> str:
         name: str = self.given.get("cluster") or selected_cluster(self.environ)
@@ -300,8 +300,13 @@ class ZraftCommand(typer.core.TyperCommand):
             code = super().invoke(ctx)
             if not code:
                 ctx.out.stdout.flush()  # a result that a full disk refuses is no success
+            if not ctx.params.get("program"):  # `run` has its own document on stderr
+                for text in ctx.out.held_warnings:
+                    ctx.out.warning(text)
             return code
         except ZraftError as error:
+            held = (f"warning: {text}" for text in ctx.out.held_warnings)
+            error.why = "\n".join(filter(None, [error.why, *held]))
             if error.exit_code == Unavailable.exit_code and ctx.may_be_outdated:
                 from zraft.cluster.access.outdated import diagnose  # only after a failure
 

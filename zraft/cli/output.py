@@ -110,6 +110,7 @@ class Output:
         self.color = wants_color(stdout, environ, no_color=no_color)
         self.color_err = wants_color(stderr, environ, no_color=no_color)
         self.interactive = stderr.isatty() and environ.get("TERM") != "dumb"
+        self.held_warnings: list[str] = []
         self._progress = ""
         self._progress_shown = False
         self._started_ms = 0
@@ -201,6 +202,17 @@ class Output:
         self.clear_progress()
         self.stdout.flush()
         self.write_err(f"{self.paint_err('warning:', 'bold yellow')} {text}\n")
+
+    def early_warning(self, text: str) -> None:
+        """Warn before it is known whether the command succeeds.
+
+        A script with `--json` parses stderr after a failure. So there, the warning is held until
+        the end, and then joins the error's `why`, or is written.
+        """
+        if self.mode == "json" and not self.interactive:
+            self.held_warnings.append(text)
+        else:
+            self.warning(text)
 
     def hint(self, text: str) -> None:
         """Write a suggestion to stderr, if it is a terminal."""

@@ -1,5 +1,6 @@
 """Slips in scripts: an empty name, a cluster that is gone, and the wrong stream."""
 
+import json
 import shutil
 
 import pytest
@@ -35,6 +36,12 @@ def test_a_purge_refuses_an_empty_name(place, line):
 def test_other_commands_warn_once(place):
     assert run(place, "-C '' cluster list", 0).count("-C is empty") == 1
     assert "is empty" not in run(place, "-C '' cluster list -C other", 0)
+
+
+def test_with_json_a_failure_has_its_warning_inside_the_document(place):
+    error = json.loads(run(place, "--json kv get key -C ''", 3))["error"]
+    assert error["why"].endswith('warning: -C is empty, so this uses the cluster "default"')
+    assert "warning: -C is empty" in run(place, "--json cluster list -C ''", 0)
 
 
 def test_only_a_confirmed_purge_forgets_a_cluster_that_is_gone(place):

@@ -211,7 +211,7 @@ def _show_event(run: CommandContext, event: DeployEvent | RestartEvent, told: se
         return
     match event.kind:
         case "warning":
-            run.out.warning(printable(event.message))
+            run.out.early_warning(printable(event.message))
             return
         case "repairing":
             run.out.progress(f"repairing {event.name}")

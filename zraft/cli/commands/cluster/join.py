@@ -142,7 +142,7 @@ def join(
 
     def show(event: JoinEvent) -> None:
         if event.kind == "warning":
-            run.out.warning(event.text)
+            run.out.early_warning(event.text)
         else:
             run.out.progress(event.text)
 

@@ -12,6 +12,7 @@ import pytest
 from tests.unit.cluster.access.test_credentials import ACCESS
 from zraft.cli.main import main
 from zraft.cluster.access.credentials import JoinCode, render_access_file
+from zraft.cluster.provision import join
 from zraft.errors import Unavailable
 
 
@@ -64,6 +65,19 @@ def test_a_join_code_can_come_from_stdin(
     monkeypatch.setattr("sys.stdin", io.StringIO(f"{code}\n"))
     assert main(["cluster", "join", "-", "--host", "192.0.2.1:21000"]) != 0
     assert "192.0.2.1" in capsys.readouterr().err  # it went as far as to listen there
+
+
+@pytest.mark.usefixtures("home")
+def test_with_json_a_warning_of_a_join_is_part_of_its_error(capsys, monkeypatch):
+    def warn_and_fail(_spec, _environ, report):
+        report(join.JoinEvent("warning", "the import starts a thread"))
+        raise Unavailable("n4 did not start")
+
+    monkeypatch.setattr(join, "JoinOperation", warn_and_fail)
+    code = JoinCode("127.0.0.1", 21000, bytes(32), b"s" * 32)
+    assert main(["cluster", "join", str(code), "--host", "127.0.0.1", "--json"]) == 6
+    error = json.loads(capsys.readouterr().err)["error"]
+    assert error["why"] == "warning: the import starts a thread"
 
 
 def test_a_pipe_or_an_odd_file_name_gives_no_odd_cluster_name(home, capsys):

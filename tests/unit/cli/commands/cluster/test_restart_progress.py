@@ -31,3 +31,10 @@ def test_a_deploy_names_a_long_migration_once_although_its_age_changes():
         event = DeployEvent(kind="waiting", elapsed_ms=ms, message=f"n1 {long_entry_text(status)}")
         _show_event(SimpleNamespace(out=out), event, told)
     assert out.stderr.getvalue() == "  waiting: n1 has run entry 7 (a migration) for 4 s\n"
+
+
+def test_with_json_a_warning_of_a_deploy_does_not_precede_its_error():
+    out = Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}, mode="json")
+    event = DeployEvent(kind="warning", elapsed_ms=0, message="the import starts a thread")
+    _show_event(SimpleNamespace(out=out), event, set())
+    assert (out.stderr.getvalue(), out.held_warnings) == ("", [event.message])
