@@ -29,6 +29,26 @@ app = noun(
 )
 
 
+def _settings_path(text: str) -> Path:
+    """Return a path that stands for ready-made settings only if `text` is their bare name."""
+    from zraft.config import READY_MADE
+
+    path = Path(text)  # this drops the "./" of "./wan"
+    is_mistakable = str(path) in READY_MADE and text not in READY_MADE
+    return path.absolute() if is_mistakable and not path.is_file() else path
+
+
+ConfigFile = Annotated[
+    Path | None,
+    typer.Option(
+        "--config",
+        metavar="FILE",
+        parser=_settings_path,
+        help="Settings: a TOML file, classroom, dev or wan.",
+    ),
+]
+
+
 def cluster_settings(
     run: CommandContext,
     file: Path | None,
@@ -181,12 +201,7 @@ def show(
     origin: Annotated[
         bool, typer.Option("--origin", help="Show where each value comes from.")
     ] = False,
-    file: Annotated[
-        Path | None,
-        typer.Option(
-            "--config", metavar="FILE", help="Settings: a TOML file, classroom, dev or wan."
-        ),
-    ] = None,
+    file: ConfigFile = None,
 ) -> int:
     """Show all settings with their effective values.
 
@@ -289,7 +304,9 @@ def validate(
     run: CommandContext,
     file: Annotated[
         Path | None,
-        typer.Argument(metavar="[FILE]", help="The file to check (default: zraft.toml)."),
+        typer.Argument(
+            metavar="[FILE]", parser=_settings_path, help="The file to check (default: zraft.toml)."
+        ),
     ] = None,
 ) -> int:
     """Check a settings file without the environment. Exit 78 if it is invalid."""

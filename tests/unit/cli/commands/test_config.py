@@ -139,3 +139,21 @@ def test_validate_says_what_is_wrong(
         Path("zraft.toml").write_text(text)
     assert main(["config", "validate"]) == 78
     assert words in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["config validate", "config show --config", "run --config"])
+@pytest.mark.parametrize("path", ["./wan", "wan/", "./dev"])
+def test_a_path_never_stands_for_ready_made_settings(command, path, capsys):
+    Path("dev").mkdir()
+    program = ["--", "true"] if command.startswith("run") else []
+    assert main([*command.split(), path, *program]) == 78
+    assert "the configuration file cannot be read" in capsys.readouterr().err
+
+
+def test_a_bare_name_stands_for_ready_made_settings_and_a_path_for_its_file(capsys):
+    assert main(["config", "validate", "classroom", "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["settings"]["timing.heartbeat_ms"] == 2000
+    Path("wan").write_text("[timing]\nheartbeat_ms = 7")
+    assert main(["config", "validate", "./wan", "--json"]) == 0
+    document = json.loads(capsys.readouterr().out)
+    assert (document["file"], document["settings"]) == ("wan", {"timing.heartbeat_ms": 7})

@@ -22,6 +22,7 @@ from zraft.cli.commands.cluster.group import (
     own_memory_warnings,
     parse_host_flags,
 )
+from zraft.cli.commands.config import ConfigFile, cluster_settings
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.render.up import print_changes, print_up, show_progress, up_document
@@ -54,10 +55,6 @@ Nodes = Annotated[
 Directory = Annotated[
     str | None,
     typer.Option("--dir", metavar="DIR", help="Keep the cluster's data in this directory."),
-]
-ConfigFile = Annotated[
-    Path | None,
-    typer.Option("--config", metavar="FILE", help="Settings: a TOML file, classroom, dev or wan."),
 ]
 Machine = Annotated[
     str | None,
@@ -315,7 +312,6 @@ def _http_address(run: CommandContext, flags: UpFlags) -> str | None:
 def _make_spec(
     run: CommandContext, flags: UpFlags, host: str, port: int, listen: str | None
 ) -> UpSpec:
-    from zraft.cli.commands.config import cluster_settings
     from zraft.cluster.control import UpSpec
 
     settings = cluster_settings(run, flags.file, flags.faults, flags.machine, objects=flags.objects)

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zraft.cli.commands.check.verbs import OutDirectory
-from zraft.cli.commands.cluster.up import ConfigFile, Machine, Objects
+from zraft.cli.commands.cluster.up import Machine, Objects
+from zraft.cli.commands.config import ConfigFile, temporary_settings
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import plural
 from zraft.errors import ConfigError, ControlError, NotRunning
@@ -259,7 +260,6 @@ def _settings(
     run: CommandContext, file: Path | None, overrides: dict[str, object], objects: Sequence[str]
 ) -> Settings:
     """Return the cluster's settings. No variable keeps the command from running."""
-    from zraft.cli.commands.config import temporary_settings
     from zraft.cli.commands.run.variables import usable_variables
 
     variables = usable_variables(run.environ, run.out.warning)
