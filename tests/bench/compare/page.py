@@ -26,9 +26,9 @@ from zraft.bench.plot import figure
 
 T = TypeVar("T")
 
-BASELINES = {"before": "before", "cost": "release"}
+BASELINES = {"before": "before", "cost": "release", "nodes": "3"}
 """The contender that a part's others are compared with. The default is etcd, else the first."""
-RELATIVE = {"tcp"}
+RELATIVE = {"tcp", "nodes"}
 """These parts repeat loads of `peers` at another time, so only their ratios tell something new."""
 HEADINGS = {
     "per_s": "per second",
@@ -105,15 +105,20 @@ def headlines(results: Mapping[str, Result]) -> str:
 def headlines_in_words(results: Mapping[str, Result]) -> str:
     """Return the README's lines: a few cells of the tables, each with what limits it."""
 
-    def cell(title: str, contender: str) -> str:
+    def value(title: str, contender: str) -> float:
         part, row = HEADLINES[title]
-        return figure(median(results[part].figures[row][contender]))
+        return median(results[part].figures[row][contender])
+
+    def cell(title: str, contender: str) -> str:
+        return _two_digits(value(title, contender))
 
     def both(title: str, unit: str) -> str:
-        return f"{cell(title, 'gateway')} {unit} (etcd: {cell(title, 'etcd')})"
+        is_alike = abs(value(title, "gateway") / value(title, "etcd") - 1) <= NOISE
+        theirs = "about the same" if is_alike else cell(title, "etcd")
+        return f"{cell(title, 'gateway')} {unit} (etcd: {theirs})"
 
     deployed, idle = results["deployed"], both(ALL_CPU.format("when idle"), "% of a core")
-    failover_ms = median(results["tcp-failover"].times_ms["idle"])
+    failover_ms = _two_digits(median(results["tcp-failover"].times_ms["idle"]))
     return f"""\
 - **Under the same load generator,** with one call at a time, zraft's etcd API serves
   {both(PUT, "puts/s")} and {both(GET, "gets/s")}.
@@ -123,10 +128,15 @@ def headlines_in_words(results: Mapping[str, Result]) -> str:
 - **zraft's own Python client** does not go through that API. With 64 in flight on those cores,
   it reaches {cell(PUTS, "client")} puts/s and {cell(GETS, "client")} gets/s.
 - **An idle cluster** with that API uses {idle}. It sends twice as many heartbeats as etcd.
-- **A failover** after `kill -9` of an idle leader takes {failover_ms:.0f} ms. A leader that hangs
+- **A failover** after `kill -9` of an idle leader takes {failover_ms} ms. A leader that hangs
   costs an election timeout, which is 150 to 300 ms by default.
 
 The last two are without the delays. This is zraft {deployed.version} and {_etcd_of(deployed)}."""
+
+
+def _two_digits(value: float) -> str:
+    """Format a figure without the digits that are noise."""
+    return figure(float(f"{value:.2g}"))
 
 
 def _local(result: Result) -> str:

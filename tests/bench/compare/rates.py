@@ -26,6 +26,7 @@ from tests.bench.place import open_place
 from tests.cluster.harness import STEADY
 from zraft.bench.generator import Load
 
+NODE_COUNTS = (1, 3, 5, 7, 9)
 STEADY_AGE = 250_000  # writes, after which the history is full and a snapshot was taken
 CONTROL = "control"
 LARGE_WRITES = "writes × 64, 64 KiB"
@@ -113,4 +114,11 @@ def tcp(plan: Plan) -> Result:
     loads = writes(1, 64, 1000) | reads(1, 128)
     return alternate(
         plan, [(name, partial(zraft, transport=name), loads) for name in ("ipc", "tcp")]
+    )
+
+
+def nodes(plan: Plan) -> Result:
+    """Clusters of 1 to 9 voters."""
+    return alternate(
+        plan, [(str(count), partial(zraft, nodes=count), writes(64)) for count in NODE_COUNTS]
     )

@@ -55,6 +55,16 @@ def test_the_readme_compares_with_etcd_only_under_the_same_load_generator() -> N
     assert "777" not in text
 
 
+def test_the_readme_shows_neither_digits_nor_differences_that_are_noise() -> None:
+    cells = {"gateway": [3093], "etcd": [2872], "client": [5.81]}
+    figures = {row: cells for _, row in page.HEADLINES.values()}
+    result = Result(figures=figures, times_ms={"idle": [156]})
+    text = page.headlines_in_words(dict.fromkeys([*page.HEADLINE_PARTS, "tcp-failover"], result))
+    assert "3,100 puts/s (etcd: about the same)" in text
+    assert "5.8 puts/s" in text
+    assert "160 ms" in text
+
+
 @pytest.mark.parametrize(
     ("rounds", "objection"),
     [([94, 100, 106], ""), ([70, 100, 130], "the spread is 20%"), ([100, 100], "3 rounds")],
