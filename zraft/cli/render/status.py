@@ -68,6 +68,7 @@ if TYPE_CHECKING:
 
 SCHEMA = "zraft.cluster.status/1"
 NOTHING = "–"
+# Scripts read `-o plain` by position, and NOTE comes last. So add new columns to WIDE_COLUMNS.
 COLUMNS = (
     "NODE",
     "ROLE",

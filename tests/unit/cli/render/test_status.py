@@ -208,6 +208,7 @@ def test_plain_form_is_tab_separated_without_header() -> None:
     """`-o plain` is for cut and awk."""
     first = shown(document(), "plain").splitlines()[0].split("\t")
     assert first[:6] == ["n1", "follower", "4", "57", "57", "57"]
+    assert len(first) == 13  # a further column would shift NOTE
 
 
 def test_wide_form_has_more_columns() -> None:
