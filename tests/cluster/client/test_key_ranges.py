@@ -31,6 +31,15 @@ def clients(with_tenant):
         yield owner, tenant
 
 
+def test_a_transaction_scans_a_range(clients):
+    _, tenant = clients
+    with tenant.kv.txn() as t:
+        t.then.scan(zraft.KeyRange("b", "m"))
+        t.then.scan(zraft.KeyRange("motd"))
+    keys = [[item.key for item in page.items] for page in t.result.responses]
+    assert keys == [[b"b", b"c"], [b"motd"]]
+
+
 def test_the_client_reads_one_key_and_a_range(clients):
     owner, tenant = clients
     motd, middle = zraft.KeyRange("motd"), zraft.KeyRange("b", "m")

@@ -12,6 +12,7 @@ from enum import IntEnum
 from typing import SupportsIndex
 
 from zraft.client.values.arguments import Text, as_bytes, as_natural
+from zraft.client.values.key_ranges import Keys, bounds_of
 from zraft.machine.kv.commands import (
     Compare,
     Delete,
@@ -181,17 +182,18 @@ class Branch:
         start = as_bytes(prefix)
         self.operations.append(Take(start, prefix_end(start)))
 
-    def scan(self, prefix: Text = b"", *, limit: int = 0) -> None:
+    def scan(self, prefix: Keys = b"", *, limit: int = 0) -> None:
         """Read the keys that start with `prefix`. The response is a `RangeResult`.
 
             t.then.scan("user/", limit=10)
 
         Args:
-            prefix: the start of the keys; empty for all keys.
+            prefix: the start of the keys; empty for all keys. A `KeyRange` names one key or a
+                range.
             limit: the largest number of keys; 0: as many as fit into the answer.
         """
-        start = as_bytes(prefix)
-        self.operations.append(Range(start, prefix_end(start), as_natural(limit, "limit")))
+        start, end = bounds_of(prefix)
+        self.operations.append(Range(start, end, as_natural(limit, "limit")))
 
     def txn(self) -> Conditions:
         """Nest a transaction: fill in what this returns. The response is a `TxnResult`.
