@@ -1,11 +1,53 @@
 """SQLite databases in a zraft cluster, with the interface of `sqlite3`.
 
-dbapi           the interface of `sqlite3` over APSW
+    db = zraft.sqlite.connect("shop")  # instead of sqlite3.connect("shop.db")
+
+SQLite runs in this process, and its file is in the cluster's key-value store. The exceptions,
+`Row`, adapters, converters and constants are the very objects of `sqlite3`.
+
+These modules are internal:
+
+connecting      `connect`, and the client that its connections share
+dbapi           `sqlite3`'s interface on top of APSW
 file_controls   how the DB-API layer tells the VFS what a statement is going to do
+store           the VFS, which keeps the file in the store
 """
 
+import sqlite3 as _sqlite3
+from sqlite3.dbapi2 import (
+    PARSE_COLNAMES,
+    PARSE_DECLTYPES,
+    Binary,
+    DatabaseError,
+    DataError,
+    Date,
+    DateFromTicks,
+    Error,
+    IntegrityError,
+    InterfaceError,
+    InternalError,
+    NotSupportedError,
+    OperationalError,
+    PrepareProtocol,
+    ProgrammingError,
+    Row,
+    Time,
+    TimeFromTicks,
+    Timestamp,
+    TimestampFromTicks,
+    Warning,
+    adapt,
+    adapters,
+    apilevel,
+    complete_statement,
+    converters,
+    paramstyle,
+    register_adapter,
+    register_converter,
+)
+
 try:
-    import apsw  # noqa: F401
+    import apsw as _apsw
 except ModuleNotFoundError as error:
     if error.name != "apsw":
         raise
@@ -14,3 +56,61 @@ except ModuleNotFoundError as error:
         " or run: pip install apsw",
         name="apsw",
     ) from None
+
+from zraft.sqlite.connecting import connect
+from zraft.sqlite.dbapi.connection import Connection
+from zraft.sqlite.dbapi.cursor import Cursor
+from zraft.sqlite.dbapi.transactions import LEGACY_TRANSACTION_CONTROL
+
+__all__ = [
+    "LEGACY_TRANSACTION_CONTROL",
+    "PARSE_COLNAMES",
+    "PARSE_DECLTYPES",
+    "Binary",
+    "Connection",
+    "Cursor",
+    "DataError",
+    "DatabaseError",
+    "Date",
+    "DateFromTicks",
+    "Error",
+    "IntegrityError",
+    "InterfaceError",
+    "InternalError",
+    "NotSupportedError",
+    "OperationalError",
+    "PrepareProtocol",
+    "ProgrammingError",
+    "Row",
+    "Time",
+    "TimeFromTicks",
+    "Timestamp",
+    "TimestampFromTicks",
+    "Warning",
+    "adapt",
+    "adapters",
+    "apilevel",
+    "complete_statement",
+    "connect",
+    "converters",
+    "paramstyle",
+    "register_adapter",
+    "register_converter",
+    "sqlite_version",
+    "sqlite_version_info",
+    "threadsafety",
+]
+
+sqlite_version = _apsw.sqlite_lib_version()
+"""The version of APSW's copy of SQLite, which may differ from that of `sqlite3`."""
+sqlite_version_info = tuple(map(int, sqlite_version.split(".")))
+"""That version as numbers."""
+threadsafety = 3
+"""Threads may share the module, connections and cursors."""
+
+
+def __getattr__(name: str) -> int:
+    """Return a constant of `sqlite3`, such as `SQLITE_BUSY`. Each Python has other ones."""
+    if name.startswith("SQLITE_") and hasattr(_sqlite3, name):
+        return int(getattr(_sqlite3, name))
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -7,7 +7,7 @@ aside all that they know of a cluster.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Protocol
@@ -53,6 +53,12 @@ def enrol(one: Redirectable) -> None:
     _enrolled[id(one)] = one
     for redirection in _active:
         redirection.clients.enter_context(one._redirected(redirection))
+
+
+def after_test_of(cluster: str, close: Callable[[], None]) -> None:
+    """If a cluster is that of the current test, call a function when the test ends."""
+    if _active and os.environ.get(VARIABLE) == cluster:
+        _active[-1].clients.callback(close)
 
 
 @contextmanager

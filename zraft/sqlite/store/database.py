@@ -1,0 +1,64 @@
+"""One database in the store: where its keys are, and what its newest snapshot is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from zraft.client.values.key_ranges import KeyRange
+from zraft.machine.kv.results import KeyValue, RangeResult
+from zraft.sqlite.store import errors
+from zraft.sqlite.store.cache import Snapshot
+from zraft.sqlite.store.cluster import SharedCluster
+from zraft.sqlite.store.layout import Head, Keys, decode_head, decode_hint
+
+
+class StoredDatabase:
+    """A database, which need not exist yet. Make a new one in a fork."""
+
+    def __init__(self, cluster: SharedCluster, name: str) -> None:
+        self.keys = Keys(name)
+        self.name = name
+        self.cluster = cluster
+        self.client = cluster.client
+        self.cache = cluster.cache
+
+    def first_page(self, keys: KeyRange | bytes, limit: int | None = None) -> RangeResult:
+        """Read the start of a range, with one linearizable request."""
+        return next(self.client.kv.pages(keys, limit=limit))
+
+    def read_snapshot(self) -> Snapshot:
+        """Return a snapshot that has every commit that returned before this call."""
+        keys, known = self.keys, self.cache.newest(self.name)
+        start = keys.hint(known.head.commit + 1) if known.head.commit else keys.head
+        page = self.first_page(keys.through_head(start))
+        if page.items and page.items[-1].key == keys.head:
+            return self.learn(known, page.items[-1], page.items, page.revision)
+        return self._read_snapshot_without_head(known)
+
+    def _read_snapshot_without_head(self, known: Snapshot) -> Snapshot:
+        """Tell a new database from one that has lost its head, which we must not write over."""
+        keys = self.keys
+        page = self.first_page(keys.through_head(keys.blocks), limit=1)
+        if not page.items:
+            return self.cache.learn(self.name, known, Head(), page.revision, {})
+        head = self.client.kv.entry(keys.head, revision=page.revision).item
+        if head is None:
+            raise errors.damaged(keys.head, "is missing")
+        return self.learn(known, head, (), page.revision)  # it was created just now
+
+    def learn(
+        self, known: Snapshot, head: KeyValue, items: Iterable[KeyValue], revision: int
+    ) -> Snapshot:
+        """Tell the cache of a head, and of the hints among some items; see `Cache.learn`."""
+        hints = {
+            hint.id: hint
+            for item in items
+            if item.key.startswith(self.keys.hints) and (hint := decode_hint(item.value))
+        }
+        return self.cache.learn(self.name, known, decode_head(head), revision, hints)
+
+    def drop(self) -> bool:
+        """Delete the database at one revision, even a damaged one. Return whether it had a key."""
+        with self.client.once().kv.txn() as t:
+            t.then.delete_prefix(self.keys.prefix)
+        return t.result.responses != [0]

@@ -1,0 +1,92 @@
+"""The errors of a database in the store, as APSW's exceptions, which carry SQLite's codes."""
+
+from __future__ import annotations
+
+import apsw
+
+from zraft.errors import Full, PermissionDenied, ZraftError
+
+NOT_COMMITTED = "nothing was committed"
+
+
+def _coded(error: apsw.Error, code: int) -> apsw.Error:
+    vars(error).update(result=code & 0xFF, extendedresult=code)  # as on those that APSW raises
+    return error
+
+
+def io_error(text: str) -> apsw.Error:
+    """Return an error after which the same transaction may succeed from its start."""
+    return _coded(apsw.IOError(text), apsw.SQLITE_IOERR)
+
+
+def cannot_open(text: str) -> apsw.Error:
+    """Return the error for a name, a mode or a format that cannot be used."""
+    return _coded(apsw.CantOpenError(text), apsw.SQLITE_CANTOPEN)
+
+
+def damaged(key: bytes, how: str) -> apsw.Error:
+    """Return the error for a key that does not fit the others."""
+    text = (
+        f"the key {key.decode()} {how}: keys of this database were changed directly,"
+        " or a `zraft kv import` has not ended"
+    )
+    return _coded(apsw.CorruptError(text), apsw.SQLITE_CORRUPT)
+
+
+def gone(what: str) -> apsw.Error:
+    """Return the error of a connection that can never work again. Pools look for its code."""
+    return _coded(apsw.IOError(f"{what}: connect again"), apsw.SQLITE_IOERR_VNODE)
+
+
+def stale_snapshot() -> apsw.Error:
+    """Return the error at which SQLite starts a statement again, if it has not read yet."""
+    text = (
+        "database is locked: another writer has committed since this transaction began to read;"
+        " repeat it, after BEGIN IMMEDIATE"
+    )
+    return _coded(apsw.BusyError(text), apsw.SQLITE_BUSY)
+
+
+def locked(holder: str) -> apsw.Error:
+    """Return the error at the end of the wait for the turn.
+
+    It is not BUSY, at which SQLite would wait once more. The DB-API layer reports it as BUSY.
+    """
+    return _coded(apsw.LockedError(f"database is locked: {holder}"), apsw.SQLITE_LOCKED)
+
+
+def read_only(error: ZraftError) -> apsw.Error:
+    """Return the error for a client that may not write."""
+    text = f"attempt to write a readonly database: {error.why}"
+    return _coded(apsw.ReadOnlyError(text), apsw.SQLITE_READONLY)
+
+
+def too_large(limit_bytes: int) -> apsw.Error:
+    """Return the error for a transaction past the limit."""
+    text = (
+        f"a transaction can change at most {limit_bytes / 1e6:,.0f} MB of a database in the"
+        f" cluster; {NOT_COMMITTED}. Split it into several"
+    )
+    return _coded(apsw.FullError(text), apsw.SQLITE_FULL)
+
+
+def unknown_outcome() -> apsw.Error:
+    """Return the error for a commit that may or may not have happened."""
+    text = "the outcome of the commit is unknown; to find out, read after BEGIN IMMEDIATE"
+    return _coded(apsw.IOError(text), apsw.SQLITE_IOERR_COMMIT_ATOMIC)
+
+
+def may_be_applied(error: ZraftError) -> bool:
+    """Return whether the write that has failed may take effect all the same."""
+    return getattr(error, "maybe_applied", False)
+
+
+def from_client(error: ZraftError) -> apsw.Error:
+    """Return the error for any request that has failed, except the write that commits."""
+    if may_be_applied(error):  # its text would say "unknown", but this write decides nothing
+        return io_error(f"the cluster did not answer in time; {NOT_COMMITTED}")
+    if isinstance(error, Full):
+        return _coded(apsw.FullError(f"database or disk is full: {error}"), apsw.SQLITE_FULL)
+    if isinstance(error, PermissionDenied):
+        return _coded(apsw.PermissionsError(str(error)), apsw.SQLITE_PERM)
+    return io_error(str(error))

@@ -1,0 +1,248 @@
+"""A database file as one connection sees it. SQLite's locks mark the steps of a transaction:
+
+    SHARED     it gets the newest snapshot, and reads only from that
+    RESERVED   it gets the turn. If its snapshot is no longer the newest, it must start again
+    writes     they stay in memory
+    commit     SQLite's last file control sends them to the store
+    unlock     it forgets what was not committed, and gives the turn back
+
+https://www.sqlite.org/c3ref/io_methods.html describes the methods.
+"""
+
+from __future__ import annotations
+
+import re
+
+import apsw
+
+from zraft.client.net.threads import Process
+from zraft.sqlite.file_controls import WILL_WRITE
+from zraft.sqlite.store import errors, layout
+from zraft.sqlite.store.cache import Snapshot
+from zraft.sqlite.store.calls import Calls
+from zraft.sqlite.store.cluster import SharedCluster
+from zraft.sqlite.store.database import StoredDatabase
+from zraft.sqlite.store.layout import BLOCK_BYTES, Head
+from zraft.sqlite.store.reader import ZEROS, Reader
+from zraft.sqlite.store.turn import Turn
+from zraft.sqlite.store.writer import Writer
+
+MAX_TRANSACTION_BYTES = 10**9  # with its overhead, the journal stays below SQLite's 1 GiB
+
+FIXED_PRAGMAS = {"journal_mode": "delete", "locking_mode": "normal"}
+"""With other values, a rollback could fail, or SQLite would keep its locks and its snapshot."""
+
+
+class Owner:
+    """What the files of one connection share."""
+
+    def __init__(self, cluster: SharedCluster) -> None:
+        self.cluster = cluster
+        self.calls = Calls(cluster.explain)
+        self.timeout_s = 0.0
+        """For how long a write waits for the turn; `PRAGMA busy_timeout` sets it."""
+
+
+class File:
+    """The main file of a database in the cluster."""
+
+    def __init__(self, owner: Owner, name: str, *, may_create: bool) -> None:
+        self._owner = owner
+        self._name = name
+        self._may_create = may_create
+        self._open_in_this_process()
+        self._level = apsw.SQLITE_LOCK_NONE
+        self._will_write = False
+        self._failures = 0  # of the owner's calls, before the current transaction
+        self._reader = Reader(self._database, Snapshot(Head(), 0, 0))
+        self._writer: Writer | None = None
+        self._written: dict[int, bytes] = {}
+        self._size = 0
+        # SQLite keeps its own cache while the header's change counter stays the same. The store
+        # has no counter, so each connection shows SQLite its own.
+        self._counter = 0
+        self._cached_commit: bytes | None = None
+
+    def _open_in_this_process(self) -> None:
+        self._database = StoredDatabase(self._owner.cluster, self._name)
+        self._turn = Turn(self._database)
+        self._process = Process.current
+
+    # Locks
+
+    def lock(self, level: int) -> None:
+        """Begin to read, or to write."""
+        if level == apsw.SQLITE_LOCK_SHARED:
+            self._begin_reading()
+        elif level == apsw.SQLITE_LOCK_RESERVED:
+            self._check()
+            self._begin_writing()
+        self._level = level
+
+    def _begin_reading(self) -> None:
+        """Start afresh. The last `unlock` may have been interrupted, so rely on nothing it does."""
+        if not self._process.is_current[0]:
+            self._open_in_this_process()
+        self._end_writing()
+        if (failures := self._owner.calls.failures) != self._failures:
+            self._cached_commit = None
+            self._failures = failures
+        will_write, self._will_write = self._will_write, False
+        if will_write and not self._turn.is_kept:
+            snapshot = self._turn.take(self._owner.timeout_s)  # after an error, SQLite unlocks
+        else:
+            snapshot = self._database.read_snapshot()
+        head, before = snapshot.head, self._reader.snapshot.head
+        if before.commit and head.birth != before.birth:  # SQLite might keep the old schema
+            raise errors.gone(f'the database "{self._name}" was dropped or replaced')
+        if not (head.commit or self._may_create):
+            raise errors.cannot_open(f'the cluster has no database "{self._name}"')
+        self._reader, self._size = Reader(self._database, snapshot), head.size
+        if self._cached_commit != head.id:
+            # By two, because SQLite has added one for a commit that may have failed.
+            self._counter = (self._counter + 2) % 2**32
+            self._cached_commit = head.id
+
+    def _begin_writing(self) -> None:
+        turn = self._turn
+        is_second_attempt = turn.reclaim()
+        if turn.key is None:
+            turn.take(self._owner.timeout_s)
+        try:
+            if turn.snapshot.head.id != self._reader.snapshot.head.id:
+                if not is_second_attempt:
+                    turn.keep()  # while SQLite, or the program, starts again
+                raise errors.stale_snapshot()
+            writer = Writer(self._database, turn)
+            writer.tidy()
+            self._reader, self._writer = Reader(self._database, writer.snapshot), writer
+        except BaseException:
+            turn.release()  # SQLite unlocks only once its open cursors have ended
+            raise
+
+    def unlock(self, level: int) -> None:
+        """End the writing, or the whole transaction."""
+        self._level = min(level, self._level)
+        self._end_writing()
+
+    def _end_writing(self) -> None:
+        self._writer, self._written, self._size = None, {}, self._reader.snapshot.head.size
+        self._turn.release()
+
+    def close(self) -> None:
+        """Give the turn back, also one that was kept for a second attempt."""
+        self._turn.reclaim()
+        self._end_writing()
+
+    def _check(self) -> None:
+        """Refuse to go on with a transaction whose state cannot be trusted."""
+        if self._owner.calls.failures != self._failures:
+            raise errors.io_error(
+                "this transaction was interrupted, and cannot go on:"
+                " roll it back, and close its cursors"
+            )
+        if not self._process.is_current[0]:
+            raise errors.io_error(
+                "this transaction or cursor was open at a fork, and belongs to the parent process"
+            )
+
+    # Reads
+
+    def size(self) -> int:
+        """Return the size of the file, in bytes."""
+        return self._size
+
+    def read(self, amount: int, offset: int) -> bytes:
+        """Return some bytes of the file; none beyond its end."""
+        if self._level == apsw.SQLITE_LOCK_NONE:
+            return self._header()[offset : offset + amount]
+        if offset >= self._size:
+            return b""
+        self._check()
+        first, skip = divmod(offset, BLOCK_BYTES)
+        if skip + amount <= BLOCK_BYTES:
+            return self._block(first)[skip : skip + amount]
+        numbers = range(first, layout.count_blocks(offset + amount))
+        return b"".join(map(self._block, numbers))[skip : skip + amount]
+
+    def _header(self) -> bytes:
+        """Return block 0. SQLite takes the page size from it when it opens the file, unlocked."""
+        cache = self._database.cache
+        if header := cache.get(self._name, cache.newest(self._name), 0):
+            return header
+        self._begin_reading()
+        return self._reader.block(0)
+
+    def _block(self, number: int) -> bytes:
+        if block := self._written.get(number):
+            return block
+        block = self._reader.block(number)
+        return block if number else layout.with_change_counter(block, self._counter)
+
+    # Writes
+
+    def write(self, data: bytes, offset: int) -> None:
+        """Write a page to memory. It lies within one block, or covers whole blocks."""
+        self._check()
+        data, (number, skip) = bytes(data), divmod(offset, BLOCK_BYTES)
+        if len(data) < BLOCK_BYTES:
+            old = self._block(number)
+            self._written[number] = old[:skip] + data + old[skip + len(data) :]
+        else:
+            for index, start in enumerate(range(0, len(data), BLOCK_BYTES), number):
+                self._written[index] = data[start : start + BLOCK_BYTES]
+        self._size = max(self._size, offset + len(data))
+        if len(self._written) * BLOCK_BYTES > MAX_TRANSACTION_BYTES:
+            raise errors.too_large(MAX_TRANSACTION_BYTES)
+
+    def truncate(self, size: int) -> None:
+        """Set the size of the file."""
+        self._size = size
+
+    def _commit(self) -> None:
+        self._check()
+        old, count = self._reader.snapshot.head, layout.count_blocks(self._size)
+        # SQLite does not write a page that it has added and freed again.
+        blocks = dict.fromkeys(range(old.block_count, count), ZEROS)
+        blocks.update((number, block) for number, block in self._written.items() if number < count)
+        if header := blocks.get(0):
+            blocks[0] = layout.as_stored(header)
+            if old.size and blocks[0] == self._reader.block(0):
+                del blocks[0]
+        if blocks or self._size != old.size:
+            if self._writer is None:
+                raise errors.io_error("a database in the cluster needs locking_mode = NORMAL")
+            self._writer.commit(blocks, self._size)
+            self._reader = Reader(self._database, self._writer.snapshot)
+        self._written = {}
+        self._cached_commit = self._reader.snapshot.head.id
+        if header:
+            self._counter = layout.change_counter(header)
+            if layout.is_in_wal_mode(header):  # a backup has copied it, but the store has not
+                self._cached_commit = None
+
+    # File controls
+
+    def control(self, operation: int, pointer: int) -> bool:
+        """Handle a file control; return False to leave it to SQLite."""
+        if operation == apsw.SQLITE_FCNTL_COMMIT_PHASETWO:
+            self._commit()
+            return True
+        if operation == WILL_WRITE:
+            self._will_write = bool(pointer) and self._level == apsw.SQLITE_LOCK_NONE
+            return True
+        if operation == apsw.SQLITE_FCNTL_PRAGMA:
+            return self._pragma(apsw.VFSFcntlPragma(pointer))
+        return False
+
+    def _pragma(self, pragma: apsw.VFSFcntlPragma) -> bool:
+        name = pragma.name.lower()
+        if pragma.value is None:
+            return False
+        if name == "busy_timeout":
+            digits = re.match(r"\+?([0-9]+)", pragma.value)
+            self._owner.timeout_s = min(int(digits[1]), 2**31) / 1000 if digits else 0
+        if name not in FIXED_PRAGMAS:
+            return False
+        pragma.result = FIXED_PRAGMAS[name]
+        return True

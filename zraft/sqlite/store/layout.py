@@ -1,0 +1,220 @@
+"""Format 1 of a database in the store. docs/internals/protocol.md specifies it.
+
+All keys are below `sqlite/NAME/`:
+
+    b/BLOCK    4 KiB of the file, whatever SQLite's page size is
+    bn/BLOCK   the next contents of a block, from a large commit
+    c/COMMIT   a hint for caches: the blocks that a small commit has changed
+    h          the head. Every write puts it, so no block is newer
+    l/ID       a writer that has or awaits the turn
+
+Their order matters. `kv import` writes in that order, and one range covers what a reader or a
+waiting writer needs.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+import zlib
+from collections.abc import Iterable
+from enum import IntEnum
+from typing import NamedTuple
+
+from zraft.client.values.key_ranges import KeyRange
+from zraft.machine.kv.results import KeyValue
+from zraft.sqlite.store import errors
+
+FORMAT = 1
+ROOT = b"sqlite/"
+BLOCK_BYTES = 4096
+ID_BYTES = 8
+KEPT_HINTS = 256
+
+NAME_RULE = "Use up to 128 letters, digits, _, . and -, and begin with neither of the last two"
+
+_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
+_HEAD = struct.Struct(">BB8sQ8sQ")
+_BLOCK_NUMBER = struct.Struct(">I")
+_BLOCK_DIGITS = 8
+_NO_ID = bytes(ID_BYTES)
+
+
+def is_name(name: object) -> bool:
+    """Return whether a database can have this name."""
+    return isinstance(name, str) and _NAME.fullmatch(name) is not None
+
+
+class Keys:
+    """The keys of one database."""
+
+    def __init__(self, name: str) -> None:
+        if not is_name(name):
+            raise errors.cannot_open(f'"{name}" cannot name a database in the cluster. {NAME_RULE}')
+        self.prefix = ROOT + name.encode() + b"/"
+        self.blocks = self.prefix + b"b/"
+        self.next_blocks = self.prefix + b"bn/"
+        self.hints = self.prefix + b"c/"
+        self.head = self.prefix + b"h"
+        self.turns = self.prefix + b"l/"
+
+    def block(self, number: int) -> bytes:
+        """Return the key of a block."""
+        return b"%s%08x" % (self.blocks, number)
+
+    def next_block(self, number: int) -> bytes:
+        """Return the key under which a large commit stages an existing block."""
+        return b"%s%08x" % (self.next_blocks, number)
+
+    def hint(self, commit: int) -> bytes:
+        """Return the key of a commit's hint."""
+        return b"%s%016x" % (self.hints, commit)
+
+    def blocks_from(self, number: int) -> KeyRange:
+        """Return the range of a block and all later ones."""
+        return KeyRange(self.block(number), self.prefix + b"b0")
+
+    def hints_after(self, commit: int) -> KeyRange:
+        """Return the range of the hints of all later commits."""
+        return KeyRange(self.hint(commit + 1), self.head)
+
+    def through_head(self, start: bytes) -> KeyRange:
+        """Return the range from a key up to and including the head."""
+        return KeyRange(start, self.head + b"\0")
+
+    def through_turns(self, start: bytes) -> KeyRange:
+        """Return the range from a key up to and including the queue of writers."""
+        return KeyRange(start, self.prefix + b"m")
+
+
+class State(IntEnum):
+    """How far a large commit has got."""
+
+    CLEAN = 0
+    STAGING = 1
+    """It has not happened. `bn/`, and blocks beyond the size, are garbage."""
+    OVERLAY = 2
+    """It has happened. `bn/` wins over `b/`, and blocks beyond the size are garbage."""
+
+
+class Head(NamedTuple):
+    """The newest commit of a database. The defaults stand for one that does not exist."""
+
+    state: int = State.CLEAN
+    birth: bytes = _NO_ID
+    """The id of the commit that has created the database."""
+    commit: int = 0
+    id: bytes = _NO_ID
+    """Random, so that it also tells histories apart that share their numbers."""
+    size: int = 0
+    """Of the file, in bytes."""
+    modified: int = 0
+    """The revision at which the key was last put. It is not a part of the value."""
+
+    @property
+    def block_count(self) -> int:
+        """The number of blocks that belong to the file."""
+        return count_blocks(self.size)
+
+
+def count_blocks(size: int) -> int:
+    """Return how many blocks a file of so many bytes needs."""
+    return -(-size // BLOCK_BYTES)
+
+
+def encode_head(head: Head) -> bytes:
+    """Return the value of the key `h`."""
+    return _HEAD.pack(FORMAT, head.state, head.birth, head.commit, head.id, head.size)
+
+
+def decode_head(item: KeyValue | None) -> Head:
+    """Return the head in an item. An unknown format is refused, so that we cannot damage it."""
+    if item is None:
+        return Head()
+    if len(item.value) == _HEAD.size:
+        number, state, birth, commit, commit_id, size = _HEAD.unpack(item.value)
+        if number == FORMAT and state <= State.OVERLAY:
+            return Head(state, birth, commit, commit_id, size, item.mod_revision)
+    raise errors.cannot_open(
+        f"the key {item.key.decode()} has an unknown format: it is damaged, or from a newer zraft"
+    )
+
+
+class Hint(NamedTuple):
+    """What a small commit has changed."""
+
+    parent: bytes
+    id: bytes
+    blocks: list[int]
+
+
+def encode_hint(hint: Hint) -> bytes:
+    """Return the value of a key below `c/`."""
+    return hint.parent + hint.id + b"".join(map(_BLOCK_NUMBER.pack, hint.blocks))
+
+
+def decode_hint(value: bytes) -> Hint | None:
+    """Return a hint, or None if it is damaged."""
+    if len(value) < 2 * ID_BYTES or len(value) % _BLOCK_NUMBER.size:
+        return None
+    blocks = [number for (number,) in _BLOCK_NUMBER.iter_unpack(value[2 * ID_BYTES :])]
+    return Hint(value[:ID_BYTES], value[ID_BYTES : 2 * ID_BYTES], blocks)
+
+
+def block_number(key: bytes) -> int:
+    """Return the number in a key below `b/` or `bn/`."""
+    try:
+        return int(key[-_BLOCK_DIGITS:], 16)
+    except ValueError:
+        raise errors.damaged(key, "is no block") from None
+
+
+def encode_block(block: bytes) -> bytes:
+    """Return the value of a key below `b/` or `bn/`."""
+    return zlib.compress(block, 1)
+
+
+def decode_blocks(items: Iterable[KeyValue], head: Head) -> dict[int, bytes]:
+    """Return blocks by their numbers. Those that are damaged or newer than the head are omitted."""
+    blocks = {}
+    for item in items:
+        if item.mod_revision > head.modified:
+            continue
+        try:
+            block = zlib.decompress(item.value)  # this also verifies the stream's checksum
+        except zlib.error:
+            continue
+        if len(block) == BLOCK_BYTES:
+            blocks[block_number(item.key)] = block
+    return blocks
+
+
+def queue_of(keys: Keys, items: Iterable[KeyValue]) -> list[KeyValue]:
+    """Return the writers among some items, in order. The first has the turn."""
+    # A key without a lease, as `kv import` leaves one, would block all writers for ever.
+    turns = [item for item in items if item.lease and item.key.startswith(keys.turns)]
+    return sorted(turns, key=lambda item: item.create_revision)
+
+
+# Block 0 begins with SQLite's header: https://www.sqlite.org/fileformat.html#the_database_header
+
+
+def change_counter(block: bytes) -> int:
+    """Return the number by which SQLite notices that its own cache is out of date."""
+    return int.from_bytes(block[24:28])
+
+
+def with_change_counter(block: bytes, counter: int) -> bytes:
+    """Return block 0 with another change counter, in both places that have it."""
+    field = counter.to_bytes(4)
+    return b"".join((block[:24], field, block[28:92], field, block[96:]))
+
+
+def is_in_wal_mode(block: bytes) -> bool:
+    """Return whether block 0 is that of a file in WAL mode."""
+    return block[18] == 2
+
+
+def as_stored(block: bytes) -> bytes:
+    """Return block 0 without WAL mode, and without a counter, so that few commits change it."""
+    return with_change_counter(block[:18] + b"\1\1" + block[20:], 0)

@@ -1,0 +1,82 @@
+"""Reads the blocks of one snapshot: from the cache, or from the store at the snapshot's revision.
+
+A reader writes nothing and holds no lock, so it never delays a writer.
+"""
+
+from __future__ import annotations
+
+from zraft.client.values.key_ranges import KeyRange
+from zraft.errors import Compacted
+from zraft.machine.kv.results import KeyValue
+from zraft.sqlite.store import errors
+from zraft.sqlite.store.cache import Snapshot
+from zraft.sqlite.store.database import StoredDatabase
+from zraft.sqlite.store.layout import BLOCK_BYTES, State, block_number, decode_blocks
+
+ZEROS = bytes(BLOCK_BYTES)
+MAX_WINDOW_BLOCKS = 64
+REMEMBERED_MISSES = 4  # the inner pages of a B-tree, and other tables of a join, interrupt a scan
+
+
+class Reader:
+    """The file as it is in one snapshot."""
+
+    def __init__(self, database: StoredDatabase, snapshot: Snapshot) -> None:
+        self.snapshot = snapshot
+        self._database = database
+        self._window: dict[int, bytes] = {}  # the cache refuses blocks that have changed since
+        self._window_blocks = 1
+        self._misses: list[int] = []
+
+    def block(self, number: int) -> bytes:
+        """Return a block as it is stored; zeros beyond the end of the file."""
+        database, snapshot = self._database, self.snapshot
+        if number * BLOCK_BYTES >= snapshot.head.size:
+            return ZEROS
+        if block := database.cache.get(database.name, snapshot, number):
+            return block
+        if number not in self._window:
+            self._read_window_around(number)
+        return self._window[number]
+
+    def _read_window_around(self, number: int) -> None:
+        database, snapshot = self._database, self.snapshot
+        self._adapt_window(number)
+        # An aligned window serves a scan in either direction.
+        first = number - number % self._window_blocks
+        end = min(first + self._window_blocks, snapshot.head.block_count)
+        try:
+            items = self._scan(first, end, snapshot.revision)
+            missing = errors.damaged(
+                database.keys.block(number), "is missing, damaged, or newer than the head"
+            )
+        except Compacted:
+            items = self._scan(first, end, 0)  # a block that has not changed since is as good
+            missing = errors.io_error(
+                "snapshot too old: the store no longer has the data as this transaction first saw"
+                " them. Repeat it, or raise store.history_bytes"
+            )
+        self._window = decode_blocks(items, snapshot.head)
+        if number not in self._window:
+            raise missing
+        database.cache.put(database.name, snapshot, self._window)
+
+    def _adapt_window(self, number: int) -> None:
+        """Read further ahead while the misses are near each other, as in a scan."""
+        blocks = self._window_blocks
+        is_scan = any(abs(number - miss) <= 2 * blocks + 2 for miss in self._misses)
+        self._window_blocks = min(MAX_WINDOW_BLOCKS, blocks * 4) if is_scan else max(1, blocks // 4)
+        self._misses = [number, *self._misses][:REMEMBERED_MISSES]
+
+    def _scan(self, first: int, end: int, revision: int) -> list[KeyValue]:
+        """Return the item that counts for each of some blocks."""
+        keys, kv = self._database.keys, self._database.client.kv
+        ranges = [KeyRange(keys.block(first), keys.block(end))]
+        if self.snapshot.head.state == State.OVERLAY:
+            # `bn/` first. Without a revision, a block that is moved meanwhile then shows as newer.
+            ranges.insert(0, KeyRange(keys.next_block(first), keys.next_block(end)))
+        found: dict[int, KeyValue] = {}
+        for one in ranges:
+            for item in kv.scan(one, revision=revision):
+                found.setdefault(block_number(item.key), item)
+        return list(found.values())

@@ -1,0 +1,184 @@
+"""Commits. A small one is one transaction of the store. A large one takes four steps:
+
+1. Set the state STAGING, and delete `bn/`.
+2. Put the blocks, a batch at a time: existing ones into `bn/`, and new ones into `b/`.
+3. Put the new head with the state OVERLAY. This is the commit.
+4. *Tidy*: move `bn/` to `b/`, delete the blocks beyond the size, and set CLEAN.
+
+Each holder of the turn tidies first. That finishes or undoes the commit of a writer that has died.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from itertools import islice
+
+import apsw
+
+from zraft.client.values.transactions import Conditions
+from zraft.errors import Full, ZraftError
+from zraft.sqlite.store import errors
+from zraft.sqlite.store.cache import Snapshot
+from zraft.sqlite.store.database import StoredDatabase
+from zraft.sqlite.store.layout import (
+    ID_BYTES,
+    KEPT_HINTS,
+    Head,
+    Hint,
+    State,
+    block_number,
+    count_blocks,
+    encode_block,
+    encode_head,
+    encode_hint,
+)
+from zraft.sqlite.store.turn import Turn
+
+BATCH_BLOCKS = 120  # a transaction of the store has at most 128 operations
+
+
+class Writer:
+    """The writes of a connection that has just got the turn."""
+
+    def __init__(self, database: StoredDatabase, turn: Turn) -> None:
+        self.snapshot = turn.snapshot
+        """The database after the last write."""
+        self._database = database
+        self._keys = database.keys
+        self._turn = turn
+
+    def commit(self, blocks: Mapping[int, bytes], size: int) -> None:
+        """Change some blocks and the size of the file. `blocks` must have all that are new."""
+        parent, database = self.snapshot, self._database
+        head = _successor(parent.head, size)
+        dropped = range(head.block_count, parent.head.block_count)
+        if len(blocks) + len(dropped) <= BATCH_BLOCKS:
+            self._commit_small(head, blocks, dropped)
+        else:
+            self._commit_large(head, ((number, blocks[number]) for number in sorted(blocks)))
+        head, revision = self.snapshot.head, self.snapshot.revision
+        self.snapshot = database.cache.note_commit(database.name, parent, head, revision, blocks)
+
+    def replace(self, blocks: Iterable[bytes], size: int) -> None:
+        """Commit a whole other file, of which only one batch is in memory at a time.
+
+        It counts as a new database, because an open connection might keep the old schema.
+        """
+        head = _successor(self.snapshot.head, size)
+        numbered = zip(range(count_blocks(size)), blocks, strict=True)
+        self._commit_large(head._replace(birth=head.id), numbered)
+
+    def _commit_small(self, head: Head, blocks: Mapping[int, bytes], dropped: range) -> None:
+        keys, t = self._keys, Conditions()
+        for number, block in blocks.items():
+            t.then.put(keys.block(number), encode_block(block))
+        for number in dropped:
+            t.then.delete(keys.block(number))
+        hint = Hint(self.snapshot.head.id, head.id, list(blocks))
+        t.then.put(keys.hint(head.commit), encode_hint(hint))
+        if head.commit > KEPT_HINTS:
+            t.then.delete(keys.hint(head.commit - KEPT_HINTS))
+        t.then.delete(self._turn_key())
+        self._decide(t, head)
+        self._turn.note_released()
+
+    def _commit_large(self, head: Head, blocks: Iterator[tuple[int, bytes]]) -> None:
+        try:
+            self._stage(blocks)
+        except Full:
+            self.tidy()  # or the staged blocks would keep the store full
+            raise
+        t = Conditions()
+        t.then.delete_prefix(self._keys.hints)
+        self._decide(t, head._replace(state=State.OVERLAY))
+        # The commit has happened. An error now would make the caller repeat it.
+        with suppress(ZraftError, apsw.Error):
+            self.tidy()
+
+    def _stage(self, blocks: Iterator[tuple[int, bytes]]) -> None:
+        keys, t = self._keys, Conditions()
+        head = self.snapshot.head._replace(state=State.STAGING)
+        t.then.delete_prefix(keys.next_blocks)
+        self._write(t, head)
+        while batch := list(islice(blocks, BATCH_BLOCKS)):
+            t = Conditions()
+            for number, block in batch:
+                # No reader looks beyond the size, so a new block can go straight to its place.
+                key = keys.next_block(number) if number < head.block_count else keys.block(number)
+                t.then.put(key, encode_block(block))
+            self._write(t, head)
+
+    def tidy(self) -> None:
+        """Finish a large commit that has happened, or undo one that has not."""
+        database, keys, head = self._database, self._keys, self.snapshot.head
+        if head.state == State.CLEAN:
+            return
+        if head.state == State.OVERLAY:
+            while items := database.first_page(keys.next_blocks, BATCH_BLOCKS // 2).items:
+                t = Conditions()
+                for item in items:
+                    t.then.put(keys.block(block_number(item.key)), item.value)
+                    t.then.delete(item.key)
+                self._write(t, head)
+        beyond = keys.blocks_from(head.block_count)
+        while items := database.client.kv.scan(beyond, limit=BATCH_BLOCKS, keys_only=True):
+            t = Conditions()
+            for item in items:
+                t.then.delete(item.key)
+            self._write(t, head)
+        t = Conditions()
+        t.then.delete_prefix(keys.next_blocks)
+        self._write(t, head._replace(state=State.CLEAN))
+
+    def _decide(self, t: Conditions, head: Head) -> None:
+        """Send the one write that commits. Only its outcome can be unknown to the caller."""
+        try:
+            self._write(t, head)
+        except ZraftError as error:
+            if errors.may_be_applied(error):
+                raise errors.unknown_outcome() from error
+            raise
+
+    def _write(self, t: Conditions, head: Head) -> None:
+        """Add the checks and the head that every write has, and send it."""
+        keys, turn_key, known = self._keys, self._turn_key(), self.snapshot.head
+        t.check(t.modified(keys.head) == known.modified, t.version(turn_key) > 0)
+        # `kv import` puts block 0 first and the head last. Between the two, no write may succeed.
+        t.check(t.modified(keys.block(0)) <= known.modified)
+        if known.size:
+            t.check(t.version(keys.block(0)) > 0)
+        is_undone = not head.commit and head.state == State.CLEAN  # the first commit, that is
+        if is_undone:
+            t.then.delete(keys.head)
+        else:
+            t.then.put(keys.head, encode_head(head))
+        t.otherwise.get(turn_key)
+        # In a session: after a lost reply, a plain retry would fail its own check.
+        result = self._database.client.once().kv.transact(t.txn)
+        if not result.succeeded:
+            if result.responses == [None]:
+                raise _lost_turn()
+            raise errors.damaged(keys.head, f"does not fit the blocks, so {errors.NOT_COMMITTED}")
+        head = head._replace(modified=0 if is_undone else result.revision)
+        self.snapshot = Snapshot(head, result.revision, self.snapshot.version)
+
+    def _turn_key(self) -> bytes:
+        if (key := self._turn.key) is None:
+            raise _lost_turn()
+        return key
+
+
+def _successor(parent: Head, size: int) -> Head:
+    """Return the head of the next commit."""
+    commit_id = os.urandom(ID_BYTES)
+    birth = parent.birth if parent.commit else commit_id
+    return Head(State.CLEAN, birth, parent.commit + 1, commit_id, size)
+
+
+def _lost_turn() -> apsw.Error:
+    return errors.io_error(
+        f"this transaction has lost its turn to write; {errors.NOT_COMMITTED}. Its process was"
+        " paused or cut off, or the turn or the database was deleted"
+    )
