@@ -54,6 +54,7 @@ BANNED_BUT_HERE = {
     ("zraft/client/net/threads.py", "threading"): "real threads, also under gevent and eventlet",
     ("zraft/client/net/threads.py", "_thread"): "the same",
     ("zraft/sqlite/dbapi/handle.py", "threading"): "threads may share a connection",
+    ("tests/unit/sqlite/dbapi/test_threads.py", "threading"): "the same",
     ("zraft/etcd/access/logins.py", "concurrent"): "bcrypt would stall the gateway's loop",
     ("zraft/system/import_guard.py", "threading"): "whether a user's import has left threads",
     ("zraft/system/portable.py", "threading"): "in place of pidfds; never imported on Linux",

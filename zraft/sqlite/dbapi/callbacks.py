@@ -1,12 +1,14 @@
 """Users' functions that SQLite calls.
 
-APSW passes on what a callback raises. `sqlite3` turns it into an error of SQL, or ignores it.
-Here, as there, only a signal's exception that is no `Exception`, such as Ctrl-C, gets through.
+APSW passes on what a callback raises. `sqlite3` turns it into an error of SQL, or ignores it, and
+so do these wrappers. Only what is no `Exception` gets through, so that Ctrl-C is not lost.
 """
 
 import operator
+import sqlite3
 from collections.abc import Callable
-from typing import Any
+from contextlib import closing, suppress
+from typing import Any, NoReturn
 
 import apsw
 
@@ -74,7 +76,8 @@ def collation(compare: Function) -> Callable[[str, str], int]:
     def call(left: str, right: str) -> int:
         try:
             order = operator.index(compare(left, right))
-        except Exception:  # noqa: BLE001
+        except Exception as error:  # noqa: BLE001
+            _show_if_enabled(error)
             return 0
         return (order > 0) - (order < 0)
 
@@ -87,7 +90,8 @@ def authorizer(decide: Function) -> Callable[..., int]:
     def call(*arguments: object) -> int:
         try:
             verdict = decide(*arguments)
-        except Exception:  # noqa: BLE001
+        except Exception as error:  # noqa: BLE001
+            _show_if_enabled(error)
             return apsw.SQLITE_DENY
         is_c_int = isinstance(verdict, int) and abs(verdict) < 2**31
         return int(verdict) if is_c_int else apsw.SQLITE_DENY
@@ -101,7 +105,8 @@ def progress_handler(handler: Function) -> Callable[[], bool]:
     def call() -> bool:
         try:
             return bool(handler())
-        except Exception:  # noqa: BLE001
+        except Exception as error:  # noqa: BLE001
+            _show_if_enabled(error)
             return True
 
     return call
@@ -113,8 +118,8 @@ def tracer(trace: Function) -> Callable[[apsw.Cursor, str, Any], bool]:
     def call(cursor: apsw.Cursor, sql: str, _bindings: object) -> bool:
         try:
             trace(_with_values(cursor, sql))
-        except Exception:  # noqa: BLE001
-            return True
+        except Exception as error:  # noqa: BLE001
+            _show_if_enabled(error)
         return True
 
     return call
@@ -133,12 +138,26 @@ def _result(value: Any) -> object:
         raise OverflowError("Python int too large to convert to SQLite INTEGER")
     if type(value) in NATIVE_TYPES or isinstance(value, int | float | str):
         return value
-    return memoryview(value)
+    return memoryview(value).tobytes()
 
 
 def _failure(message: str, error: Exception) -> Exception:
+    """Return what fails the statement in place of a function's own error."""
+    _show_if_enabled(error)
     if isinstance(error, MemoryError):
         return MemoryError()
     if isinstance(error, OverflowError):
         return apsw.TooBigError("string or blob too big")
     return apsw.SQLError(message)
+
+
+def _show_if_enabled(error: Exception) -> None:
+    """Obey `enable_callback_tracebacks`. Only `sqlite3` can read that flag, so ask it."""
+
+    def callback() -> NoReturn:
+        raise error
+
+    with closing(sqlite3.connect(":memory:")) as scratch:
+        scratch.create_function("callback", 0, callback)
+        with suppress(sqlite3.Error, MemoryError):
+            scratch.execute("SELECT callback()")

@@ -177,11 +177,13 @@ class Connection(sqlite3.Connection):
         """Define a function of SQL with `narg` arguments; with -1, any number."""
         call = None if func is None else callbacks.scalar(func)
         with self._handle.use() as db:
+            _check_number_of_arguments(db, narg)
             db.create_scalar_function(name, call, narg, deterministic=bool(deterministic))
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: Function | None) -> None:
         """Define an aggregate function by a class with `step` and `finalize`."""
         with self._handle.use() as db:
+            _check_number_of_arguments(db, n_arg)
             db.create_aggregate_function(name, _aggregates(aggregate_class), n_arg)
 
     def create_window_function(
@@ -189,6 +191,7 @@ class Connection(sqlite3.Connection):
     ) -> None:
         """Define a window function by a class with `step`, `inverse`, `value` and `finalize`."""
         with self._handle.use() as db:
+            _check_number_of_arguments(db, num_params)
             db.create_window_function(name, _aggregates(aggregate_class), num_params)
 
     def create_collation(self, name: str, callback: Function | None, /) -> None:
@@ -270,6 +273,16 @@ class Connection(sqlite3.Connection):
             raise sqlite3.ProgrammingError("'category' is out of bounds")
         return former
 
+    def getconfig(self, op: int, /) -> bool:
+        """Return one of SQLite's options `SQLITE_DBCONFIG_…`."""
+        with self._handle.use() as db:
+            return bool(db.config(op, -1))
+
+    def setconfig(self, op: int, enable: bool = True, /) -> None:
+        """Set one of SQLite's options `SQLITE_DBCONFIG_…`."""
+        with self._handle.use() as db:
+            db.config(op, int(bool(enable)))
+
     def enable_load_extension(self, enable: bool, /) -> None:
         """Allow or forbid extensions of SQLite."""
         with self._handle.use() as db:
@@ -300,6 +313,15 @@ def _open(database: object, uri: bool, cached_statements: int) -> apsw.Connectio
         return apsw.Connection(database.filename, flags, database.vfs, cached_statements)
     except apsw.Error as error:
         raise translate(error) from error.__cause__
+
+
+def _check_number_of_arguments(db: apsw.Connection, number: int) -> None:
+    """SQLite would refuse it with the message "not an error"."""
+    most = db.limit(apsw.SQLITE_LIMIT_FUNCTION_ARG)
+    if not -1 <= number <= most:
+        raise sqlite3.ProgrammingError(
+            f"a function's number of arguments must be between -1 and {most}, not {number}"
+        )
 
 
 def _aggregates(aggregate_class: Function | None) -> Any:

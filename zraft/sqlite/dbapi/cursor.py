@@ -5,19 +5,31 @@ from __future__ import annotations
 import operator
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Self
 
 import apsw
 
-from zraft.sqlite.dbapi.execution import Execution, describe
+from zraft.sqlite.dbapi.execution import Execution, describe, is_locked
 from zraft.sqlite.dbapi.handle import Handle
 from zraft.sqlite.dbapi.parameters import Bindings, bind
-from zraft.sqlite.dbapi.rows import Columns, Converters, Description, Values, columns_of, convert
+from zraft.sqlite.dbapi.rows import (
+    Columns,
+    Converters,
+    Declarations,
+    Description,
+    Values,
+    columns_of,
+    convert,
+)
 from zraft.sqlite.dbapi.statements import Statement, parse
 from zraft.sqlite.dbapi.transactions import LEGACY_TRANSACTION_CONTROL
 
 if TYPE_CHECKING:
     from zraft.sqlite.dbapi.connection import Connection
+
+_RECURSIVE_USE = "Recursive use of cursors not allowed."
+_NO_ROWS: Iterator[Values] = iter(())
 
 
 class Cursor:
@@ -33,14 +45,15 @@ class Cursor:
         self.row_factory: Callable[[Any, Values], Any] | None = None
         self._connection = connection
         self._handle = handle
-        self._is_closed = False
+        self._refusal: str | None = None  # why the cursor cannot be used now
         self._rowcount = -1
         self._lastrowid: int | None = None
         self._columns: Columns | None = None
         self._converters: Converters | None = None
         # The cursor stays one row ahead, so the fetch of the last row frees the read lock.
         self._next_row: Values | None = None
-        self._later_rows: Iterator[Values] | None = None
+        self._later_rows = _NO_ROWS
+        self._running: apsw.Cursor | None = None
 
     @property
     def connection(self) -> Connection:
@@ -81,6 +94,8 @@ class Cursor:
         statement = parse(sql)
         with self._lock():
             try:
+                # The items may come from this very cursor, whose rows are dropped here.
+                self._refusal = _RECURSIVE_USE
                 self._clear()
                 changed = 0
                 for parameters in seq_of_parameters:
@@ -92,6 +107,9 @@ class Cursor:
                 self._clear()
                 self._handle.report(error)
                 raise
+            finally:
+                if self._refusal is _RECURSIVE_USE:
+                    self._refusal = None
         return self
 
     def executescript(self, sql_script: str, /) -> Self:
@@ -100,11 +118,11 @@ class Cursor:
             raise ValueError("embedded null character")
         script = parse(sql_script)
         transactions = self._handle.transactions
-        with self._lock(), self._handle.use() as db:
+        with self._lock(), self._handle.use():
             if transactions.autocommit == LEGACY_TRANSACTION_CONTROL and transactions.is_open:
                 transactions.commit()
             transactions.admit(parse(""))
-            Execution(self._handle, script, []).run_script(db.cursor())
+            Execution(self._handle, script, []).run_script()
         return self
 
     def fetchone(self) -> Any:
@@ -115,7 +133,7 @@ class Cursor:
     def fetchmany(self, size: int | None = None) -> list[Any]:
         """Return the next `size` rows; by default, `arraysize` of them."""
         size = operator.index(self.arraysize if size is None else size)
-        if size <= 0:
+        if size < 0:
             return self.fetchall()
         rows: list[Any] = []
         with self._lock():
@@ -126,7 +144,7 @@ class Cursor:
     def fetchall(self) -> list[Any]:
         """Return all remaining rows."""
         with self._lock():
-            if self._next_row is None or self._later_rows is None:
+            if self._next_row is None:
                 return []
             try:
                 rows = [self._next_row, *self._later_rows]
@@ -134,7 +152,7 @@ class Cursor:
                 self._drop_rows()
                 self._handle.report(error)
                 raise
-            self._next_row = self._later_rows = None
+            self._next_row = None
             return rows if self._rows_are_plain() else [self._present(row) for row in rows]
 
     def __iter__(self) -> Self:
@@ -151,7 +169,7 @@ class Cursor:
     def close(self) -> None:
         """Drop the remaining rows, and refuse further use."""
         with self._handle.use():
-            self._is_closed = True
+            self._refusal = "Cannot operate on a closed cursor."
             self._drop_rows()
 
     def setinputsizes(self, sizes: object, /) -> None:
@@ -160,50 +178,68 @@ class Cursor:
     def setoutputsize(self, size: object, column: object = None, /) -> None:
         """Do nothing. The DB-API requires this method."""
 
-    def _lock(self) -> Any:
-        if self._is_closed:
-            raise sqlite3.ProgrammingError("Cannot operate on a closed cursor.")
+    def _lock(self) -> AbstractContextManager[object]:
+        if self._refusal is not None:
+            raise sqlite3.ProgrammingError(self._refusal)
         return self._handle.lock()
 
     def _run(self, statement: Statement, bindings: Bindings, must_write: bool = False) -> None:
         """Run a statement up to its first row."""
-        handle = self._handle
-        if not handle.transactions.admit(statement):
+        db = self._handle.db
+        if not self._handle.transactions.admit(statement):
             return
-        cursor = self._later_rows = handle.db.cursor()
-        if statement.is_select and not must_write:
-            cursor.execute(statement.sql, bindings)
-            columns, writes = None, False
+        # The two most frequent kinds have no need of an `Execution`, which would double their time.
+        if statement.is_plain_dml and db.in_transaction and is_locked(db):
+            db.execute(statement.sql, bindings)
+        elif statement.is_plain_select and not must_write:
+            self._select(statement, bindings)
         else:
-            execution = Execution(handle, statement, bindings, must_write)
-            execution.start(cursor)
-            columns, writes = execution.columns, execution.writes
-
-        # The first step prepares the statement again if the schema has changed, so only now are
-        # the columns certain. `description` asks SQLite; `get_description` has them cached.
-        self._next_row = next(cursor, None)
-        if self._next_row is not None:
-            columns = cursor.get_description() if columns is None else _columns_now(cursor)
-        elif columns is None or (columns and "*" in statement.sql):
-            columns = describe(handle.db, statement.sql, bindings)
-        if columns:
-            self._columns = columns_of(columns, handle.detect_types)
-            self._converters = self._columns.converters() if handle.detect_types else None
-
-        if writes and self._next_row is not None:
-            # RETURNING. Until its end, the statement would keep the writer's turn. And its commit
-            # would come in `close`, which reports no failure.
-            self._later_rows = iter(list(cursor))
+            self._execute_any(statement, bindings, must_write)
         if statement.is_dml:
-            self._rowcount = handle.db.changes()
+            self._rowcount = db.changes()
+
+    def _select(self, statement: Statement, bindings: Bindings) -> None:
+        cursor = self._running = self._handle.db.cursor()
+        cursor.execute(statement.sql, bindings)
+        if self._take_first_row(cursor):
+            self._set_columns(cursor.get_description())
+        else:
+            self._set_columns(describe(self._handle.db, statement.sql, bindings))
+
+    def _execute_any(self, statement: Statement, bindings: Bindings, must_write: bool) -> None:
+        cursor = self._running = self._handle.db.cursor()
+        execution = Execution(self._handle, statement, bindings, must_write)
+        execution.start(cursor)
+        # If the schema had changed, the first step has prepared the statement again, and `*` may
+        # mean other columns now. `get_description` would repeat the earlier ones.
+        if self._take_first_row(cursor):
+            self._set_columns(tuple(column[:2] for column in cursor.description))
+            if execution.writes:
+                # RETURNING. Until its end, the statement would keep the writer's turn. And its
+                # commit would come in `close`, which reports no failure.
+                self._later_rows = iter(list(self._later_rows))
+        elif execution.columns and "*" in statement.sql:
+            self._set_columns(describe(self._handle.db, statement.sql, bindings))
+        elif execution.columns:
+            self._set_columns(execution.columns)
+
+    def _take_first_row(self, cursor: apsw.Cursor) -> bool:
+        self._later_rows = self._handle.rows_of(cursor)
+        self._next_row = next(self._later_rows, None)
+        return self._next_row is not None
+
+    def _set_columns(self, declarations: Declarations) -> None:
+        detect_types = self._handle.detect_types
+        if declarations:  # the rows of `PRAGMA incremental_vacuum` have no columns
+            self._columns = columns_of(declarations, detect_types)
+            self._converters = self._columns.converters() if detect_types else None
 
     def _fetch(self) -> Any:
         """Return the row that is next, and get the one after it."""
-        row, later_rows = self._next_row, self._later_rows
+        row = self._next_row
         assert row is not None
-        assert later_rows is not None
         try:
-            self._next_row = next(later_rows, None)
+            self._next_row = next(self._later_rows, None)
         except BaseException as error:
             self._drop_rows()
             self._handle.report(error)
@@ -232,15 +268,12 @@ class Cursor:
     def _clear(self) -> None:
         self._columns = None
         self._rowcount = -1
-        if self._later_rows is not None:
+        if self._running is not None:
             self._drop_rows()
 
     def _drop_rows(self) -> None:
-        later_rows = self._later_rows
-        self._next_row = self._later_rows = None
-        if isinstance(later_rows, apsw.Cursor):
-            later_rows.close(True)
-
-
-def _columns_now(cursor: apsw.Cursor) -> tuple[tuple[str, str], ...]:
-    return tuple(column[:2] for column in cursor.description)
+        cursor, self._running = self._running, None
+        self._next_row = None
+        self._later_rows = _NO_ROWS
+        if cursor is not None:
+            cursor.close(True)

@@ -44,8 +44,9 @@ class Execution:
             self._withdraw()
         self._handle.transactions.settle()
 
-    def run_script(self, cursor: apsw.Cursor) -> None:
+    def run_script(self) -> None:
         """Run all statements of the text to their ends."""
+        cursor = self._handle.db.cursor()
         cursor.exec_trace = self._before_part_of_script
         try:
             for _ in cursor.execute(self._statement.sql):
@@ -55,6 +56,7 @@ class Execution:
             self._handle.transactions.settle()
             raise
         finally:
+            cursor.close(True)
             self._withdraw()
         self._handle.transactions.settle()
 
@@ -69,7 +71,7 @@ class Execution:
         if self._must_write and not self.writes:
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
         if statement.is_dml and (begin := self._handle.transactions.implicit_begin()):
-            Execution(self._handle, begin, []).start(self._handle.db.cursor())
+            Execution(self._handle, begin, []).run_script()
         self._announce(statement, cursor)
         return self._trace(cursor, prepared, used)
 
@@ -102,7 +104,7 @@ class Execution:
     def _announce(self, statement: Statement, cursor: apsw.Cursor) -> None:
         """Tell the VFS of a write. Preparing must be over, since it may read the schema."""
         db = self._handle.db
-        if db.txn_state("main") != apsw.SQLITE_TXN_NONE:  # the first lock is taken already
+        if is_locked(db):
             return
         changes_rows = statement.is_dml or (statement.starts_with_cte and not cursor.is_readonly)
         # Beside a temporary or attached database, the statement may only read the main one.
@@ -115,6 +117,11 @@ class Execution:
         if self._announced:
             self._handle.db.file_control("main", WILL_WRITE, 0)
             self._announced = False
+
+
+def is_locked(db: apsw.Connection) -> bool:
+    """Tell whether SQLite has taken its first lock, after which an announcement is too late."""
+    return db.txn_state("main") != apsw.SQLITE_TXN_NONE
 
 
 def _has_only_main(db: apsw.Connection) -> bool:

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import apsw
 
 from zraft.sqlite.dbapi.errors import CLOSED_DATABASE, translate
+from zraft.sqlite.dbapi.rows import Values
 from zraft.sqlite.dbapi.transactions import Transactions
 
 
@@ -56,6 +57,19 @@ class Handle:
             except BaseException as error:
                 self.report(error)
                 raise
+
+    def rows_of(self, cursor: apsw.Cursor) -> Iterator[Values]:
+        """Yield a cursor's rows, then close it.
+
+        A program may drop the rest of a result in any thread, at any time. APSW would then close
+        the cursor without our lock, and meanwhile refuse the thread that has the lock.
+        """
+        try:
+            for row in cursor:  # noqa: UP028  # `yield from` would close it, without the lock
+                yield row
+        finally:
+            with self._lock:
+                cursor.close(True)
 
     def close(self) -> None:
         """Close the database and its cursors. An open transaction is rolled back."""

@@ -24,8 +24,10 @@ class Statement:
     """
 
     sql: str
-    is_select: bool
-    """It is one SELECT for certain, so it needs no look between preparing and running."""
+    is_plain_select: bool
+    """It is a SELECT, and for certain has no second statement after it."""
+    is_plain_dml: bool
+    """It is DML, and for certain has neither RETURNING nor a second statement after it."""
     is_dml: bool
     """It starts with INSERT, UPDATE, DELETE or REPLACE. Only these begin a transaction."""
     starts_with_cte: bool
@@ -55,10 +57,13 @@ def _parse(sql: str) -> Statement:
     words = _FIRST_WORDS.match(sql)
     assert words is not None  # each part of the pattern may be empty
     first, second, third = (word.upper() for word in words.groups())
+    is_single = ";" not in sql.rstrip("; \t\r\n")
+    is_dml = first in {"INSERT", "UPDATE", "DELETE", "REPLACE"}
     return Statement(
         sql,
-        is_select=first == "SELECT" and ";" not in sql.rstrip("; \t\r\n"),
-        is_dml=first in {"INSERT", "UPDATE", "DELETE", "REPLACE"},
+        is_plain_select=first == "SELECT" and is_single,
+        is_plain_dml=is_dml and is_single and "returning" not in sql.lower(),
+        is_dml=is_dml,
         starts_with_cte=first == "WITH",
         begins_write=first == "BEGIN" and second in {"IMMEDIATE", "EXCLUSIVE"},
         commits=first in {"COMMIT", "END"},

@@ -76,12 +76,13 @@ class Transactions:
 
     def note_failure(self, error: BaseException) -> None:
         """Keep the error that has lost the transaction, for the message of later refusals."""
-        if self._reason is not None or not self._expected_open or self._db.in_transaction:
-            return
-        if isinstance(error, apsw.ConstraintError):  # the program has written OR ROLLBACK
-            self.settle()
-        else:
-            self._reason = str(error) or type(error).__name__
+        if self._db.in_transaction:
+            self._tried_commit = False
+        elif self._expected_open and self._reason is None:
+            if isinstance(error, apsw.ConstraintError):  # the program has written OR ROLLBACK
+                self.settle()
+            else:
+                self._reason = str(error) or type(error).__name__
 
     def implicit_begin(self) -> Statement | None:
         """Return the statement that has to run before an INSERT, UPDATE, DELETE or REPLACE."""

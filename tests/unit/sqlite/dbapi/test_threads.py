@@ -1,0 +1,63 @@
+"""Threads may share a connection, although APSW refuses a second thread."""
+
+import sqlite3
+import threading
+
+import pytest
+
+
+class Call(threading.Thread):
+    """Calls a function in another thread."""
+
+    def __init__(self, function):
+        super().__init__()
+        self.function = function
+        self.outcome = None
+
+    def run(self):
+        try:
+            self.outcome = self.function()
+        except sqlite3.Error as error:
+            self.outcome = error
+
+    def let_it_try(self):
+        """Start, and give it the time to fail. If all is well, it waits for this thread."""
+        self.start()
+        self.join(0.05)
+
+    def result(self):
+        if self.ident is None:
+            self.start()
+        self.join()
+        return self.outcome
+
+
+@pytest.mark.parametrize("method", ["cursor", "commit", "close"])
+def test_another_thread_is_refused_by_default(db, method):
+    error = Call(getattr(db, method)).result()
+    assert isinstance(error, sqlite3.ProgrammingError)
+    assert "same thread" in str(error)
+
+
+def test_a_thread_waits_for_the_statement_of_another(disk):
+    db = disk.connect(check_same_thread=False)
+    other = Call(lambda: db.total_changes)
+    disk.hooks["xLock"] = other.let_it_try
+    db.execute("DELETE FROM t")
+    assert other.result() == 3
+
+
+def test_a_thread_waits_while_another_drops_the_rest_of_a_result(disk):
+    db = disk.connect(check_same_thread=False)
+    cursor = db.execute("SELECT a FROM t")
+    other = Call(lambda: db.execute("DELETE FROM t").rowcount)
+    disk.hooks["xUnlock"] = other.let_it_try
+    del cursor
+    assert disk.hooks == {}
+    assert other.result() == 3
+
+
+def test_any_thread_may_interrupt(db):
+    db.create_function("interrupt", 0, lambda: Call(db.interrupt).result())
+    with pytest.raises(sqlite3.OperationalError, match="interrupted"):
+        db.execute("SELECT interrupt() FROM t").fetchall()
