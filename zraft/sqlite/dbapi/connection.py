@@ -68,7 +68,7 @@ class Connection(sqlite3.Connection):
 
     @property
     def _db(self) -> apsw.Connection:
-        """APSW's connection. A transaction must end on the side on which it began."""
+        """APSW's connection. It closes with this one; begin and end a transaction on one of them."""
         return self._handle.db
 
     def close(self) -> None:

@@ -26,6 +26,15 @@ class Handle:
         self._lock = threading.RLock()  # a user's function may use its own connection
         self._owner = threading.get_ident() if check_same_thread else None
 
+    def __del__(self) -> None:
+        """Close a forgotten database while the code of its VFS is whole.
+
+        Left to itself, APSW closes when its memory is freed. In a cycle, and above all when
+        Python exits, the collector may by then have emptied the functions that SQLite calls,
+        and the process would crash.
+        """
+        self.db.close(True)
+
     def lock(self) -> threading.RLock:
         """Return the lock, if the database is open and this thread may use it."""
         if self._owner is not None and self._owner != threading.get_ident():
