@@ -136,14 +136,14 @@ class File:
 
     def _check(self) -> None:
         """Refuse to go on with a transaction whose state cannot be trusted."""
+        if not self._process.is_current[0]:
+            raise errors.io_error(
+                "this transaction or cursor was open at a fork, and belongs to the parent process"
+            )
         if self._owner.calls.failures != self._failures:
             raise errors.io_error(
                 "this transaction was interrupted, and cannot go on:"
                 " roll it back, and close its cursors"
-            )
-        if not self._process.is_current[0]:
-            raise errors.io_error(
-                "this transaction or cursor was open at a fork, and belongs to the parent process"
             )
 
     # Reads

@@ -1,0 +1,196 @@
+"""`zraft.sqlite` on a real store in this process, on a clock that only waiting advances.
+
+A test plays several processes, and can step into each request. Import the fixture `site` by name.
+"""
+
+import sqlite3
+from functools import partial
+
+import pytest
+
+from tests.support.store_clients import Asynchronous, StoreBench, _Blocking, done
+from zraft import clock
+from zraft.client.engine.reasons import Reason, reason_of
+from zraft.errors import Compacted, InvalidCommand, OutcomeUnknown, Unavailable
+from zraft.machine.kv.commands import Put, Set, Txn, decode_command
+from zraft.machine.levels import NEWEST
+from zraft.protocol.client import Consistency
+from zraft.sqlite.connecting import open_in
+from zraft.sqlite.store.cluster import SharedCluster
+from zraft.sqlite.store.layout import Keys, State, decode_head
+
+KEYS = Keys("db")
+LARGE = "randomblob(600000)"
+"""A value that needs a large commit."""
+
+
+class Request:
+    """A request on its way to the store."""
+
+    def __init__(self, body, consistency, wait_ms, session, send):
+        self.send = send
+        self.is_in_session = session is not None
+        self.is_write = consistency is Consistency.WRITE
+        self.kind = "write" if self.is_write else "watch" if wait_ms else "read"
+        command = decode_command(body, NEWEST.number) if self.is_write else None
+        steps = command.then if isinstance(command, Txn) else ()
+        self.puts = {step.key: step.value for step in steps if isinstance(step, Put | Set)}
+        self.body = body
+
+    @property
+    def joins(self):
+        return any(key.startswith(KEYS.turns) for key in self.puts)
+
+    @property
+    def leaves(self):
+        return self.is_write and not self.puts and KEYS.turns in self.body
+
+    @property
+    def state(self):
+        """That of the head which it puts, if any."""
+        return State(self.puts[KEYS.head][1]) if KEYS.head in self.puts else None
+
+
+class Process(_Blocking):
+    """The client, cache and lease of one process."""
+
+    def __init__(self, site):
+        super().__init__(site.bench)
+        self.site = site
+        self.cluster = SharedCluster(self)
+        self.requests = []
+        self.heal()
+
+    def call(self, body, consistency, *, wait_ms=0, session=None, **_):
+        send = partial(super().call, body, consistency, wait_ms=wait_ms)
+        self.requests.append(request := Request(body, consistency, wait_ms, session, send))
+        try:
+            return self.intercept(request)
+        except InvalidCommand as error:
+            if reason_of(error) is Reason.COMPACTED:
+                raise Compacted("that revision was compacted") from None
+            raise
+
+    def connect(self, name="db", **options):
+        db = open_in(self.cluster, name, **{"isolation_level": None, **options})
+        self.site.connections.append(db)
+        return db
+
+    def at(self, matches, act, *, nth=1):
+        """Let `act(request)` stand in for the nth request that matches."""
+        left = nth
+
+        def intercept(request):
+            nonlocal left
+            left -= bool(matches(request))
+            if left:
+                return request.send()
+            self.heal()
+            return act(request)
+
+        self.intercept = intercept
+
+    def heal(self):
+        self.intercept = lambda request: request.send()
+
+    def cut_off(self, _request=None):
+        """Let this request and all later ones fail without effect."""
+
+        def refuse(_request):
+            raise Unavailable("no node answers; nothing changed")
+
+        self.intercept = refuse
+        if _request is not None:
+            refuse(_request)
+
+    def run_background(self, name):
+        """Run the work with such a name that the process has left to the background."""
+        for work in [one for one in self.background if getattr(one, "func", one).__name__ == name]:
+            self.background.remove(work)
+            done(work(Asynchronous(self.site.bench)))
+
+    def kinds(self):
+        """Return the kinds of the requests since the last call."""
+        kinds, self.requests = [request.kind for request in self.requests], []
+        return kinds
+
+
+def lose_reply(request):
+    request.send()
+    raise OutcomeUnknown("sent, but not answered")
+
+
+def lose_request(_request):
+    raise OutcomeUnknown("sent, but not answered")
+
+
+class Site:
+    """A store, and the processes that use it."""
+
+    def __init__(self):
+        self.bench = StoreBench(_Blocking)
+        self.kv = self.bench.client().kv
+        self.connections = []
+
+    def process(self):
+        return Process(self)
+
+    def connect(self, name="db", **options):
+        """Return a connection of a new process."""
+        return self.process().connect(name, **options)
+
+    def rows(self, sql="SELECT * FROM t"):
+        """Return what a process without a cache reads, after it has checked the whole file."""
+        db = self.connect()
+        assert db.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+        return db.execute(sql).fetchall()
+
+    def head(self):
+        return decode_head(self.kv.entry(KEYS.head).item)
+
+    def turns(self):
+        return self.kv.scan(KEYS.turns)
+
+    def items(self):
+        return {item.key: item.value for item in self.kv.scan(KEYS.prefix)}
+
+    def later(self, ms, act):
+        """Do something while a connection waits."""
+        self.bench.alarms.append((self.bench.now_ms + ms, act))
+
+    def compact(self):
+        self.kv.compact(self.kv.put("other", "").revision)
+
+    def limit(self, **bounds):
+        self.bench.bounds = self.bench.bounds._replace(**bounds)
+        self.bench.pass_time(0)
+
+    def close(self):
+        while self.connections:
+            self.connections.pop().close()
+
+
+@pytest.fixture
+def site():
+    """A store with the database "db", whose table `t (v)` has one row with 0."""
+    made = Site()
+    clock.replace(loop_ns=lambda: made.bench.now_ms * 10**6, wall_ns=None)
+    try:
+        made.connect().executescript("CREATE TABLE t (v); INSERT INTO t VALUES (0)")
+        yield made
+        made.close()
+    finally:
+        clock.replace(loop_ns=None, wall_ns=None)
+
+
+def one(db, sql="SELECT v FROM t", *values):
+    """Return the only value of a query."""
+    ((value,),) = db.execute(sql, values).fetchall()
+    return value
+
+
+def error_of(action, *arguments):
+    """Return SQLite's name for the error of an action, and its text."""
+    with pytest.raises(sqlite3.Error) as caught:
+        action(*arguments)
+    return caught.value.sqlite_errorname, str(caught.value)

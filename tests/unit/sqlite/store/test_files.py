@@ -1,0 +1,126 @@
+"""Which files are in the cluster, and which of SQLite's modes are refused or ignored."""
+
+import gc
+import sqlite3
+from contextlib import closing
+
+import apsw
+import pytest
+
+from tests.support.sqlite_bench import KEYS, error_of, one
+from zraft.sqlite.store.layout import decode_blocks
+
+
+def local_file(path, script):
+    with closing(sqlite3.connect(path)) as db:
+        db.executescript(script)
+    return path
+
+
+def test_rule_12_only_names_with_the_prefix_are_in_the_cluster(site, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    db = site.connect()
+    db.executescript("VACUUM INTO 'copy'; VACUUM INTO 'zraft:twin'")
+    assert [path.name for path in tmp_path.iterdir()] == ["copy"]
+    assert site.kv.count("sqlite/copy/") == 0
+    with closing(sqlite3.connect("copy")) as copy:
+        assert one(copy) == one(site.connect("twin")) == 0
+
+
+def test_an_attached_database_can_be_read_beside_a_write(site):
+    site.connect("other").execute("CREATE TABLE u AS SELECT 5 AS w")
+    db = site.connect(uri=True)
+    db.execute("ATTACH 'file:zraft:other?mode=ro' AS other")
+    db.executescript("BEGIN IMMEDIATE; UPDATE t SET v = (SELECT w FROM u); COMMIT")
+    assert site.rows() == [(5,)]
+    assert error_of(db.execute, "UPDATE u SET w = 6")[0] == "SQLITE_READONLY"
+    assert "no database" in error_of(db.execute, "ATTACH 'file:zraft:none?mode=ro' AS x")[1]
+    assert "cannot name" in error_of(db.execute, "ATTACH 'zraft:a/b' AS x")[1]
+
+
+def test_temporary_tables_stay_in_the_process(site):
+    db, before = site.connect(), site.items()
+    db.executescript("PRAGMA temp.cache_size = 5; CREATE TEMP TABLE u AS SELECT zeroblob(1e6) w")
+    assert (one(db, "SELECT length(w) FROM u"), site.items()) == (1_000_000, before)
+
+
+@pytest.mark.parametrize("mode", ["WAL", "OFF", "MEMORY", "PERSIST"])
+def test_rule_13_the_journal_mode_is_ignored(site, mode):
+    db = site.connect()
+    assert one(db, f"PRAGMA journal_mode = {mode}") == one(db, "PRAGMA journal_mode") == "delete"
+    db.executescript("BEGIN; UPDATE t SET v = 1; ROLLBACK; UPDATE t SET v = v + 2")
+    assert site.rows() == [(2,)]
+
+
+def test_rule_13_the_locking_mode_is_ignored(site):
+    db = site.connect()
+    assert one(db, "PRAGMA locking_mode = EXCLUSIVE") == "normal"
+    db.execute("UPDATE t SET v = 1")
+    site.connect(timeout=0).execute("UPDATE t SET v = 2")
+    assert one(db) == 2
+
+
+def test_rule_13_a_copy_of_a_file_in_wal_mode_is_not_in_that_mode(site, tmp_path):
+    path = local_file(
+        tmp_path / "wal.db", "PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT 7 AS v"
+    )
+    db = site.connect()
+    with (
+        closing(apsw.Connection(str(path))) as source,
+        db._db.backup("main", source, "main") as job,
+    ):
+        job.step()
+    db.execute("UPDATE t SET v = v + 1")
+    assert site.rows() == [(8,)]
+    header = decode_blocks(site.kv.scan(KEYS.blocks), site.head())[0]
+    assert (header[18:20], header[24:28], header[92:96]) == (b"\1\1", bytes(4), bytes(4))
+
+
+def test_rule_13_a_wal_file_is_refused(site):
+    vfs = apsw.VFS("probe", base=site.connect()._db.open_vfs)
+    with pytest.raises(apsw.CantOpenError, match="cannot use WAL"):
+        vfs.xOpen("zraft:db-wal", [apsw.SQLITE_OPEN_WAL | apsw.SQLITE_OPEN_READWRITE, 0])
+
+
+def test_rule_13_a_transaction_cannot_write_to_two_databases(site):
+    site.connect("other").execute("CREATE TABLE u AS SELECT 0 AS w")
+    db = site.connect()
+    db.executescript("ATTACH 'zraft:other' AS other; BEGIN; UPDATE t SET v = 1; UPDATE u SET w = 1")
+    assert "several databases" in error_of(db.commit)[1]
+    db.rollback()
+    assert one(db, "SELECT v + w FROM t, u") == 0
+    assert site.kv.count("sqlite/other/l/") == len(site.turns()) == 0
+
+
+@pytest.mark.parametrize("option", ["nolock", "immutable"])
+def test_rule_13_a_file_without_locks_is_refused(site, option):
+    db = site.connect("other", uri=True)
+    assert option in error_of(db.execute, f"ATTACH 'file:zraft:db?{option}=1' AS x")[1]
+
+
+@pytest.mark.parametrize("is_cached", [True, False])
+@pytest.mark.parametrize("page_bytes", [512, 1024, 8192, 65536])
+def test_rule_14_serialize_knows_the_page_size_at_once(site, page_bytes, is_cached):
+    process = site.process()
+    process.connect().executescript(
+        f"UPDATE t SET v = printf('%.9000c', 'x'); PRAGMA page_size = {page_bytes}; VACUUM"
+    )
+    data = (process if is_cached else site.process()).connect().serialize()
+    assert len(data) == site.head().size
+    with closing(sqlite3.connect(":memory:")) as copy:
+        copy.deserialize(data)
+        assert (one(copy), one(copy, "PRAGMA page_size")) == ("x" * 9000, page_bytes)
+
+
+def test_a_connection_takes_its_vfs_along(site):
+    gc.collect()
+    gc.disable()
+    try:
+        db = site.connect()
+        name = db._db.open_vfs
+        assert one(db) == 0
+        assert name in apsw.vfs_names()
+        db.close()
+        assert name not in apsw.vfs_names()
+    finally:
+        gc.enable()

@@ -1,0 +1,156 @@
+"""Ctrl-C, or a task's time limit, at every point of the VFS where a signal can strike."""
+
+import sqlite3
+import sys
+from contextlib import contextmanager, suppress
+from inspect import CO_GENERATOR
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from tests.support.sqlite_bench import one
+from zraft.sqlite import store
+from zraft.sqlite.store.turn import Turn
+
+SOURCE = str(Path(store.__file__).parent)
+STATE = "SELECT count(*), sum(v), count(DISTINCT v) FROM wide"
+
+
+class TimeLimit(Exception):
+    pass
+
+
+@contextmanager
+def striking(is_due):
+    """Raise at the start of a function of the VFS, or after a call of C from one."""
+    struck = []
+
+    def profile(frame, event, _argument):
+        code = frame.f_code
+        # A generator also gets a "call" when it is freed, where no signal can strike.
+        is_place = event == "c_return" or (event == "call" and not code.co_flags & CO_GENERATOR)
+        if is_place and code.co_filename.startswith(SOURCE) and is_due(frame):
+            struck.append(code.co_name)
+            raise TimeLimit  # this also ends the profiling
+
+    sys.setprofile(profile)
+    try:
+        yield struck
+    finally:
+        sys.setprofile(None)
+
+
+def at_start_of_call(name):
+    """Strike before the first line of the call from SQLite to a function."""
+
+    def is_due(frame):
+        function = frame.f_locals.get("function") if frame.f_code.co_name == "_run" else None
+        return getattr(getattr(function, "func", function), "__name__", "") == name
+
+    return striking(is_due)
+
+
+@pytest.fixture
+def wide(site):
+    site.connect().executescript(
+        "CREATE TABLE wide (id INTEGER PRIMARY KEY, v, pad); CREATE INDEX by_v ON wide (v, pad);"
+        " WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 24)"
+        " INSERT INTO wide SELECT i, 0, zeroblob(800) FROM n"
+    )
+
+
+def careless(db):
+    """Go on after each error, and commit."""
+    for sql in (
+        "BEGIN",
+        "UPDATE wide SET v = v + 1",
+        "INSERT INTO wide (v, pad) SELECT v, zeroblob(20000) FROM wide LIMIT 1",
+    ):
+        with suppress(TimeLimit, sqlite3.OperationalError):
+            db.execute(sql)
+    with suppress(TimeLimit, sqlite3.OperationalError):
+        db.commit()
+
+
+@pytest.mark.parametrize("has_open_cursor", [False, True])
+@pytest.mark.parametrize(
+    "stride",
+    [pytest.param(23, marks=pytest.mark.slow), pytest.param(1, marks=pytest.mark.thorough)],
+)
+@pytest.mark.usefixtures("wide")
+def test_rules_6_and_7_no_interrupt_leaves_half_a_statement_or_a_turn(
+    site, stride, has_open_cursor
+):
+    before, places = site.items(), set()
+    for point in count(0, stride):
+        db, steps = site.connect(timeout=0), count()
+        db.execute("PRAGMA cache_size = 5")
+        cursor = db.execute("SELECT id FROM wide" if has_open_cursor else "SELECT 1")
+        with striking(lambda _: next(steps) == point) as struck:  # noqa: B023
+            careless(db)
+        cursor.close()
+        db.rollback()
+        assert site.turns() == [], struck
+        ((rows, total, distinct),) = stored = site.rows(STATE)
+        assert (rows in {24, 25}, total in {0, rows}, distinct) == (True, True, 1), struck
+        assert db.execute(STATE).fetchall() == stored, struck
+        db.execute("UPDATE wide SET v = 7")
+        assert site.rows(STATE) == [(rows, 7 * rows, 1)], struck
+        site.close()
+        with site.kv.txn() as t:
+            t.then.delete_prefix("sqlite/")
+        for key, value in before.items():
+            site.kv.put(key, value)
+        if not struck:
+            break
+        places.update(struck)
+    assert {"_run", "read", "write"} <= places
+
+
+@pytest.mark.parametrize("name", ["read", "write", "_open"])
+@pytest.mark.usefixtures("wide")
+def test_rule_6_an_interrupted_statement_cannot_be_committed(site, name):
+    db = site.connect()
+    db.executescript("PRAGMA cache_size = 5; BEGIN IMMEDIATE")
+    with at_start_of_call(name), pytest.raises(TimeLimit):
+        db.execute("UPDATE wide SET v = 1")
+    with suppress(sqlite3.OperationalError):
+        db.execute("UPDATE t SET v = 1")
+    with pytest.raises(sqlite3.OperationalError):
+        db.commit()
+    db.rollback()
+    assert (one(db), site.rows()) == (0, [(0,)])
+
+
+@pytest.mark.parametrize("name", ["_delete", "control"])
+@pytest.mark.usefixtures("wide")
+def test_rule_6_an_interrupted_commit_does_not_show_beside_an_open_cursor(site, name):
+    db = site.connect()
+    cursor = db.execute("SELECT id FROM wide")
+    db.executescript("BEGIN; UPDATE t SET v = 1")
+    with at_start_of_call(name), pytest.raises((TimeLimit, sqlite3.OperationalError)):
+        db.commit()
+    db.rollback()
+    with suppress(sqlite3.OperationalError):
+        assert one(db) == 0
+    cursor.close()
+    assert (one(db), site.rows()) == (0, [(0,)])
+
+
+@pytest.mark.usefixtures("wide")
+def test_rule_7_the_next_transaction_makes_up_for_interrupted_unlocks(site):
+    db = site.connect()
+    db.executescript("PRAGMA cache_size = 5; BEGIN; UPDATE wide SET v = 1")
+
+    def interrupted(_turn):
+        raise TimeLimit
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Turn, "release", interrupted)
+        with pytest.raises(TimeLimit):
+            db.rollback()
+    assert len(site.turns()) == 1
+    db.rollback()
+    db.execute("BEGIN")
+    assert (one(db, "SELECT sum(v) FROM wide"), site.turns()) == (0, [])

@@ -1,0 +1,159 @@
+"""A transaction reads one snapshot, with few requests and a bounded cache."""
+
+import pytest
+
+from tests.support.sqlite_bench import LARGE, Site, error_of, one
+from zraft.sqlite.store import cache
+from zraft.sqlite.store.layout import BLOCK_BYTES, KEPT_HINTS, State
+
+
+def fill(site, rows=300):
+    """Add the table `wide`, with one row in each block."""
+    site.connect().execute(
+        "CREATE TABLE wide AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n"
+        f" LIMIT {rows}) SELECT 0 AS v, zeroblob(3000) AS pad FROM n"
+    )
+
+
+def test_a_read_takes_one_request_and_so_does_a_transaction(site):
+    process = site.process()
+    db = process.connect()
+    one(db)
+    process.kinds()
+    one(db)
+    assert process.kinds() == ["read"]
+    db.execute("BEGIN")
+    assert [one(db) for _ in range(20)] == [0] * 20
+    db.commit()
+    assert process.kinds() == ["read"]
+
+
+def test_reading_a_missing_database_stores_nothing(site):
+    assert one(site.connect("misspelt"), "SELECT count(*) FROM sqlite_schema") == 0
+    assert site.kv.count("sqlite/misspelt/") == 0
+
+
+def test_after_a_small_commit_only_its_blocks_are_read_again(site):
+    fill(site)
+    db, writer = site.connect(), site.connect()
+    assert one(db, "SELECT sum(v) FROM wide") == 0
+    writer.execute("UPDATE wide SET v = 1 WHERE rowid = 7")
+    writer.execute("UPDATE wide SET v = 2 WHERE rowid = 200")
+    requests = site.bench.requests
+    assert one(db, "SELECT sum(v) FROM wide") == 3
+    assert site.bench.requests - requests == 3
+
+
+@pytest.mark.parametrize("order", ["ASC", "DESC"])
+def test_a_scan_reads_ahead(site, order):
+    fill(site, 1000)
+    process = site.process()
+    assert len(process.connect().execute(f"SELECT v FROM wide ORDER BY rowid {order}").fetchall())
+    assert len(process.kinds()) < 50
+
+
+def test_a_process_that_has_missed_the_hints_forgets_everything(site):
+    db, writer = site.connect(), site.connect()
+    writer.execute("CREATE TABLE u AS SELECT 0 AS w")
+    assert one(db) == 0
+    writer.execute("UPDATE t SET v = 1")
+    for _ in range(KEPT_HINTS):
+        writer.execute("UPDATE u SET w = w + 1")
+    assert one(db) == 1
+
+
+@pytest.mark.parametrize("is_same_process", [True, False])
+@pytest.mark.parametrize("rows", [1, 300], ids=["small", "large"])
+def test_a_transaction_keeps_its_snapshot(site, is_same_process, rows):
+    fill(site)
+    process = site.process()
+    old, new = process.connect(), process.connect()
+    old.execute("BEGIN")
+    assert one(old) == 0
+    (new if is_same_process else site.connect()).execute(
+        "UPDATE wide SET v = 1 WHERE rowid <= ?", [rows]
+    )
+    for _ in range(2):  # neither may get the other's blocks from the cache
+        assert one(new, "SELECT sum(v) FROM wide") == rows
+        assert one(old, "SELECT sum(v) FROM wide") == 0
+        new = process.connect()
+    old.commit()
+    assert one(old, "SELECT sum(v) FROM wide") == rows
+
+
+@pytest.mark.parametrize("state", [State.STAGING, State.OVERLAY])
+def test_a_reader_in_the_middle_of_a_large_commit_sees_all_or_nothing(site, state):
+    fill(site)
+    process, seen = site.process(), []
+
+    def read_then_send(request):
+        seen.append(site.rows("SELECT sum(v), count(*) FROM wide"))
+        return request.send()
+
+    process.at(lambda request: request.state == state, read_then_send, nth=3)
+    process.connect().executescript(
+        "BEGIN; UPDATE wide SET v = 1; INSERT INTO wide SELECT * FROM wide; COMMIT"
+    )
+    assert seen == [[(0, 300) if state == State.STAGING else (600, 600)]]
+
+
+def test_after_a_compaction_only_changed_blocks_are_too_old(site):
+    fill(site)
+    db = site.connect()
+    db.execute("BEGIN")
+    assert one(db) == 0
+    site.connect().execute("UPDATE wide SET v = 1 WHERE rowid = 300")
+    site.compact()
+    assert one(db, "SELECT sum(v) FROM wide WHERE rowid < 290") == 0
+    name, text = error_of(one, db, "SELECT sum(v) FROM wide")
+    assert (name, text.startswith("snapshot too old")) == ("SQLITE_IOERR", True)
+    db.rollback()
+    assert one(db, "SELECT sum(v) FROM wide") == 1
+
+
+def test_the_cache_is_bounded_across_databases(site, monkeypatch):
+    monkeypatch.setattr(cache, "MAX_BYTES", 200 * BLOCK_BYTES)
+    process = site.process()
+    for name in "abc":
+        process.connect(name).execute(f"CREATE TABLE t AS SELECT {LARGE} AS v")
+    assert len(process.cluster.cache._blocks) == 200
+    assert len(one(process.connect("a"))) == 600000
+
+
+def test_the_cache_stays_right_when_it_has_noted_too_many_changes(site, monkeypatch):
+    monkeypatch.setattr(cache, "MAX_NOTED_CHANGES", 3)
+    fill(site, 10)
+    process, writer = site.process(), site.connect()
+    db = process.connect()
+    for row in range(1, 11):
+        writer.execute("UPDATE wide SET v = 1 WHERE rowid = ?", [row])
+        assert one(db, "SELECT sum(v) FROM wide") == row
+        assert len(process.cluster.cache._databases["db"]._versions) <= 3
+
+
+def test_rule_15_a_store_that_has_gone_back_is_believed(site):
+    process = site.process()
+    db = process.connect()
+    for _ in range(5):
+        db.execute("UPDATE t SET v = v + 1")
+    younger = Site()
+    younger.connect().execute("CREATE TABLE t AS SELECT 'younger' AS v")
+    process._bench = younger.bench
+    assert one(process.connect()) == "younger"
+    younger.close()
+
+
+def test_rule_15_a_slow_answer_does_not_take_the_cache_back(site):
+    process = site.process()
+    slow, fast = process.connect(), process.connect()
+    assert one(slow) == 0
+
+    def overtake(request):
+        answer = request.send()
+        fast.execute("UPDATE t SET v = 1")
+        return answer
+
+    process.at(lambda request: request.kind == "read", overtake)
+    assert one(slow) == 1
+    process.kinds()
+    assert (one(fast), process.kinds()) == (1, ["read"])
