@@ -70,6 +70,8 @@ BANNED_BUT_HERE = {
     ): "users' process pools try to pickle clients",
     ("tests/unit/test_errors.py", "pickle"): "users' process pools pickle errors",
     ("zraft/topology/resolver.py", "queue"): "the same",
+    ("tests/bench/sqlite/loads.py", "concurrent"): "the threads of a web server",
+    ("tests/bench/sqlite/loads.py", "threading"): "the same",
     ("tests/bench/compare/delays.py", "threading"): "a relay runs beside blocking clients",
     ("tests/bench/compare/slowness.py", "concurrent"): "series that mostly sleep, side by side",
     ("tests/bench/compare/slowness.py", "multiprocessing"): "the same",

@@ -19,6 +19,7 @@ from tests.bench import (
 )
 from tests.bench.command import run
 from tests.bench.compare import command as compare
+from tests.bench.sqlite import size, speed
 from tests.support import newest_etcd
 
 
@@ -31,6 +32,8 @@ def main() -> int:
         ("bars", bars, "start, failover and throughput against thresholds; exit 8 on a miss"),
         ("bytecodes", bytecodes, "the bytecodes that a request costs, by process and function"),
         ("jobs", jobs, "jobs per second of a queue, beside RQ on Redis"),
+        ("sqlite", speed, "reads and commits of zraft.sqlite, beside dqlite and PostgreSQL"),
+        ("sqlite-size", size, "time and memory of zraft.sqlite with 20 MB and 200 MB"),
         ("watch", watch, "delay of events, and what watchers cost the nodes"),
         ("etcd-watches", etcd_watches, "processor time of 10,000 watches, beside etcd's"),
         (

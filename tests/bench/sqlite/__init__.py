@@ -1,0 +1,1 @@
+"""`bench sqlite` and `bench sqlite-size`."""
