@@ -9,7 +9,10 @@ These modules are internal:
 
 connecting      `connect`, and the client that its connections share
 dbapi           `sqlite3`'s interface on top of APSW
+dialects        SQLAlchemy's dialects
+django          Django's backend; only its name is public, as the `ENGINE`
 file_controls   how the DB-API layer tells the VFS what a statement is going to do
+frameworks      what the backend and the dialects share
 store           the VFS, which keeps the file in the store
 """
 

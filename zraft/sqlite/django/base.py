@@ -1,0 +1,176 @@
+"""Settings, connections and cursors. Django looks for `DatabaseWrapper` in this module."""
+
+from __future__ import annotations
+
+import inspect
+import sqlite3
+from collections.abc import Iterable, Mapping
+from functools import cached_property
+from itertools import chain
+from typing import Any, Self
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS
+from django.db.backends.sqlite3 import _functions, base, features
+from django.db.utils import DatabaseErrorWrapper
+from django.utils.asyncio import async_unsafe
+
+import zraft.sqlite
+from zraft.sqlite import connecting, frameworks
+from zraft.sqlite.django import creation
+from zraft.sqlite.django.client import DatabaseClient
+
+OPTIONS = frozenset(
+    {"init_command", "transaction_mode", *inspect.signature(connecting.connect).parameters}
+) - {"database"}
+"""The keys of the setting `OPTIONS`."""
+
+
+class Cursor(zraft.sqlite.Cursor):
+    """Takes Django's placeholders, `%s` and `%(name)s`."""
+
+    def execute(self, query: str, params: Any = None) -> Self:
+        """Run a statement. Without parameters, `%` has no special meaning."""
+        if params is None:
+            return super().execute(query)
+        return super().execute(self._convert(query, params), params)
+
+    def executemany(self, query: str, param_list: Iterable[Any]) -> Self:
+        """Run a statement for each item. The first one shows the style of the placeholders."""
+        items = iter(param_list)
+        for first in items:
+            return super().executemany(self._convert(query, first), chain([first], items))
+        return super().executemany(query, ())
+
+    def _convert(self, query: str, params: Any) -> str:
+        names = list(params) if isinstance(params, Mapping) else None
+        return str(base.SQLiteCursorWrapper.convert_query(self, query, param_names=names))
+
+
+class DatabaseFeatures(features.DatabaseFeatures):
+    """What Django may assume."""
+
+    # Django's probe would take the writer's turn, and remember a timeout as "not supported".
+    supports_json_field = True
+    # While a cursor has rows left, a write fails as soon as any other connection has committed.
+    can_use_chunked_reads = False
+
+
+class ErrorWrapper(DatabaseErrorWrapper):
+    """Notes an error after which the connection has to be replaced."""
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        """Raise Django's counterpart of an error."""
+        if frameworks.needs_new_connection(error):
+            self.wrapper.is_broken = True
+        super().__exit__(kind, error, traceback)
+
+
+class DatabaseWrapper(base.DatabaseWrapper):
+    """A connection to the cluster; or, in tests, one of Django's own backend.
+
+    `vendor` stays "sqlite". `Database` stays `sqlite3`, whose errors and converters are ours too.
+    """
+
+    client_class = DatabaseClient
+    creation_class = creation.DatabaseCreation
+    features_class = DatabaseFeatures
+
+    def __init__(self, settings_dict: dict[str, Any], alias: str = DEFAULT_DB_ALIAS) -> None:
+        super().__init__(settings_dict, alias)
+        self.is_broken = False  # unlike `errors_occurred`, it outlasts a rollback
+        creation.default_to_memory()
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the database is in memory, or in the file of a test."""
+        return bool(self.is_in_memory_db() or self.creation.is_in_test_file())
+
+    @property
+    def cluster(self) -> str | None:
+        """The name of the cluster, if the settings have one."""
+        cluster: str | None = self.settings_dict["OPTIONS"].get("cluster")
+        return cluster
+
+    def check_settings(self) -> None:
+        """Refuse what would be ignored, because the data would go to an unexpected place."""
+        settings, where = self.settings_dict, f"settings.DATABASES[{self.alias!r}]"
+        if given := [key for key in ("HOST", "PORT", "USER", "PASSWORD") if settings[key]]:
+            raise ImproperlyConfigured(
+                f"{where} has {', '.join(given)}, which zraft does not use. Name the cluster in"
+                " $ZRAFT_CLUSTER, $ZRAFT_ACCESS_FILE or OPTIONS['cluster']."
+            )
+        if unknown := sorted(settings["OPTIONS"].keys() - OPTIONS):
+            raise ImproperlyConfigured(
+                f"{where}['OPTIONS'] has the unknown key {unknown[0]!r}."
+                f" The keys are {', '.join(sorted(OPTIONS))}."
+            )
+        try:
+            connecting.check_name(settings["NAME"])
+        except sqlite3.ProgrammingError as error:
+            raise self._wrong_name(error) from None
+
+    def _wrong_name(self, error: sqlite3.ProgrammingError) -> Any:
+        return ImproperlyConfigured(f"settings.DATABASES[{self.alias!r}]['NAME']: {error}")
+
+    def get_connection_params(self) -> dict[str, Any]:
+        """Return the arguments of `connect`."""
+        params: dict[str, Any] = super().get_connection_params()
+        if self.is_local:
+            params.pop("cluster", None)
+            return params
+        self.check_settings()
+        if "transaction_mode" not in self.settings_dict["OPTIONS"]:
+            # A deferred transaction that reads and then writes fails if another commits between.
+            self.transaction_mode = "IMMEDIATE"
+        return {"timeout": frameworks.TIMEOUT_S, **params}
+
+    @async_unsafe  # type: ignore[untyped-decorator]
+    def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
+        """Connect, and prepare the connection as Django's own backend does."""
+        self.is_broken = False
+        if self.is_local:
+            return super().get_new_connection(conn_params)
+        try:
+            connection = frameworks.connect(**conn_params)
+        except sqlite3.ProgrammingError as error:
+            raise self._wrong_name(error) from None
+        _functions.register(connection)
+        for command in ["PRAGMA foreign_keys = ON", *self.init_commands]:
+            connection.execute(command).close()
+        return connection
+
+    def create_cursor(self, name: str | None = None) -> Any:
+        """Return a cursor that takes Django's placeholders."""
+        if isinstance(self.connection, zraft.sqlite.Connection):
+            return self.connection.cursor(Cursor)
+        return super().create_cursor(name)
+
+    def get_database_version(self) -> tuple[int, ...]:
+        """Return the version of the copy of SQLite that is in use."""
+        return sqlite3.sqlite_version_info if self.is_local else zraft.sqlite.sqlite_version_info
+
+    # Persistent connections
+
+    @cached_property
+    def wrap_database_errors(self) -> ErrorWrapper:
+        """The context in which Django makes every call of the DB-API."""
+        return ErrorWrapper(self)
+
+    def is_usable(self) -> bool:
+        """Return whether the connection works, for `CONN_HEALTH_CHECKS` and after an error."""
+        if self.is_local:
+            return True
+        if self.is_broken:
+            return False  # in an outage, a ping would make the failed request wait once more
+        try:
+            self.connection.execute(frameworks.PING).close()
+        except sqlite3.Error:
+            return False
+        return True
+
+    def close_if_unusable_or_obsolete(self) -> None:
+        """Close a connection that is broken or too old. Django calls this around each request."""
+        if self.is_broken:
+            self.errors_occurred = True
+        super().close_if_unusable_or_obsolete()
