@@ -69,6 +69,21 @@ def fill_queue(client, turn):
         raise ValueError
     with suppress(ValueError), client.queue("jobs").consume(max_attempts=1, timeout=60):
         raise ValueError
+    if hasattr(queue, "work"):  # from 0.12.0 on
+        work_off(client.queue("reports"), turn)
+
+
+def work_off(queue, turn):
+    """Leave what chained claims write: an acknowledgement with a put, and a dead job."""
+
+    def handle(job):
+        if job.value == "bad":
+            raise ValueError("größe")
+        job.on_ack.put(f"reported/{turn}", job.value)
+
+    for value in ("bad", "good"):
+        queue.put(value)
+    queue.work(handle, max_attempts=1, burst=True)
 
 
 def read_queue(client):
@@ -77,6 +92,7 @@ def read_queue(client):
     if not HAS_TIMED_JOBS.exists():
         return found
     jobs = [*queue.jobs(), *client.queue("jobs").jobs("dead")]
+    jobs += client.queue("reports").jobs("dead")
     assert {"delayed", "dead"} <= {job.state for job in jobs if job.error}
     return found, [(job.id, job.state, job.due, job.error, job.traceback) for job in jobs]
 

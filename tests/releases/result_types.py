@@ -46,6 +46,11 @@ SINCE_0_9 = """
     queue.purge()
 """
 
+SINCE_0_12 = """
+    queue.work(id, burst=True)
+    work_in_background()
+"""
+
 
 def types_in(value, path):
     kind = type(value)
@@ -66,10 +71,16 @@ def consume():
         return job.id, job.value, job.data
 
 
+def work_in_background():
+    with queue.work_in_background(id) as worker:
+        return worker
+
+
 if __name__ == "__main__":
     with zraft.Client(timeout=60) as client:
         kv, lock, queue = client.kv, client.lock("report"), client.queue("mail")
         calls = CALLS + (SINCE_0_9 if hasattr(queue, "counts") else "")
+        calls += SINCE_0_12 if hasattr(queue, "work") else ""
         lines = filter(None, map(str.strip, calls.splitlines()))
         found = dict(pair for line in lines for pair in types_in(eval(line), line))
         queue.put("for the commands")

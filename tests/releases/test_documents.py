@@ -92,6 +92,20 @@ ON_USERS = """
     user delete app
     role delete shop
 """
+WITH_WORKER = release("0.12.0")
+SINCE_WORKER = """
+    config show --config classroom
+    queue work mail tasks:send --burst
+"""
+TASKS = """
+import zraft
+
+with zraft.Client() as client:
+    client.queue("mail").put("a job")
+
+def send(job):
+    pass
+"""
 WITH_PROBLEMS = release("0.10.0")
 LISTS_OF_NAMES = ("fault crash-points", "lab list")
 """What these commands list, programs pass to others."""
@@ -105,11 +119,12 @@ def labels_of_metrics(url):
     return {name: set(re.findall(r'(\w+)="', labels)) for name, labels in samples}
 
 
-def output_of(source, directory, batches, level=NEWEST.number):
+def output_of(source, directory, batches, level=NEWEST.number, *, has_worker=True):
     """Return what a program can rely on in the output of the commands, and the metrics' labels."""
     directory.mkdir(exist_ok=True)
     (directory / "history.edn").write_text(HISTORY)
     (directory / "my.txn").write_text(TXN)
+    (directory / "tasks.py").write_text(TASKS)
     facts, known = set(), {}
 
     def note(line, done):
@@ -139,6 +154,8 @@ def output_of(source, directory, batches, level=NEWEST.number):
         zraft(ON_CLUSTER)
         if level >= WITH_USERS:
             zraft(ON_USERS)
+        if has_worker:
+            zraft(SINCE_WORKER)
         zraft("node stop n3")
         (status,) = run_in_turn(source, [["cluster", "status", "--json"]], directory, environ)
         facts.update(key_paths(json.loads(status.stdout).get("problems"), "problems"))
@@ -163,7 +180,10 @@ def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
     version, today, tmp_path
 ):
     source = unpack(version, tmp_path / "release", "configs", "docs")
-    old, old_labels = output_of(source, tmp_path / "old", in_batches, version.level)
+    has_worker = RELEASES.index(version) >= RELEASES.index(WITH_WORKER)
+    old, old_labels = output_of(
+        source, tmp_path / "old", in_batches, version.level, has_worker=has_worker
+    )
     assert {line for line in old if re.search("exits with [^0]", line)} == {
         "kv nonsense exits with 2",
         "kv get a exits with 3",
@@ -172,6 +192,7 @@ def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
     }
     assert {"kv txn my.txn.responses.total", "lab list has cap"} <= old
     assert ("problems.advice" in old) == (RELEASES.index(version) >= RELEASES.index(WITH_PROBLEMS))
+    assert ("queue work mail tasks:send --burst.outcome" in old) == has_worker
     assert old_labels["zraft_up"] == {"cluster", "node"}
 
     new, new_labels = today

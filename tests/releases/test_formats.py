@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,7 +12,9 @@ from tests.unit.topology.test_cluster_file_format import KEYS_OF_FORMAT
 from zraft.cluster.access.credentials import parse_access_file
 from zraft.cluster.provision.hosts_file import read_hosts_file
 from zraft.core.messages import DigestReport, DigestsAndTail, ReportTail
+from zraft.node.open_tables import NodeDirectories
 from zraft.storage.base import Identity
+from zraft.storage.files import OS_FILES
 from zraft.storage.settled import VerifiedDigestFile
 from zraft.storage.tokens import HeldToken, TokenRecord, read_tokens
 from zraft.topology.paths import read_cluster_file
@@ -34,6 +37,13 @@ file = RecordFile(pathlib.Path(), {MEMBER!r})
 file.unchecked_index = 5
 file.replace(Record(7, 2, 1), {BUILD!r})
 file.write(Record(9, 2, 2**64 - 1))
+"""
+WRITE_OPEN = """
+import pathlib, types
+from zraft.node.open_tables import NodeDirectories
+from zraft.storage.files import OS_FILES
+member = types.SimpleNamespace(directory=pathlib.Path.cwd(), identity=None)
+NodeDirectories(member, OS_FILES, None, None, None).on_opened(member.directory / "state/Orders")
 """
 RESTORING = {"restored_from": "/saved.zbak", "restored_revision": 7, "restored_secret": "d" * 64}
 PRINT_CLUSTER_FILE = f"""
@@ -112,3 +122,21 @@ def test_the_hosts_file_and_the_access_files_of_0_11_0_are_read(tmp_path):
         access = parse_access_file((keys / f"{label}.zraft").read_text(), label)
         assert (access.format, access.key_pair.public.hex()) == (2, key)
         assert [member.key for member in access.members] == [host.key for host in hosts.hosts]
+
+
+def test_the_record_of_open_tables_of_0_12_0_is_read(tmp_path):
+    """A node would take its own tables for a copy, and scan them after a crash."""
+    old = python(unpack(release("0.12.0"), tmp_path / "release"))
+    tables = tmp_path / "state/Orders"
+    tables.mkdir(parents=True)
+    for path in (tmp_path / "member.json", tables / "tables.sqlite", tables / "tables.sqlite-wal"):
+        path.touch()
+    subprocess.run([*old, "-c", WRITE_OPEN], cwd=tmp_path, check=True)
+    assert (tables / "open").read_bytes().startswith(b"1 ")
+
+    member = SimpleNamespace(directory=tmp_path, identity=MEMBER)
+    directories = NodeDirectories(member, OS_FILES, None, None, None)
+    assert not directories.is_copy(tables)
+    (tmp_path / "older").touch()
+    (tmp_path / "older").replace(tables / "tables.sqlite")
+    assert directories.is_copy(tables)

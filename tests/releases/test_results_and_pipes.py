@@ -55,6 +55,7 @@ QUEUES = """
     queue list
     queue show mail
     queue show mail -o plain
+    queue work mail builtins:id --burst
 """
 """In these three, figures and ids vary, and so the widths of the columns."""
 EVENTS = {"election.won", "leader.changed", "role.changed", "node.started", "storage.recovered"}
@@ -82,7 +83,7 @@ def observe(source):
             for lines in in_batches(map(str.strip, script.strip().splitlines())):
                 ended = run_in_turn(source, [*map(shlex.split, lines)], source, environ)
                 for line, done in zip(lines, ended, strict=True):
-                    if done.returncode == 2 and line.startswith("queue"):  # 0.8.0 lacks it
+                    if done.returncode == 2 and line.startswith("queue"):  # a later command
                         continue
                     assert done.returncode == (4 if "missing" in line else 0), done.stderr
                     printed[line] = normalize(done.stdout)
@@ -112,6 +113,7 @@ def test_results_keep_their_types_and_pipes_their_text(version, today, tmp_path)
     old = observe(unpack(version, tmp_path))
     assert old.types['kv.scan("k")[0].value'] == "bytes"
     assert old.piped["kv ls p/"] == "p/a\np/b\n"
+    assert " done " in today.piped["queue work mail builtins:id --burst"][0]
 
     assert {*changes(old.types, today.types)} == BREAKS.get(version.version, set())
     if version.version == "0.9.0":  # it had itself broken this one

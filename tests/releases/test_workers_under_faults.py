@@ -1,4 +1,4 @@
-"""`queue.work` under faults, beside a worker of 0.11.0: each job takes effect exactly once."""
+"""`queue.work` under faults, beside workers of releases: each job takes effect exactly once."""
 
 import asyncio
 import subprocess
@@ -37,7 +37,7 @@ def handle(job):
     if job.value % 10 == 0 and kind != "tasks":
         client.proxy(Ledger, fence=job).note()
 
-while kind == "old":
+while kind == "0.11.0":  # it has no `work`
     with contextlib.suppress(zraft.ZraftError):
         with client.queue("mail").consume(visibility=3, keep_waiting=True) as job:
             handle(job)
@@ -45,7 +45,7 @@ if kind == "tasks":
     queue = zraft.AsyncClient(cluster, timeout=1).queue("mail")
     asyncio.run(queue.work(handle, visibility=3, concurrency=4, backoff=0.1))
 else:
-    client.queue("mail").work(handle, visibility=3, concurrency=int(kind))
+    client.queue("mail").work(handle, visibility=3, concurrency=4 if kind == "4" else 1)
 """
 SHORT_PROGRAM = """
 import zraft
@@ -74,7 +74,7 @@ async def put_jobs(cluster):
 
 def test_kills_lost_replies_cancellations_and_a_deploy(tmp_path):
     def start(kind):
-        program = old if kind == "old" else [sys.executable]
+        program = released.get(kind, [sys.executable])
         code = f"import sys; sys.path.append('.')\n{WORKER}"
         worker = stack.enter_context(subprocess.Popen([*program, "-c", code, cluster.name, kind]))
         stack.callback(worker.kill)
@@ -88,15 +88,16 @@ def test_kills_lost_replies_cancellations_and_a_deploy(tmp_path):
             make_busy()
         return len({item.value for item in client.kv.scan("done/")}) == len(workers) or None
 
-    old, ids = python(unpack(release("0.11.0"), tmp_path / "source")), []
+    versions, ids = ("0.11.0", "0.12.0"), []
+    released = {one: python(unpack(release(one), tmp_path / one)) for one in versions}
     (tmp_path / "ledger.py").write_text(LEDGER)
     with zraft.start(objects=["ledger:Ledger"]) as cluster, ExitStack() as stack:
         client = stack.enter_context(cluster.client(timeout=PATIENCE_S))
         queue = client.queue("mail")
-        workers = {kind: start(kind) for kind in ("old", "1", "4", "tasks")}
+        workers = {kind: start(kind) for kind in (*released, "1", "4", "tasks")}
         eventually("each worker has run a job", have_all_worked)
         cancelled = set()
-        for kind in ("1", "4", "tasks"):
+        for kind in ("0.12.0", "1", "4", "tasks"):
             make_busy()
             cluster.faults.lose_reply(call="txn", times=10)
             cancelled |= {job.id for job in queue.jobs(limit=3) if queue.cancel(job.id)}
@@ -113,7 +114,7 @@ def test_kills_lost_replies_cancellations_and_a_deploy(tmp_path):
         eventually("no job is left", lambda: queue.size() == 0 or None)
         effects = {item.key.decode(): item.version for item in client.kv.scan("done/")}
         assert effects == {f"done/{one}": 1 for one in ids if one not in cancelled}
-        assert [worker.poll() for worker in workers.values()] == 4 * [None]
+        assert [worker.poll() for worker in workers.values()] == len(workers) * [None]
 
 
 def test_every_single_fault_of_a_call():
