@@ -48,3 +48,13 @@ def test_a_file_that_does_not_match_is_named_and_written(tmp_path: Path) -> None
 def test_a_wrong_argument_is_refused() -> None:
     """It changes nothing."""
     assert run(ROOT, "--chek").returncode == 2
+
+
+@pytest.mark.needs("history")
+def test_git_marks_exactly_the_generated_files() -> None:
+    """Reviews fold those, and must not fold what was written by hand."""
+    files = sorted((ROOT / "zraft/client/sync").rglob("*.py"))
+    words = ["git", "check-attr", "linguist-generated", "--", *files]
+    lines = subprocess.check_output(words, cwd=ROOT, text=True).splitlines()
+    marked = [file for file, line in zip(files, lines, strict=True) if line.endswith(": set")]
+    assert marked == [file for file in files if file.read_text().startswith("# Generated from")]
