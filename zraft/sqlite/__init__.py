@@ -7,6 +7,7 @@ SQLite runs in this process, and its file is in the cluster's key-value store. T
 
 These modules are internal:
 
+admin           the operations behind `zraft sqlite`
 connecting      `connect`, and the client that its connections share
 dbapi           `sqlite3`'s interface on top of APSW
 dialects        SQLAlchemy's dialects

@@ -6,6 +6,7 @@ kv/         read and write the key-value store
 lease       grant, renew, revoke and inspect leases
 queue/      run workers; list, show, cancel, retry and purge the jobs of queues
 shell/      `zraft call` and `zraft sql`: use a replicated class without its code
+sqlite/     import, export, list, drop and query the databases of `zraft.sqlite`
 lock/       `zraft lock` and `zraft elect`: run a command on one machine at a time
 logs        the merged logs of all processes
 trace       the path of one request through all nodes

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -25,12 +26,14 @@ _OPENER_OR_END = re.compile(r"""['"`[;]|--|/\*|\Z""")
 class Splitter:
     """Collects lines into statements. A line that begins with a dot is a statement of its own.
 
-    It reads each character once. A trigger is split too, which does no harm: nodes refuse it.
+    Its time is linear in the length of the script.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, max_characters: int = MAX_VALUE_BYTES) -> None:
+        self._max_characters = max_characters
         self._parts: list[str] = []  # of the next statement, from its first word on
         self._length = 0
+        self._trigger_parts = 0  # how many of the parts are known not to end their trigger
         self._closer = ""  # of the open comment, text or quoted name
 
     @property
@@ -39,7 +42,7 @@ class Splitter:
         return bool(self._parts or self._closer)
 
     def feed(self, line: str) -> Iterator[str]:
-        """Yield the statements that a line completes; TooLargeError if no request can hold one."""
+        """Yield the statements that a line completes; TooLargeError if one is too long."""
         if not self.is_pending and line.lstrip().startswith("."):
             yield line.strip()
             return
@@ -55,9 +58,17 @@ class Splitter:
             code = line[at : found.start()].strip()
             if code or (self._closer and self._closer not in _COMMENT_CLOSERS) or self._parts:
                 self._add(line[at : found.end()])
-            if found[0] == ";":
+            if found[0] == ";" and not self._is_within_trigger():
                 yield from self.finish()
             at = found.end()
+
+    def _is_within_trigger(self) -> bool:
+        """Ask SQLite about the text since the last semicolon."""
+        before = "CREATE TRIGGER t BEGIN;" if self._trigger_parts else ""
+        text = "".join(self._parts[self._trigger_parts :]).replace("\0", " ")
+        self._trigger_parts = len(self._parts)
+        legal = text.encode(errors="replace").decode()
+        return bool(text) and not sqlite3.complete_statement(before + legal)
 
     def _read_enclosed(self, line: str, start: int) -> int:
         """Read through the closer, or else to the end of the line; return that position."""
@@ -72,10 +83,10 @@ class Splitter:
     def _add(self, part: str) -> None:
         self._parts.append(part)
         self._length += len(part)
-        if self._length > MAX_VALUE_BYTES:
+        if self._length > self._max_characters:
             (statement,) = self.finish()
             raise TooLargeError(
-                f"a statement is longer than the {format_size(MAX_VALUE_BYTES)} of a request",
+                f"a statement is longer than the limit of {format_size(self._max_characters)}",
                 why=f"it begins with: {excerpt(statement)}",
                 try_="check that this is SQL, that each statement ends with ; and each text with '",
             )
@@ -83,23 +94,23 @@ class Splitter:
     def finish(self) -> list[str]:
         """Remove and return what is pending: the last statement of a script needs no semicolon."""
         parts, self._parts = self._parts, []
-        self._length = 0
+        self._length = self._trigger_parts = 0
         self._closer = ""
         return ["".join(parts).strip()] if parts else []
 
 
-def statements_in(lines: Iterable[str]) -> Iterator[str]:
+def statements_in(lines: Iterable[str], max_characters: int = MAX_VALUE_BYTES) -> Iterator[str]:
     """Yield the statements of a script."""
-    splitter = Splitter()
+    splitter = Splitter(max_characters)
     for line in lines:
         yield from splitter.feed(line)
     yield from splitter.finish()
 
 
-def typed_statements(name: str, history_file: Path) -> Iterator[str]:
+def typed_statements(name: str, history_file: Path, max_characters: int) -> Iterator[str]:
     """Yield the statements that a person types, until Ctrl-D. Ctrl-C drops an unfinished one."""
     history = _History(history_file)
-    splitter = Splitter()
+    splitter = Splitter(max_characters)
     while True:
         try:
             line = input(f"{'...' if splitter.is_pending else name:>{len(name)}}> ")

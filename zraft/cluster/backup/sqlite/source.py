@@ -39,7 +39,12 @@ def unchanging(path: Path) -> Iterator[None]:
 
 
 def committed_uri(path: Path, scratch: Path) -> str:
-    """Return the URI of a database with all that is committed in an `unchanging` file.
+    """Return the URI of a database with all that is committed in an `unchanging` file."""
+    return f"{committed_file(path, scratch).as_uri()}?immutable=1"
+
+
+def committed_file(path: Path, scratch: Path) -> Path:
+    """Return an `unchanging` file itself, or a copy with all that its WAL or journal commits.
 
     Raises:
         StorageError: it cannot be read, or its copy has no room in `scratch`.
@@ -47,8 +52,7 @@ def committed_uri(path: Path, scratch: Path) -> str:
     real = path.resolve()  # SQLite puts the WAL beside the target of a link
     with DiskStep("read", path):
         suffixes = [*_stamps(real)]
-    readable = _recovered_copy(real, suffixes, scratch) if len(suffixes) > 1 else real
-    return f"{readable.as_uri()}?immutable=1"
+    return _recovered_copy(real, suffixes, scratch) if len(suffixes) > 1 else real
 
 
 def _stamps(path: Path) -> _Stamps:

@@ -358,12 +358,14 @@ CODES = {
     # The state, and your code
     "store-filling": _warning(
         "The store has used 80 % of its quota.",
-        "zraft kv delete --prefix PREFIX, or revoke leases, or raise store.max_bytes",
+        "zraft kv delete --prefix PREFIX, or revoke leases, or raise store.max_bytes;"
+        " for the sizes of SQLite databases: zraft sqlite list",
         alert="ZraftStoreNearlyFull",
     ),
     "store-full": _critical(
         "The store has reached its quota, and refuses writes that add data.",
-        "zraft kv delete --prefix PREFIX, or revoke leases, or raise store.max_bytes",
+        "zraft kv delete --prefix PREFIX, or revoke leases, or raise store.max_bytes;"
+        " for the sizes of SQLite databases: zraft sqlite list",
         state="degraded",
     ),
     "states-differ": _critical(

@@ -1,0 +1,6 @@
+"""`zraft sqlite`: the databases of `zraft.sqlite`. The operations are in `zraft.sqlite.admin`.
+
+verbs     import, export, list and drop
+shell     run SQL
+opening   finds APSW and the database
+"""

@@ -1,0 +1,188 @@
+"""`zraft sqlite`: move databases in and out, list them, and drop them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
+from zraft.cli.confirm import confirm
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.output import Cell
+from zraft.cli.shared.connect import connected
+from zraft.cli.shared.values import command_line
+from zraft.errors import ControlError, PermissionDenied
+from zraft.inputs.files import STDIN
+from zraft.inputs.units import rounded_size
+from zraft.system.interrupts import exit_on_signals
+
+if TYPE_CHECKING:
+    from zraft.sqlite.admin.catalog import Summary
+
+app = noun(
+    "sqlite",
+    "Import, export, list, drop and query the databases of zraft.sqlite."
+    " For a zraft.Database, use zraft sql.",
+    [
+        "zraft sqlite import shop db.sqlite3",
+        "zraft sqlite list",
+        "zraft sqlite shell shop 'SELECT count(*) FROM orders'",
+        "zraft sqlite export shop copy.sqlite3",
+    ],
+)
+
+File = Annotated[str, typer.Argument(metavar="FILE", help="An SQLite file on this machine.")]
+
+
+@command(app, "sqlite import", examples=["zraft sqlite import shop db.sqlite3"])
+def import_(
+    run: CommandContext,
+    name: Name,
+    file: File,
+    yes: Annotated[bool, typer.Option("--yes", help="Replace a database without asking.")] = False,
+) -> int:
+    """Copy an SQLite file into the cluster, wholly or not at all.
+
+    The file may be open, but must not change meanwhile. It stays as it is.
+    """
+    need_apsw()
+    from zraft.sqlite.admin.catalog import exists
+    from zraft.sqlite.admin.importing import import_file
+    from zraft.sqlite.admin.source import check_kind
+
+    path = _path(file)
+    with opened(run, name) as database:
+        check_kind(path)
+        if not yes and exists(database):
+            again = command_line("sqlite import", name, file)
+            confirm(run, f'Replace the database "{name}" with {file}', flag="--yes", again=again)
+            yes = True
+        with exit_on_signals():
+            size, has_replaced = import_file(
+                database, path, run.out, may_replace=yes, wait_s=turn_timeout_s(run)
+            )
+
+    def human() -> None:
+        run.out.line(f'OK  imported {file} as "{name}" ({rounded_size(size)})')
+        if has_replaced:
+            run.out.message("programs that use the replaced database must connect again")
+
+    fields = {"name": name, "file": file, "size_bytes": size, "replaced": has_replaced}
+    run.out.result({"schema": "zraft.sqlite.import/1", "ok": True, **fields}, human)
+    return EXIT_OK
+
+
+@command(app, "sqlite export", examples=["zraft sqlite export shop copy.sqlite3"])
+def export(
+    run: CommandContext,
+    name: Name,
+    file: File,
+    yes: Annotated[bool, typer.Option("--yes", help="Overwrite a file without asking.")] = False,
+) -> int:
+    """Write a database to an SQLite file, as it is at one moment. Writers can go on."""
+    need_apsw()
+    from zraft.sqlite.admin.catalog import exists
+    from zraft.sqlite.admin.exporting import check_target, export_file
+
+    path = _path(file)
+    with opened(run, name) as database:
+        if check_target(path) and not yes and exists(database):
+            again = command_line("sqlite export", name, file)
+            confirm(run, f"Overwrite {file}", flag="--yes", again=again)
+        with exit_on_signals():
+            size = export_file(database, path, run.out)
+    fields = {"name": name, "file": file, "size_bytes": size}
+    run.out.result(
+        {"schema": "zraft.sqlite.export/1", "ok": True, **fields},
+        lambda: run.out.line(f'OK  exported "{name}" to {file} ({rounded_size(size)})'),
+    )
+    return EXIT_OK
+
+
+def _path(file: str) -> Path:
+    if file in {STDIN, ""}:
+        raise ControlError("FILE must name a file", why="a database cannot pass through a pipe")
+    return Path(file)
+
+
+@command(app, "sqlite list", examples=["zraft sqlite list", "zraft sqlite list shop --json"])
+def list_(
+    run: CommandContext,
+    name: Annotated[
+        str | None, typer.Argument(metavar="[NAME]", help="Show only this database.")
+    ] = None,
+) -> int:
+    """List the databases, each with its size and the process that is writing to it."""
+    need_apsw()
+    found = _summaries(run) if name is None else [_summary(run, name)]
+    databases = [one._asdict() for one in found]
+    document = {"schema": "zraft.sqlite.list/1", "ok": True, "databases": databases}
+    run.out.result(document, lambda: _print_list(run, found))
+    return EXIT_OK
+
+
+def _summaries(run: CommandContext) -> list[Summary]:
+    from zraft.sqlite.admin.catalog import summaries
+
+    with connected(run, None) as (client, _), run.out.working("listing"):
+        try:
+            return summaries(client)
+        except PermissionDenied as error:
+            error.try_ = ("zraft sqlite list NAME    needs only the right on that one", *error.try_)
+            raise
+
+
+def _summary(run: CommandContext, name: str) -> Summary:
+    from zraft.sqlite.admin.catalog import summary
+    from zraft.sqlite.admin.failures import NoSuchDatabase
+
+    with opened(run, name) as database:
+        if (found := summary(database)) is None:
+            raise NoSuchDatabase(name)
+        return found
+
+
+def _print_list(run: CommandContext, found: list[Summary]) -> None:
+    out = run.out
+    if not found:
+        out.message("the cluster has no database of zraft.sqlite")
+        out.hint(f"zraft sqlite import NAME FILE{run.suffix} adds one; zraft sql shows a class")
+        return
+    columns = ["NAME", "STATE", "SIZE", "COMMITS", "WAITING", "WRITER"]
+    if out.mode in {"wide", "plain"}:
+        columns.append("TURN")
+    out.table(columns, [_row(one, is_plain=out.mode == "plain")[: len(columns)] for one in found])
+    for one in found:
+        if one.damage:
+            out.warning(f"{one.name}: {one.damage}")
+
+
+def _row(one: Summary, *, is_plain: bool) -> list[Cell]:
+    size = one.size_bytes if is_plain or one.size_bytes is None else rounded_size(one.size_bytes)
+    values = [size, one.commits, one.waiting, one.writer, one.turn_key]
+    state = one.state, "red" if one.damage else ""
+    return [one.name, state, *("-" if value is None else str(value) for value in values)]
+
+
+@command(app, "sqlite drop", examples=["zraft sqlite drop shop"])
+def drop(
+    run: CommandContext,
+    name: Name,
+    yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
+) -> int:
+    """Delete a database with all its tables."""
+    need_apsw()
+    from zraft.sqlite.admin import catalog
+
+    if not yes:
+        size = _summary(run, name).size_bytes
+        what = f'Delete the database "{name}" ({"damaged" if size is None else rounded_size(size)})'
+        confirm(run, what, flag="--yes", again=command_line("sqlite drop", name))
+    with opened(run, name) as database, run.out.working("dropping"):
+        catalog.drop(database)
+    document = {"schema": "zraft.sqlite.drop/1", "ok": True, "name": name}
+    run.out.result(document, lambda: run.out.line(f'OK  dropped "{name}"'))
+    return EXIT_OK

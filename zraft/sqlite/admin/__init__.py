@@ -1,0 +1,11 @@
+"""The operations behind `zraft sqlite`. They raise zraft's errors, and not those of SQLite.
+
+Internal: any release may change these modules.
+
+catalog      which databases there are, and their drop
+importing    a file becomes a database
+source       checks that file, and reads its blocks
+exporting    a database becomes a file
+statements   runs the SQL of the shell
+failures     SQLite's errors as zraft's, with advice and an exit code
+"""

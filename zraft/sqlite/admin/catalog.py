@@ -1,0 +1,101 @@
+"""Which databases there are, and their drop. Each takes a few small requests, whatever its size."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal, NamedTuple
+
+import apsw
+
+from zraft.client.sync.client import Client
+from zraft.client.values.key_ranges import KeyRange
+from zraft.errors import ControlError, OutcomeUnknown
+from zraft.inputs.text import quoted
+from zraft.machine.kv.commands import key_after, prefix_end
+from zraft.sqlite.admin.failures import NoSuchDatabase, explained
+from zraft.sqlite.store import layout
+from zraft.sqlite.store.cluster import SharedCluster
+from zraft.sqlite.store.database import StoredDatabase
+from zraft.sqlite.store.reader import Reader
+from zraft.sqlite.store.turn import describe_writer
+
+
+class Summary(NamedTuple):
+    """A database, as `zraft sqlite list` shows it. The fields are the keys of its JSON."""
+
+    name: str
+    state: Literal["ok", "new", "unfinished", "damaged"]
+    size_bytes: int | None
+    commits: int | None
+    writer: str | None
+    """The process that has the turn."""
+    turn_key: str | None
+    waiting: int
+    damage: str | None
+
+
+def database_in(client: Client, name: str) -> StoredDatabase:
+    """Return a database, which need not exist; ControlError if it cannot have that name."""
+    if not layout.is_name(name):
+        advice = [layout.NAME_RULE]
+        if "/" in name:
+            advice.append(f"zraft sqlite import NAME {quoted(name)}    moves a file in")
+        raise ControlError(f'"{name:.200}" cannot name a database in the cluster', try_=(*advice,))
+    return StoredDatabase(SharedCluster(client), name)
+
+
+def exists(database: StoredDatabase) -> bool:
+    """Return whether a database has had its first commit; ForeignDataError if it is damaged."""
+    with explained(database.name, "nothing was done"):
+        return database.read_snapshot().head.commit > 0
+
+
+def summaries(client: Client) -> list[Summary]:
+    """Return all databases, by name."""
+    found = (summary(database_in(client, name)) for name in sorted(_names(client)))
+    return [one for one in found if one is not None]
+
+
+def _names(client: Client) -> Iterator[str]:
+    """Read the first key of each database, and skip its others."""
+    start, end = layout.ROOT, prefix_end(layout.ROOT)
+    while items := client.kv.scan(KeyRange(start, end), limit=1, keys_only=True):
+        key = items[0].key
+        name, slash, _ = key.removeprefix(layout.ROOT).partition(b"/")
+        if slash and layout.is_name(text := name.decode(errors="replace")):
+            yield text
+        start = prefix_end(layout.ROOT + name + slash) if slash else key_after(key)
+        if start >= end:
+            return
+
+
+def summary(database: StoredDatabase) -> Summary | None:
+    """Return the state of a database, or None. Only its head and first block are checked."""
+    queue = layout.queue_of(database.keys, database.client.kv.scan(database.keys.turns))
+    found = Summary(database.name, "ok", None, None, None, None, len(queue[1:]), None)
+    if queue:
+        turn_key = queue[0].key.decode(errors="replace")
+        found = found._replace(writer=describe_writer(queue[0]), turn_key=turn_key)
+    try:
+        snapshot = database.read_snapshot()
+        Reader(database, snapshot).block(0)
+    except apsw.Error as error:
+        return found._replace(state="damaged", damage=str(error))
+    head = snapshot.head
+    found = found._replace(size_bytes=head.size, commits=head.commit)
+    if head.state != layout.State.CLEAN and not queue:
+        return found._replace(state="unfinished")
+    if not head.commit:
+        return found._replace(state="new") if queue else None
+    return found
+
+
+def drop(database: StoredDatabase) -> None:
+    """Delete a database, even a damaged one."""
+    try:
+        had_keys = database.drop()
+    except OutcomeUnknown as error:
+        error.try_ = ("zraft sqlite list    shows whether it is gone",)
+        raise
+    if not had_keys:
+        raise NoSuchDatabase(database.name)

@@ -1,0 +1,59 @@
+"""A database becomes a file. The export reads one snapshot, so it delays no writer."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from zraft.cluster.backup.reporter import Reporter
+from zraft.errors import LockedError, StorageError
+from zraft.inputs.text import quoted
+from zraft.inputs.units import rounded_size
+from zraft.sqlite.admin.failures import NoSuchDatabase, explained
+from zraft.sqlite.store.database import StoredDatabase
+from zraft.sqlite.store.layout import BLOCK_BYTES
+from zraft.sqlite.store.reader import Reader
+from zraft.storage.files import DiskStep
+from zraft.system.filesystem import replacing
+
+_UNCACHED = -1  # the cache keeps no block of this version, so memory stays constant
+
+
+def check_target(path: Path) -> bool:
+    """Refuse a path that cannot take a database; return whether a file is there."""
+    with DiskStep("write", path):
+        exists = path.exists()
+        if exists and not path.is_file():
+            why = "it is a directory" if path.is_dir() else "it is a pipe or a device"
+            raise StorageError(f"{path} is not a file", why=why, try_="name a file, such as app.db")
+    for suffix in ("-wal", "-journal"):
+        if os.path.lexists(log := os.path.realpath(path) + suffix):
+            raise LockedError(
+                f"{log} is in the way; nothing was exported",
+                why="SQLite would apply it to the new file, and bring old rows back",
+                try_=(
+                    "export to another name",
+                    f"or stop the program that uses {quoted(path)}, and delete {quoted(log)}",
+                ),
+            )
+    return exists
+
+
+def export_file(database: StoredDatabase, path: Path, report: Reporter) -> int:
+    """Write a file that appears only once it is whole; return its size."""
+    with report.working("exporting"), explained(database.name, "nothing was exported"):
+        snapshot = database.read_snapshot()
+        head, reader = snapshot.head, Reader(database, snapshot._replace(version=_UNCACHED))
+        if not head.commit:
+            raise NoSuchDatabase(database.name)
+        total = rounded_size(head.size)
+        with (
+            DiskStep("write", path),
+            replacing(Path(os.path.realpath(path)), temporary=".zraft-export-*") as write,
+        ):
+            for number in range(head.block_count):
+                done = number * BLOCK_BYTES
+                report.progress(f"exported {rounded_size(done)} of {total}")
+                write(reader.block(number)[: head.size - done])
+            check_target(path)  # a program may have opened the old file meanwhile
+    return head.size

@@ -1,0 +1,89 @@
+"""SQLite's errors as zraft's, with advice and an exit code."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import apsw
+
+from zraft.errors import (
+    ControlError,
+    ForeignDataError,
+    Full,
+    LockBusy,
+    NotFound,
+    OutcomeUnknown,
+    Unavailable,
+    ZraftError,
+)
+from zraft.sqlite.dbapi.errors import translate
+from zraft.sqlite.store.errors import may_be_applied
+
+
+class NoSuchDatabase(NotFound):
+    """The cluster has no database of a name.
+
+    Internal: any release may change this class.
+    """
+
+    def __init__(self, name: str) -> None:
+        super().__init__(f'the cluster has no database "{name}"', try_="zraft sqlite list")
+
+
+@contextmanager
+def explained(name: str, what: str) -> Iterator[None]:
+    """Translate the errors of work on a database. `what` says that this work has failed."""
+    try:
+        yield
+    except apsw.CantOpenError as error:  # an unknown format
+        raise _damaged(name, what, error) from error
+    except apsw.Error as error:
+        raise _of_sqlite(name, what, translate(error)) from error
+    except sqlite3.Error as error:
+        raise _of_sqlite(name, what, error) from error
+    except ZraftError as error:
+        raise _of_client(what, error) from error.__cause__
+
+
+def _of_sqlite(name: str, what: str, error: sqlite3.Error) -> ZraftError:
+    code, why = getattr(error, "sqlite_errorcode", 0), str(error)
+    if code == apsw.SQLITE_IOERR_COMMIT_ATOMIC:
+        return OutcomeUnknown(
+            f'it is unknown whether "{name}" has changed',
+            why="the commit was sent, but the cluster did not answer in time",
+            try_=f"zraft sqlite shell {name}    to find out, read after BEGIN IMMEDIATE",
+        )
+    if isinstance(error.__cause__, ZraftError):
+        return _of_client(what, error.__cause__)
+    match code & 0xFF:
+        case apsw.SQLITE_BUSY:
+            advice = (f"zraft sqlite list {name}", "--timeout 2m    waits longer for the turn")
+            return LockBusy(what, why=why, try_=advice)
+        case apsw.SQLITE_CORRUPT | apsw.SQLITE_NOTADB:
+            return _damaged(name, what, error)
+        case apsw.SQLITE_IOERR:
+            return Unavailable(what, why=why)
+        case _:
+            return ControlError(what, why=why)
+
+
+def _of_client(what: str, error: ZraftError) -> ZraftError:
+    if may_be_applied(error):  # not the write that commits, so the outcome is known
+        return Unavailable(
+            what, why="the cluster did not answer in time", try_="zraft cluster status"
+        )
+    if isinstance(error, Full):
+        # The store's own advice is to delete keys, which would damage a database.
+        advice = ("zraft sqlite list    shows what you could drop", "or raise store.max_bytes")
+        return Full(f"{what}, because the store is full", why=error.why, try_=advice)
+    return error
+
+
+def _damaged(name: str, what: str, error: Exception) -> ZraftError:
+    return ForeignDataError(
+        f'{what}, because "{name}" cannot be read',
+        why=str(error),
+        try_=f"restore a backup; or import an export after: zraft sqlite drop {name}",
+    )

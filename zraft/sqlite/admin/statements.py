@@ -1,0 +1,61 @@
+"""Runs the SQL of the shell. As in `sqlite3`'s, each statement commits unless BEGIN came first."""
+
+from __future__ import annotations
+
+import re
+
+from zraft.errors import ControlError
+from zraft.machine.objects.shell import Selected
+from zraft.sqlite.admin.catalog import exists
+from zraft.sqlite.admin.failures import NoSuchDatabase, explained
+from zraft.sqlite.connecting import open_in
+from zraft.sqlite.store.database import StoredDatabase
+
+PROGRESS_STEPS = 10_000
+
+_SETTING = re.compile(r"PRAGMA\b[^=]*=", re.IGNORECASE)
+
+
+class Statements:
+    """A connection on which a missing database can be created, but does not read as empty."""
+
+    def __init__(self, database: StoredDatabase, wait_s: float) -> None:
+        self._name = database.name
+        self.is_missing = not exists(database)
+        with explained(self._name, "nothing was done"):
+            self._connection = open_in(
+                database.cluster, self._name, timeout=wait_s, isolation_level=None
+            )
+        # This lets Python handle Ctrl-C. Through the DB-API, that would become an SQL error.
+        self._connection._db.set_progress_handler(lambda: False, PROGRESS_STEPS)
+
+    @property
+    def in_transaction(self) -> bool:
+        """Whether a transaction waits for its COMMIT."""
+        return self._connection.in_transaction
+
+    def run(self, statement: str) -> Selected:
+        """Run one statement, and return all its rows."""
+        try:
+            selected = self._run(statement)
+        except ControlError as error:
+            if error.why.startswith("no such table") and self._is_still_missing():
+                raise NoSuchDatabase(self._name) from None
+            raise
+        if selected.columns and not _SETTING.match(statement) and self._is_still_missing():
+            raise NoSuchDatabase(self._name)
+        return selected
+
+    def _run(self, statement: str) -> Selected:
+        with explained(self._name, "the statement failed"):
+            cursor = self._connection.execute(statement)
+            return Selected([column[0] for column in cursor.description or ()], cursor.fetchall())
+
+    def _is_still_missing(self) -> bool:
+        self.is_missing = self.is_missing and self._run("PRAGMA page_count").rows == [(0,)]
+        return self.is_missing
+
+    def close(self) -> None:
+        """Roll an open transaction back, and give up its turn."""
+        with explained(self._name, "the shell did not end cleanly"):
+            self._connection.close()
