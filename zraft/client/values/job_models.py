@@ -5,10 +5,13 @@ pydantic is no dependency: it is imported only for a type whose module has impor
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache
 from math import isnan
 from typing import TYPE_CHECKING, Any, get_args
+
+from zraft.inputs.text import printable
 
 if TYPE_CHECKING:
     from pydantic import TypeAdapter
@@ -18,9 +21,11 @@ _WAYS_TO_DUMP: tuple[dict[str, Any], ...] = (
     {"by_alias": False},  # an alias may be meant only for output
     {"by_alias": True, "exclude_none": True},  # `name: str = None` takes no explicit None
 )
+_MODEL_PARTS = "__dict__", "__pydantic_extra__", "__pydantic_private__"
 _WHY_CHANGED = (
-    "a secret, a subclass, an excluded field, a validator that changes a value each time,"
-    " or a field of type Any with a value that JSON lacks, such as a date or a tuple"
+    "a default that is not validated (see validate_default), a secret, a subclass, an excluded"
+    " field, a private attribute, a validator that changes a value each time, or a field of type"
+    " Any with a value that JSON lacks, such as a date or a tuple"
 )
 
 
@@ -54,12 +59,50 @@ def dump_model(value: object, kind: Any) -> object:
     for options in _WAYS_TO_DUMP:
         try:
             data = adapter.dump_python(value, mode="json", round_trip=True, **options)
-            if _is_same(value, load_model(data, kind)):
+            if _is_same(value, got := load_model(data, kind)):
                 return data
-            reasons.append(_WHY_CHANGED)
+            path = printable("$" + _path_of_change(value, got))
+            reasons.append(f"`{path}`; look for {_WHY_CHANGED}")
         except ValueError as error:
-            reasons.append(f"this error: {error}")
+            reasons.append(f"{_culprit(value, adapter) or 'this error'}: {error}")
     raise TypeError(f"a worker would get another value, because of {reasons[0]}")
+
+
+def _path_of_change(put: Any, got: Any) -> str:
+    """Return the path to the first part in which two unequal values differ."""
+    got_parts = _parts_of(got) if type(put) is type(got) else {}
+    for step, part in _parts_of(put).items():
+        if step in got_parts and not _is_same(part, got_parts[step]):
+            return step + _path_of_change(part, got_parts[step])
+    return ""
+
+
+def _culprit(value: object, adapter: TypeAdapter[Any]) -> str | None:
+    """Describe a part that JSON cannot hold, because pydantic's error names no field."""
+    from pydantic_core import to_json
+
+    with suppress(ValueError):
+        parts = [("$", adapter.dump_python(value, round_trip=True, warnings=False))]
+        while parts:
+            path, part = parts.pop()
+            try:
+                to_json(part)
+            except ValueError:
+                if not (inner := _parts_of(part)):
+                    advice = " (see Base64Bytes)" if isinstance(part, bytes) else ""
+                    return f"`{printable(path)}`, which JSON cannot hold{advice}"
+                parts = [(path + step, one) for step, one in inner.items()]
+    return None
+
+
+def _parts_of(value: Any) -> dict[str, Any]:
+    """Return the parts of a container or a model, by their steps in a path."""
+    if isinstance(value, list | tuple):
+        return {f"[{number}]": item for number, item in enumerate(value)}
+    if isinstance(value, dict):
+        return {f"[{key!r}]": item for key, item in value.items()}
+    groups = [getattr(value, name, None) or {} for name in _MODEL_PARTS if has_model(type(value))]
+    return {f".{name}": field for group in groups for name, field in group.items()}
 
 
 def _is_same(put: Any, got: Any) -> bool:
@@ -76,9 +119,8 @@ def _is_same(put: Any, got: Any) -> bool:
         return len(put) == len(got) and all(map(_is_same, put, got))
     if isinstance(put, dict):
         return put.keys() == got.keys() and all(_is_same(put[key], got[key]) for key in put)
-    parts = "__dict__", "__pydantic_extra__", "__pydantic_private__"
     return has_model(type(put)) and all(
-        _is_same(getattr(put, part, None), getattr(got, part, None)) for part in parts
+        _is_same(getattr(put, part, None), getattr(got, part, None)) for part in _MODEL_PARTS
     )
 
 

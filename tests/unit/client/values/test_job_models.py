@@ -1,14 +1,17 @@
 """Jobs that are pydantic models arrive as they were put, or are refused."""
 
+import re
+from base64 import b64encode
 from datetime import UTC, datetime
 from decimal import Decimal
 from math import isnan, nan
+from pathlib import Path
 from typing import Any
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
 import pytest
-from pydantic import BaseModel, Field, HttpUrl, SecretStr, computed_field
+from pydantic import Base64Bytes, BaseModel, Field, HttpUrl, SecretStr, computed_field
 from typing_extensions import TypeAliasType
 
 from zraft.client.values.job_values import check_job_type, decode_job, encode_job, fingerprint
@@ -99,6 +102,48 @@ def test_producers_and_workers_without_the_type_take_part():
 def test_a_model_that_would_arrive_changed_is_refused(kind, value, text):
     with pytest.raises(TypeError, match=text):
         encode_job(value, kind)
+
+
+class Export(BaseModel):
+    folder: Path = "/srv"
+
+
+class Upload(BaseModel):
+    files: list[bytes] = []
+    exports: dict[str, Export] = {}
+    _retries: int = 0
+
+    def retried(self):
+        self._retries += 1
+        return self
+
+
+@pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        (Export(), "`$.folder`; look for a default that is not validated"),
+        (Upload(exports={"daily": Export()}), "`$.exports['daily'].folder`"),
+        (Upload().retried(), "`$._retries`"),
+        (Login(password="word"), "`$.password`"),
+        (
+            Upload(files=[b"text", b"\x89PNG"]),
+            "`$['files'][1]`, which JSON cannot hold (see Base64",
+        ),
+        (Reading(unit="m", details={"by": object()}), "`$['details']['by']`"),
+    ],
+)
+def test_a_refusal_names_the_field(value, text):
+    with pytest.raises(TypeError, match=re.escape(text)):
+        encode_job(value, type(value))
+
+
+def test_the_advice_of_a_refusal_works():
+    class Mended(Export, validate_default=True):
+        file: Base64Bytes
+
+    arrived = decode_job("id", encode_job(Mended(file=b64encode(b"\x89PNG")), Mended), Mended)
+    assert (arrived.folder, arrived.file) == (Path("/srv"), b"\x89PNG")
 
 
 def test_the_order_of_a_set_does_not_rename_a_schedule():
