@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Callable, Iterable
 from functools import cache, partial
 from pathlib import Path
@@ -63,6 +64,7 @@ NEEDS = {
         "git clone the repository on Linux, or git fetch --unshallow",
     ),
     "oldest-libraries": Need(lambda: HAS_OLDEST_LIBRARIES, "use Python 3.11 or 3.12"),
+    "python-3.14": Need(lambda: sys.version_info >= (3, 14), "use scripts/test-versions newest"),
     "generations": Need(lambda: HAS_GENERATIONS, "use a Python that is not free-threaded"),
     "ipv6": Need(has_ipv6, "sysctl -w net.ipv6.conf.lo.disable_ipv6=0"),
     "namespaces": Need(

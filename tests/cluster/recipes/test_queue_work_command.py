@@ -7,6 +7,7 @@ import subprocess
 import sys
 from contextlib import ExitStack
 
+import psutil
 import pytest
 
 from tests.cluster.recipe_fixtures import PATIENCE_S, client, cluster, eventually, shared  # noqa: F401
@@ -18,7 +19,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 TASKS = """
 from __future__ import annotations
-import asyncio, dataclasses, functools, multiprocessing, select, signal, sqlite3, sys
+import asyncio, dataclasses, functools, multiprocessing, select, signal, sqlite3, sys, threading
 import zraft
 
 client = zraft.Client()
@@ -58,6 +59,13 @@ def fork(job):
     child.join()
     assert child.exitcode == -signal.SIGTERM
 
+together = threading.Barrier(40)
+
+async def meet(job):
+    await asyncio.to_thread(together.wait, 60)
+
+meet_in_own_loop = functools.wraps(meet)(lambda job: asyncio.run(meet(job)))
+
 def value(mail: Mail): ...
 def hidden(job: zraft.Delivery[OnlyForTypeCheckers]): ...
 def two(context, job): ...
@@ -79,6 +87,42 @@ def handle(job):
         assert len(pages) < 5_000
     report.write(job.value)
 """
+FORKING = """
+import concurrent.futures, multiprocessing, os, signal, subprocess, time
+
+def terminate_at_once(job=None):
+    child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[20])
+    child.start()
+    child.terminate()
+    child.join()
+    assert child.exitcode == -signal.SIGTERM
+    child = subprocess.Popen(["sleep", "20"], preexec_fn=os.setsid)  # this runs the hooks of a fork
+    child.terminate()
+    assert child.wait() == -signal.SIGTERM
+    assert not signal.pthread_sigmask(signal.SIG_BLOCK, [])
+
+def pools(job):
+    context = multiprocessing.get_context(job.value)
+    with context.Pool(2, maxtasksperchild=1) as pool:
+        assert pool.map(abs, [-1, -2]) == [1, 2]
+    with concurrent.futures.ProcessPoolExecutor(1, context) as pool:
+        assert pool.submit(double, 2).result() == 4
+
+def double(number):
+    return 2 * number
+"""
+SLOW_IMPORT = """
+import select, signal, sys, forking, tasks
+
+forking.terminate_at_once()
+print("importing", flush=True)
+while not select.select([sys.stdin], [], [], 0.05)[0]:
+    pass
+sys.stdin.readline()
+earlier = signal.signal(signal.SIGTERM, lambda *facts: callable(earlier) and earlier(*facts))
+wait = tasks.wait
+"""
+AS_PID_1 = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child"]
 WAITING = ["tasks:wait", "tasks:wait --concurrency 3", "tasks:wait_async --concurrency 3"]
 
 
@@ -94,8 +138,9 @@ def queue(client):
 
 @pytest.fixture
 def start(cluster, tmp_path):
-    def start(words):
-        command = [sys.executable, "-P", "-m", "zraft", "-C", cluster.name, "queue", "work", "mail"]
+    def start(words, wrapper=()):
+        command = [*wrapper, sys.executable, "-P", "-m", "zraft", "-C", cluster.name]
+        command += ["queue", "work", "mail"]
         options = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
         options |= {"env": {**os.environ, **cluster.environ}, "cwd": tmp_path, "text": True}
         worker = stack.enter_context(subprocess.Popen([*command, *words.split()], **options))
@@ -103,6 +148,8 @@ def start(cluster, tmp_path):
         return worker
 
     (tmp_path / "tasks.py").write_text(TASKS)
+    (tmp_path / "forking.py").write_text(FORKING)
+    (tmp_path / "slow.py").write_text(SLOW_IMPORT)
     (tmp_path / "broken.py").write_text("import no_such_library")
     (tmp_path / "script.py").write_text("raise SystemExit")
     with ExitStack() as stack:
@@ -158,6 +205,60 @@ def test_sigterm_ends_the_child_of_a_job_and_an_idle_worker(client, queue, start
     assert worker.wait(PATIENCE_S) == 0
 
 
+def outcomes_of(worker):
+    out, err = worker.communicate()
+    assert worker.returncode == 0, err
+    return [line["error"] or line["outcome"] for line in map(json.loads, out.splitlines())]
+
+
+@pytest.mark.parametrize("concurrency", [1, thorough(3)])
+def test_a_job_can_terminate_a_child_that_it_has_only_just_forked(queue, start, concurrency):
+    for number in range(6):
+        queue.put(number)
+    words = f"forking:terminate_at_once --concurrency {concurrency} --burst --max-attempts 1 --json"
+    assert outcomes_of(start(words)) == 6 * ["done"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
+def test_a_job_can_use_process_pools(queue, start, method):
+    queue.put(method)
+    assert outcomes_of(start("forking:pools --burst --json")) == ["done"]
+
+
+@pytest.mark.parametrize("name", ["meet_in_own_loop", thorough("meet")])
+def test_no_claimed_job_waits_for_a_thread(queue, start, name):
+    for number in range(40):
+        queue.put(number)
+    assert outcomes_of(start(f"tasks:{name} --concurrency 40 --burst --json")) == 40 * ["done"]
+
+
+@pytest.mark.needs("namespaces")
+def test_as_pid_1_it_heeds_sigterm_during_its_import(queue, start):
+    queue.put("kept")
+    container = start("slow:wait", AS_PID_1)
+    assert container.stdout.readline() == "importing\n"
+    psutil.Process(container.pid).children()[0].terminate()
+    assert container.wait(PATIENCE_S) == 128 + signal.SIGTERM
+    assert queue.jobs()[0].attempts == 0
+
+
+@pytest.mark.thorough
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("function", ["tasks:wait", "slow:wait"])
+def test_as_pid_1_it_lets_a_job_finish(queue, start, function):
+    queue.put("long")
+    container = start(function, AS_PID_1)
+    if function == "slow:wait":  # its own handler of SIGTERM calls the one before it
+        assert container.stdout.readline() == "importing\n"
+        print(file=container.stdin, flush=True)
+    assert container.stdout.readline() == "running\n"
+    psutil.Process(container.pid).children()[0].terminate()
+    assert any("stopping" in line for line in container.stderr)
+    container.communicate("\n")
+    assert (container.returncode, queue.size()) == (0, 0)
+
+
 def test_garbage_and_open_files_are_treated_as_in_a_script(queue, start, tmp_path):
     (tmp_path / "untidy.py").write_text(UNTIDY)
     queue.put("buffered")
@@ -173,7 +274,8 @@ def test_a_closed_pipe_stops_it_cleanly(queue, start):
         queue.put({"to": "ada"})
     worker = start("tasks:send")
     worker.stdout.close()
-    worker.wait(PATIENCE_S)
+    assert worker.wait(PATIENCE_S) == 0
+    assert "stopping, because stdout fails" in worker.stderr.read()
     assert [job.attempts for job in queue.jobs()] == [0, 0]
 
 

@@ -1,4 +1,4 @@
-"""`queue.work` of the asyncio client: a task for each consumer."""
+"""`queue.work` of the asyncio client: a task for each consumer, and one for each job."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from functools import partial
+from signal import Signals
 from typing import Any, Self
 
 from zraft.client.aio.queueing.consumer import AsyncConsumer
@@ -16,6 +17,7 @@ from zraft.client.aio.queueing.pool import AsyncPool
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.net import alarms
 from zraft.client.net.threads import Process
+from zraft.client.recipes.job_errors import as_failure
 from zraft.client.recipes.stop_signals import stop_signals
 from zraft.client.values.job_handlers import check_handler
 
@@ -76,11 +78,12 @@ class AsyncQueueWorker:
         self._start_task()
         self._task.add_done_callback(self._log_end)
 
-    async def _run(self) -> None:
-        """Run in the foreground."""
+    async def _run(self) -> Signals | None:
+        """Run in the foreground; return the signal that has stopped the worker."""
         self._start_task()
         soon: Callable[..., object] = self._task.get_loop().call_soon_threadsafe
-        with stop_signals(partial(soon, self._pool.stop.request), partial(soon, self._interrupt)):
+        stop, interrupt = partial(soon, self._pool.stop.request), partial(soon, self._interrupt)
+        with stop_signals(stop, interrupt) as listener:
             try:
                 await self._task
             except asyncio.CancelledError:
@@ -88,6 +91,7 @@ class AsyncQueueWorker:
                     raise
         if self.error is not None:
             raise self.error
+        return listener.first_signal
 
     def _start_task(self) -> None:
         task = self._pool.client.run_in_background(self._supervise)
@@ -111,13 +115,23 @@ class AsyncQueueWorker:
                 self._pool.end_with(error)
 
     async def _call(self, job: object) -> None:
+        # In a shared task, a job's context variables or a late `cancel` would reach the next job.
+        if (error := await asyncio.create_task(self._run_handler(job))) is not None:
+            raise error
+
+    async def _run_handler(self, job: object) -> BaseException | None:
         _own_job.set(job)
         self._jobs_in_handlers.add(job)
         try:
             if inspect.isawaitable(result := self._handler(job)):
                 await result
+        except SystemExit as error:  # if a task raises it, the event loop ends
+            return error
+        except GeneratorExit as error:
+            return as_failure(error)
         finally:
             self._jobs_in_handlers.remove(job)
+        return None
 
     def _log_end(self, _: object) -> None:
         if self.error is not None:

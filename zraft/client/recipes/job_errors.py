@@ -14,7 +14,6 @@ MAX_ERROR_CHARS = 1_000
 MAX_TRACEBACK_CHARS = 3_000
 MAX_PART_CHARS = 700  # of one message or frame, in a traceback that is too long
 _CUT = "…"
-_UNPRINTABLE = (AttributeError, LookupError, TypeError, ValueError)  # from the user's attributes
 # What Python prints between two exceptions of a chain, or after the first one of a group.
 _NEXT_EXCEPTION = re.compile(r"[\s|]*(The above exception|During handling of|\+-+( 2 -+)?$)")
 
@@ -46,10 +45,15 @@ def error_of(error: BaseException, attempt: int) -> JobError:
     try:
         text = "".join(traceback.format_exception_only(error)).strip()
         parts = traceback.format_exception(type(error), error, frames)
-    except _UNPRINTABLE:
+    except Exception:  # noqa: BLE001  # from the methods of the user's exception
         text = type(error).__name__
         parts = [*traceback.format_tb(frames), text]
     return JobError(_shortened(valid_text(text)), _fitted([*map(valid_text, parts)]), attempt)
+
+
+def as_failure(error: GeneratorExit) -> RuntimeError:
+    """Return the job's error for a handler's GeneratorExit, which would close its consumer."""
+    return RuntimeError("the handler has raised GeneratorExit").with_traceback(error.__traceback__)
 
 
 def _fitted(parts: list[str]) -> str:
@@ -79,7 +83,8 @@ def outages_behind(error: BaseException) -> list[RequestError]:
     while unseen:
         if id(one := unseen.pop()) not in seen:
             seen[id(one)] = one
-            unseen += [cause] if (cause := one.__cause__ or one.__context__) is not None else []
+            cause = one.__context__ if one.__cause__ is None else one.__cause__
+            unseen += [] if cause is None else [cause]
             unseen += one.exceptions if isinstance(one, BaseExceptionGroup) else ()
     return [one for one in seen.values() if isinstance(one, OUTAGES)]
 

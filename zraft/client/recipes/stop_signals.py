@@ -12,6 +12,7 @@ import os
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from types import FrameType
 from typing import Any
 
@@ -21,21 +22,27 @@ from zraft.system.signals import STOP_SIGNALS
 ECHO_MS = 100  # a wrapper such as timeout(1) signals both its child and the whole group
 
 _logger = logging.getLogger("zraft")
-_listeners: list[_Listener] = []
+_listeners: list[Listener] = []
 _earlier_handlers: dict[int, Any] = {}
+_blocked_for_fork: ContextVar[frozenset[int]] = ContextVar("blocked_for_fork", default=frozenset())
+"""Each thread has a signal mask of its own, and several may fork at once."""
 
 
-class _Listener:
+class Listener:
+    """What the signals do to one worker."""
+
     def __init__(
         self, stop: Callable[[], object], interrupt: Callable[[BaseException], object]
     ) -> None:
         self.interrupt = interrupt
+        self.first_signal: signal.Signals | None = None
         self._stop = stop
         self._stopped_ms: int | None = None
 
     def on_signal(self, number: int) -> None:
         if self._stopped_ms is None:
             self._stopped_ms = clock.now_ms()
+            self.first_signal = signal.Signals(number)
             self._stop()
             with suppress(RuntimeError):  # the signal has interrupted a write to the same stream
                 _logger.warning("stopping after the running jobs; a second signal releases them")
@@ -48,21 +55,35 @@ class _Listener:
 @contextmanager
 def stop_signals(
     stop: Callable[[], object], interrupt: Callable[[BaseException], object]
-) -> Iterator[None]:
+) -> Iterator[Listener]:
     """Handle both signals in a block. `interrupt` gets the exception that is to end the program."""
-    listener = _Listener(stop, interrupt)
+    listener = Listener(stop, interrupt)
     with suppress(ValueError):  # this is not the main thread
         for number in STOP_SIGNALS:
             if (earlier := signal.signal(number, _on_signal)) is not _on_signal:
                 _earlier_handlers[number] = earlier
         _listeners.append(listener)
     try:
-        yield
+        yield listener
     finally:
         if listener in _listeners:
             _listeners.remove(listener)
             if not _listeners:
                 _restore()
+
+
+def heed_sigterm_as_pid_1() -> None:
+    """Let SIGTERM end a container's first process while no worker runs, as it ends any other.
+
+    Linux drops a signal for PID 1 unless it has a handler.
+    """
+    if os.getpid() == 1 and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
+        signal.signal(signal.SIGTERM, _terminate)
+
+
+def _terminate(number: int, _frame: FrameType | None) -> None:
+    if signal.getsignal(number) is not _on_signal:  # a program's handler may call the one before it
+        os._exit(128 + number)
 
 
 def _on_signal(number: int, frame: FrameType | None) -> None:
@@ -78,10 +99,10 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
 
 
 def _is_programs_own(handler: Any) -> bool:
-    """Return False for the handlers of Python and of `asyncio.run`, which would interrupt a job."""
+    """Return False for a default handler, also that of `asyncio.run`: it would interrupt a job."""
     owner = getattr(getattr(handler, "func", None), "__self__", None)
-    is_default = handler is signal.default_int_handler or isinstance(owner, asyncio.Runner)
-    return callable(handler) and not is_default
+    is_default = handler in (signal.default_int_handler, _terminate)
+    return callable(handler) and not (is_default or isinstance(owner, asyncio.Runner))
 
 
 def _restore() -> None:
@@ -90,10 +111,31 @@ def _restore() -> None:
             signal.signal(number, earlier or signal.SIG_DFL)
 
 
+def _block_for_fork() -> None:
+    """Keep a signal for the child pending until the child has its own handlers.
+
+    A pool may terminate a child that has only just been forked. The signal would meet our handler
+    there, or Python would drop it, and the pool would wait for that child for ever.
+    """
+    if _listeners or signal.getsignal(signal.SIGTERM) is _terminate:
+        _blocked_for_fork.set(STOP_SIGNALS - signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS))
+
+
+def _unblock_after_fork() -> None:
+    if blocked := _blocked_for_fork.get():
+        _blocked_for_fork.set(frozenset())
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, blocked)
+
+
 def _leave_parent() -> None:
     """Let SIGTERM end a job's child processes, as a `multiprocessing.Pool` expects."""
     _listeners.clear()
     _restore()
+    if signal.getsignal(signal.SIGTERM) is _terminate:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    _unblock_after_fork()
 
 
-os.register_at_fork(after_in_child=_leave_parent)
+os.register_at_fork(
+    before=_block_for_fork, after_in_parent=_unblock_after_fork, after_in_child=_leave_parent
+)

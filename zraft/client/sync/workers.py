@@ -6,14 +6,16 @@ import atexit
 import inspect
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
+from signal import Signals
 from typing import Any, Self
 
 from zraft.client.net.redirection import job_origin
 from zraft.client.net.threads import Process, make_event
+from zraft.client.recipes.job_errors import as_failure
 from zraft.client.recipes.stop_signals import stop_signals
 from zraft.client.sync.jobs import EXIT_TIMEOUT_S
 from zraft.client.sync.leases import END_TIMEOUT_S
@@ -84,10 +86,11 @@ class QueueWorker:
             self._redirection.jobs.callback(self._stop_at_exit)
         self._spawn(self._supervise)
 
-    def _run(self) -> None:
-        """Run in the foreground."""
-        with stop_signals(self._pool.stop.request, self._interrupt):
+    def _run(self) -> Signals | None:
+        """Run in the foreground; return the signal that has stopped the worker."""
+        with stop_signals(self._pool.stop.request, self._interrupt) as listener:
             self._run_consumers()
+        return listener.first_signal
 
     def _interrupt(self, error: BaseException) -> None:
         self._pool.stop.is_forced = True
@@ -133,7 +136,17 @@ class QueueWorker:
             self._pool.end_with(error)
 
     def _call(self, job: Delivery) -> None:
-        self._pool.client.run_until(job.lost, partial(self._handler, job))
+        try:
+            result = self._handler(job)
+        except GeneratorExit as error:
+            raise as_failure(error) from error
+        if isinstance(result, Coroutine):
+            result.close()
+            raise TypeError(
+                "the handler is a plain function that returns a coroutine, which has not run: make"
+                " it an `async def`, or give its decorator `functools.wraps`. Outside `zraft queue"
+                " work`, such a handler needs zraft.AsyncClient"
+            )
 
     def _stop_at_exit(self) -> None:
         self.stop(timeout=EXIT_TIMEOUT_S)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Literal
@@ -48,12 +49,23 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
     error: BaseException | None
 
 
+def signature_of(handler: Callable[..., object], *, follow_wrapped: bool) -> inspect.Signature:
+    """Return the signature, even if its annotations name what only a type checker imports."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(
+            handler, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
+        )
+    return inspect.signature(handler, follow_wrapped=follow_wrapped)
+
+
 def check_handler(handler: Callable[..., object]) -> None:
     """Raise TypeError for a handler that would fail or skip every job."""
     if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
         raise TypeError("a handler cannot have a `yield`, because calling it would run nothing")
     try:
         with suppress(ValueError):  # a function in C may have no signature
-            inspect.signature(handler, follow_wrapped=False).bind("job")
+            signature_of(handler, follow_wrapped=False).bind("job")
     except TypeError as error:
         raise TypeError(f"a handler is a function with one argument, the job: {error}") from None

@@ -8,11 +8,13 @@ import pytest
 
 import zraft
 from tests.support.store_clients import Asynchronous, bench, done, inside  # noqa: F401
+from zraft.client.aio.queueing.endings import UNBURIED_MS
 from zraft.client.recipes.job_keys import QueueKeys
 from zraft.client.recipes.job_order import MAX_SPREAD, memory_of
 from zraft.client.values.fences import Fencing
 from zraft.client.values.job_handlers import WorkOptions
 from zraft.machine.kv.commands import Txn, decode_command
+from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
 
 # ruff: noqa: F811
 
@@ -22,7 +24,6 @@ class Rig:
 
     def __init__(self, bench):
         self.client = bench.client()
-        self.client.run_until = lambda _lost, work: work()
         self.queue = self.client.queue("mail")
         self.other = bench.client().queue("mail")
         self.ids = [done(self.other.put(number)) for number in range(8)]
@@ -51,7 +52,8 @@ class Rig:
 
 
 @pytest.fixture
-def rig(bench):
+def rig(bench, monkeypatch):
+    monkeypatch.setattr(asyncio, "create_task", lambda handler: handler)  # there is no event loop
     return Rig(bench)
 
 
@@ -85,7 +87,7 @@ def test_a_busy_worker_needs_one_entry_and_one_request_for_each_job(bench, rig, 
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_the_order_is_that_of_consume(bench, seed):
+def test_the_order_is_that_of_consume(bench, rig, seed):
     def script(queue):
         draws, seen = random.Random(seed), []
 
@@ -102,7 +104,6 @@ def test_the_order_is_that_of_consume(bench, seed):
             done(queue.put(number))
         return handler, seen
 
-    rig = Rig(bench)
     handler, expected = script(rig.other)
     while done(rig.other.counts()).waiting:
         with suppress(ConnectionError), inside(rig.queue.consume(max_attempts=3)) as job:
@@ -128,6 +129,61 @@ def test_a_failed_job_is_logged_and_backs_off(rig, caplog, error):
     assert (left.value, left.state) == (3, "delayed")
     assert type(error).__name__ in left.error
     assert [record.exc_info[1] for record in caplog.records] == [error]
+
+
+class WrapperError(Exception):
+    """It passes attributes on to one that is missing, so that Python cannot print it."""
+
+    def __getattr__(self, name):
+        return getattr(self.wrapped, name)
+
+
+class AmbiguousError(Exception):
+    def __bool__(self):
+        raise ValueError("the truth value of an array is ambiguous")
+
+
+@pytest.mark.parametrize("kind", [WrapperError, AmbiguousError, GeneratorExit])
+def test_an_odd_exception_fails_only_its_job(rig, kind):
+    rig.work(lambda _: throw(kind()), max_attempts=1)
+    assert rig.outcomes == [*3 * ["done"], "failed", *4 * ["done"]]
+    (dead,) = done(rig.other.jobs())
+    assert kind.__name__ in dead.error
+
+
+def put_largest(queue):
+    for size in range(MAX_LARGE_REQUEST_BYTES, 0, -50):
+        with suppress(zraft.TooLargeError):
+            return done(queue.put(bytes(size), priority=1))
+    raise AssertionError("no job fits")
+
+
+def test_a_job_that_is_too_large_to_move_backs_off_and_then_stays(bench, rig, caplog):
+    def work():
+        rig.work(each=lambda job: job.id == large and throw(KeyError()), backoff=60, max_attempts=2)
+        (job,) = done(rig.other.jobs())
+        assert (job.id, job.state, job.error) == (large, "delayed", "KeyError")
+        return [job.attempt for job in rig.jobs if job.id == large]
+
+    large = put_largest(rig.other)
+    assert work() == [1]
+    bench.pass_time(59_000)
+    assert work() == [1]
+    bench.pass_time(2_000)
+    assert work() == [1, 2]
+    bench.pass_time(UNBURIED_MS + 1_000)
+    assert work() == [1, 2]
+    assert caplog.text.count("too large to move") == 2
+    assert done(rig.other.cancel(large))
+    assert done(rig.client.kv.scan()) == done(rig.client.kv.leases()) == []
+
+
+def test_consume_passes_a_job_that_is_too_large_to_bury(rig):
+    put_largest(rig.other)
+    with suppress(KeyError), inside(rig.queue.consume()):
+        raise KeyError
+    with inside(rig.queue.consume(max_attempts=1)) as job:
+        assert job.value == 0
 
 
 def test_the_last_failure_is_logged_before_the_death(rig, caplog):

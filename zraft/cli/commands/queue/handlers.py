@@ -16,6 +16,7 @@ from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import zraft
 from zraft.cli.output import Output
+from zraft.client.values.job_handlers import signature_of
 from zraft.errors import ControlError, did_you_mean
 
 Handler = Callable[[Any], Any]
@@ -69,7 +70,7 @@ def function_of(handler: Handler) -> Handler:
 
 def job_type(handler: Handler) -> Any:
     """Return the T of a parameter `job: zraft.Delivery[T]`, or Any; TypeError for a wrong one."""
-    parameters = [*inspect.signature(handler).parameters.values()]
+    parameters = [*signature_of(handler, follow_wrapped=True).parameters.values()]
     # A decorator may pass another argument first.
     named = [one for one in parameters if "Delivery" in str(one.annotation)]
     job = next(iter(named or parameters), None)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import atexit
 import gc
 import inspect
+import logging
 import os
 import sys
 from collections.abc import Iterator
@@ -28,6 +29,7 @@ from zraft.cli.output import Output
 from zraft.cli.shared.connect import connected
 from zraft.client.recipes.job_errors import error_of
 from zraft.client.recipes.job_keys import short_id
+from zraft.client.recipes.stop_signals import heed_sigterm_as_pid_1
 from zraft.client.values.job_handlers import Attempt, WorkOptions, check_handler
 from zraft.client.values.job_values import check_job_type
 from zraft.errors import ControlError
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
     from zraft.client.sync.queueing.pool import Pool
 
 USUAL_GC_THRESHOLD = 700  # that of Python 3.11
+USUAL_THREADS = min(32, (os.cpu_count() or 1) + 4)  # those of asyncio's default executor
 
 
 @command(
@@ -98,6 +101,7 @@ def work(
     if "cluster" in run.given:
         os.environ["ZRAFT_CLUSTER"] = run.cluster  # for the handler's own clients
     _collect_as_usual()
+    heed_sigterm_as_pid_1()  # the import may take long
     handler = import_handler(function, run.out)
     try:
         check_handler(handler)
@@ -123,6 +127,7 @@ def _run_worker(
     run: CommandContext, name: str, kind: Any, handler: Handler, options: WorkOptions
 ) -> None:
     import asyncio
+    from concurrent.futures import ThreadPoolExecutor
 
     from zraft.client.aio.client import AsyncClient
 
@@ -132,6 +137,9 @@ def _run_worker(
             await result
 
     async def run_tasks(call: Handler) -> None:
+        # With asyncio's few threads, a claimed job could wait in `to_thread` for the end of others.
+        threads = ThreadPoolExecutor(options.concurrency + USUAL_THREADS, "asyncio")
+        asyncio.get_running_loop().set_default_executor(threads)
         async with AsyncClient(found=client._found, timeout=client.timeout) as own:
             worker = own.queue(name, type=kind)._worker(call, options)
             with _reporting(run.out, worker._pool):
@@ -183,4 +191,6 @@ def _print_attempt(out: Output, pool: Pool | AsyncPool, attempt: Attempt) -> Non
         out.result(document, partial(out.line, "  ".join(cells)))
         out.stdout.flush()
     except (OSError, ControlError) as failure:  # the next job is claimed already, and is to run
+        if pool.error is None:  # a closed pipe is no error, so nothing else would say why
+            logging.getLogger("zraft").warning("stopping, because stdout fails: %s", failure)
         pool.end_with(failure)

@@ -8,6 +8,9 @@
 
 A job's error is stored, moved and deleted with it. That part is left out if there is no room for
 it or the user lacks the right, because the job matters more.
+
+A move has the job's value and several keys, so the largest jobs that `put` accepts cannot move.
+Such a job is hidden in its slot instead.
 """
 
 from __future__ import annotations
@@ -66,6 +69,8 @@ from zraft.errors import (
 from zraft.inputs.text import printable
 from zraft.machine.kv.commands import Compare, Delete, Operation, Put, Relation, Target, Txn
 from zraft.machine.kv.results import TxnResult
+
+UNBURIED_MS = 3_600_000  # for which a job is hidden that is too large for the dead-letter queue
 
 _logger = logging.getLogger("zraft")
 
@@ -152,7 +157,7 @@ class AsyncEndings:
             stored: list[Operation] = [Put(self._keys.errors + _id_of(delivery), error.encode())]
             if not self._retries.allows(delivery.attempt + 1):
                 try:
-                    await self._bury(delivery, error)
+                    await self._bury(delivery, error, stored)
                 except PermissionDenied:  # a worker that has the right will bury it with this error
                     await self._release(delivery, stored)
                     raise
@@ -168,7 +173,7 @@ class AsyncEndings:
     async def bury_exhausted(self, delivery: AsyncDelivery) -> None:
         """Move a job to the dead-letter queue that was claimed once more than it may run."""
         last = await self._last_error(delivery)
-        await self._bury(delivery, error_after(delivery.attempt - 1, last))
+        await self._bury(delivery, error_after(delivery.attempt - 1, last), [])
         self.report_if_dead(delivery)
 
     def report_if_dead(self, delivery: AsyncDelivery) -> None:
@@ -181,13 +186,23 @@ class AsyncEndings:
     async def _release(self, delivery: AsyncDelivery, errors: list[Operation]) -> None:
         await self._end(_release_of(delivery), errors, self._client.once().kv.transact)
 
-    async def _bury(self, delivery: AsyncDelivery, error: JobError) -> None:
+    async def _bury(
+        self,
+        delivery: AsyncDelivery,
+        error: JobError,
+        if_hidden: list[Operation],
+    ) -> None:
         job_id, stored = _id_of(delivery), replace(error, origin=valid_text(self._name)).encode()
         errors: list[Operation] = [Delete(self._keys.errors + job_id)]
         errors.append(Put(self._dead.errors + job_id, stored))
         t = _removal_of(delivery, to=self._dead)
-        if await self._end(t, errors, self._client.once().kv.transact):
-            self._unreported_dead.add(delivery)
+        try:
+            if await self._end(t, errors, self._client.once().kv.transact):
+                self._unreported_dead.add(delivery)
+        except TooLargeError:
+            await self._hide(delivery, UNBURIED_MS, if_hidden)
+            text = '%s of the queue "%s" has no attempts left, but is too large to move: cancel it'
+            _logger.warning(text, printable(delivery.name), printable(self._name))
 
     async def _back_off(
         self,
@@ -209,6 +224,16 @@ class AsyncEndings:
                 raise
             # The move itself needs no room, and only workers before 0.9.0 need the hold.
             await self._end(t, errors, client.once().kv.transact)
+        except TooLargeError:
+            await self._hide(delivery, delay_ms, errors)
+
+    async def _hide(self, delivery: AsyncDelivery, delay_ms: int, errors: list[Operation]) -> None:
+        """Delay a job in its slot, by giving its claim a lease that is never renewed."""
+        client = self._client
+        claim = Expiring(delivery.key, DEFERRED, delay_ms)  # workers delete the hold of a due job
+        send = partial(transact, client, expiring=[claim], timeout=client.timeout)
+        with suppress(Full):  # then the job is visible at once
+            await self._end(_change_of(delivery), errors, send)
 
     async def _defer_if_held(self, delivery: AsyncDelivery, outages: list[RequestError]) -> bool:
         """Defer a job whose request has failed because of a deploy; return whether it has.
@@ -312,11 +337,17 @@ def _id_of(delivery: AsyncDelivery) -> bytes:
     return encoded(delivery.id, "the id of a job")
 
 
-def _release_of(delivery: AsyncDelivery) -> Conditions:
-    """Return a transaction that deletes a claim, if it is still the same."""
+def _change_of(delivery: AsyncDelivery) -> Conditions:
+    """Return a transaction that holds only if the claim is still the same."""
     delivery._claim_lease.unguard()
     t = Conditions()
     t.check(Compare(Target.CREATE_REVISION, Relation.EQUAL, delivery.key, delivery.token))
+    return t
+
+
+def _release_of(delivery: AsyncDelivery) -> Conditions:
+    """Return such a transaction that deletes the claim."""
+    t = _change_of(delivery)
     t.then.delete(delivery.key)
     return t
 

@@ -9,6 +9,9 @@
 
 A job's error is stored, moved and deleted with it. That part is left out if there is no room for
 it or the user lacks the right, because the job matters more.
+
+A move has the job's value and several keys, so the largest jobs that `put` accepts cannot move.
+Such a job is hidden in its slot instead.
 """
 
 from __future__ import annotations
@@ -67,6 +70,8 @@ from zraft.errors import (
 from zraft.inputs.text import printable
 from zraft.machine.kv.commands import Compare, Delete, Operation, Put, Relation, Target, Txn
 from zraft.machine.kv.results import TxnResult
+
+UNBURIED_MS = 3_600_000  # for which a job is hidden that is too large for the dead-letter queue
 
 _logger = logging.getLogger("zraft")
 
@@ -153,7 +158,7 @@ class Endings:
             stored: list[Operation] = [Put(self._keys.errors + _id_of(delivery), error.encode())]
             if not self._retries.allows(delivery.attempt + 1):
                 try:
-                    self._bury(delivery, error)
+                    self._bury(delivery, error, stored)
                 except PermissionDenied:  # a worker that has the right will bury it with this error
                     self._release(delivery, stored)
                     raise
@@ -169,7 +174,7 @@ class Endings:
     def bury_exhausted(self, delivery: Delivery) -> None:
         """Move a job to the dead-letter queue that was claimed once more than it may run."""
         last = self._last_error(delivery)
-        self._bury(delivery, error_after(delivery.attempt - 1, last))
+        self._bury(delivery, error_after(delivery.attempt - 1, last), [])
         self.report_if_dead(delivery)
 
     def report_if_dead(self, delivery: Delivery) -> None:
@@ -182,13 +187,23 @@ class Endings:
     def _release(self, delivery: Delivery, errors: list[Operation]) -> None:
         self._end(_release_of(delivery), errors, self._client.once().kv.transact)
 
-    def _bury(self, delivery: Delivery, error: JobError) -> None:
+    def _bury(
+        self,
+        delivery: Delivery,
+        error: JobError,
+        if_hidden: list[Operation],
+    ) -> None:
         job_id, stored = _id_of(delivery), replace(error, origin=valid_text(self._name)).encode()
         errors: list[Operation] = [Delete(self._keys.errors + job_id)]
         errors.append(Put(self._dead.errors + job_id, stored))
         t = _removal_of(delivery, to=self._dead)
-        if self._end(t, errors, self._client.once().kv.transact):
-            self._unreported_dead.add(delivery)
+        try:
+            if self._end(t, errors, self._client.once().kv.transact):
+                self._unreported_dead.add(delivery)
+        except TooLargeError:
+            self._hide(delivery, UNBURIED_MS, if_hidden)
+            text = '%s of the queue "%s" has no attempts left, but is too large to move: cancel it'
+            _logger.warning(text, printable(delivery.name), printable(self._name))
 
     def _back_off(
         self,
@@ -210,6 +225,16 @@ class Endings:
                 raise
             # The move itself needs no room, and only workers before 0.9.0 need the hold.
             self._end(t, errors, client.once().kv.transact)
+        except TooLargeError:
+            self._hide(delivery, delay_ms, errors)
+
+    def _hide(self, delivery: Delivery, delay_ms: int, errors: list[Operation]) -> None:
+        """Delay a job in its slot, by giving its claim a lease that is never renewed."""
+        client = self._client
+        claim = Expiring(delivery.key, DEFERRED, delay_ms)  # workers delete the hold of a due job
+        send = partial(transact, client, expiring=[claim], timeout=client.timeout)
+        with suppress(Full):  # then the job is visible at once
+            self._end(_change_of(delivery), errors, send)
 
     def _defer_if_held(self, delivery: Delivery, outages: list[RequestError]) -> bool:
         """Defer a job whose request has failed because of a deploy; return whether it has.
@@ -313,11 +338,17 @@ def _id_of(delivery: Delivery) -> bytes:
     return encoded(delivery.id, "the id of a job")
 
 
-def _release_of(delivery: Delivery) -> Conditions:
-    """Return a transaction that deletes a claim, if it is still the same."""
+def _change_of(delivery: Delivery) -> Conditions:
+    """Return a transaction that holds only if the claim is still the same."""
     delivery._claim_lease.unguard()
     t = Conditions()
     t.check(Compare(Target.CREATE_REVISION, Relation.EQUAL, delivery.key, delivery.token))
+    return t
+
+
+def _release_of(delivery: Delivery) -> Conditions:
+    """Return such a transaction that deletes the claim."""
+    t = _change_of(delivery)
     t.then.delete(delivery.key)
     return t
 
