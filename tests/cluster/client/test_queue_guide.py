@@ -1,7 +1,9 @@
 """The samples of the guide to queues run as written, and print what their comments say."""
 
 import asyncio
+import os
 import re
+import shlex
 import sqlite3
 import subprocess
 import sys
@@ -74,6 +76,110 @@ def test_the_worker_as_a_script(files):
         finally:
             worker.terminate()
     assert worker.returncode == 0
+
+
+@pytest.mark.thorough
+def test_a_script_of_bursts_ends_at_a_signal(client, files):
+    stop = "import signal\ndef send_mail(job): signal.raise_signal(signal.SIGTERM)"
+    (files / "tasks.py").write_text(stop)
+    queues = client.queue("mail"), client.queue("newsletters")
+    for queue in queues:
+        queue.put("stop")
+    subprocess.run([sys.executable, "nightly.py"], check=True)
+    assert [queue.purge() for queue in queues] == [0, 1]
+
+
+def work_as_the_guide_says(function):
+    """Run the guide's command for a handler, as a burst; return what it prints."""
+    command = re.search(rf"\$ (.*zraft queue work \S+ {function} .*)", GUIDE)[1]
+    words = command.replace("zraft", f"{shlex.quote(sys.executable)} -m zraft")
+    return subprocess.check_output(f"{words} --burst", shell=True, text=True)
+
+
+DJANGO_SETTINGS = """
+SECRET_KEY = "test"
+INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}
+EMAIL_BACKEND = "mysite.mail.Backend"
+"""
+DJANGO_MAIL = """
+from django.core.mail.backends.base import BaseEmailBackend
+from django.db import connection
+
+class Backend(BaseEmailBackend):
+    def send_messages(self, messages):
+        print("mail to", *messages[0].to)
+        connection.connection.close()  # as if the server had dropped it
+"""
+DJANGO_REQUESTS = """
+import django
+django.setup()
+import views
+from django.core.management import call_command
+from django.db import transaction
+from django.test import RequestFactory
+
+call_command("migrate", verbosity=0)
+for name in "ada", "rolled-back", "grace":
+    with transaction.atomic():
+        views.sign_up(RequestFactory().post("/", {"name": name, "email": f"{name}@example.org"}))
+        transaction.set_rollback(name == "rolled-back")
+"""
+
+
+@pytest.mark.slow
+def test_the_recipe_for_django(client, files):
+    (site := files / "mysite").mkdir()
+    (site / "settings.py").write_text(DJANGO_SETTINGS)
+    (site / "mail.py").write_text(DJANGO_MAIL)
+    environ = os.environ | {"DJANGO_SETTINGS_MODULE": "mysite.settings"}
+    subprocess.run([sys.executable, "-c", DJANGO_REQUESTS], env=environ, check=True)
+    assert client.queue("welcomes").size() == 2
+    printed = work_as_the_guide_says("jobs:welcome")
+    assert re.findall(r"mail to (\w+)", printed) == ["ada", "grace"]
+    assert client.queue("welcomes").size() == 0
+
+
+FLASK_SHOP = """
+import os, threading, flask, flask_sqlalchemy
+
+app = flask.Flask(__name__)
+app.config["SQLALCHEMY_DATABASE_URI"] = f"sqlite:///{os.getcwd()}/shop.db"
+db = flask_sqlalchemy.SQLAlchemy(app)
+together = threading.Barrier(2, timeout=60)
+
+class User(db.Model):
+    id = db.Column(db.Integer, primary_key=True)
+    name = db.Column(db.String)
+
+    def welcome(self):
+        is_ada = self.name == "ada"
+        together.wait()
+        if is_ada:
+            self.name = "welcome, ada"
+        together.wait()
+        if not is_ada:
+            db.session.rollback()
+        together.wait()
+
+app.app_context().push()
+db.create_all()
+"""
+FLASK_REQUESTS = """
+from signups import app
+
+for name in "ada", "grace":
+    assert app.test_client().post("/users", data={"name": name}).status_code == 201
+"""
+
+
+@pytest.mark.slow
+def test_the_recipe_for_flask_gives_each_job_its_session(client, files):
+    (files / "shop.py").write_text(FLASK_SHOP)
+    subprocess.run([sys.executable, "-c", FLASK_REQUESTS], check=True)
+    assert work_as_the_guide_says("signups:welcome").count(" done ") == 2
+    with closing(sqlite3.connect("shop.db")) as shop:
+        assert shop.execute("SELECT name FROM user").fetchall() == [("welcome, ada",), ("grace",)]
 
 
 @pytest.mark.slow
