@@ -86,7 +86,12 @@ def from_client(error: ZraftError) -> apsw.Error:
     if may_be_applied(error):  # its text would say "unknown", but this write decides nothing
         return io_error(f"the cluster did not answer in time; {NOT_COMMITTED}")
     if isinstance(error, Full):
-        return _coded(apsw.FullError(f"database or disk is full: {error}"), apsw.SQLITE_FULL)
+        # Not the store's own advice, which is to delete keys: that would damage the database.
+        text = (
+            f"database or disk is full: {error.why}; {NOT_COMMITTED}. Raise the cluster's"
+            " store.max_bytes, or drop a database that `zraft sqlite list` shows"
+        )
+        return _coded(apsw.FullError(text), apsw.SQLITE_FULL)
     if isinstance(error, PermissionDenied):
         return _coded(apsw.PermissionsError(str(error)), apsw.SQLITE_PERM)
     return io_error(str(error))

@@ -114,7 +114,8 @@ def test_a_failed_first_commit_leaves_no_key(site):
 def test_a_large_commit_that_fills_the_store_is_undone(site):
     site.limit(max_bytes=1 << 20)
     db = site.connect()
-    assert error_of(db.execute, "UPDATE t SET v = randomblob(3000000)")[0] == "SQLITE_FULL"
+    name, text = error_of(db.execute, "UPDATE t SET v = randomblob(3000000)")
+    assert (name, "Raise the cluster's store.max_bytes" in text) == ("SQLITE_FULL", True)
     assert_tidy(site)
     assert one(db) == 0
 

@@ -154,3 +154,13 @@ def test_rule_7_the_next_transaction_makes_up_for_interrupted_unlocks(site):
     db.rollback()
     db.execute("BEGIN")
     assert (one(db, "SELECT sum(v) FROM wide"), site.turns()) == (0, [])
+
+
+@pytest.mark.usefixtures("wide")
+def test_rule_6_sqlite_forgets_its_own_cache_after_a_failed_call(site):
+    db = site.connect()
+    version = one(db, "PRAGMA data_version")  # it changes whenever SQLite does that
+    assert (one(db), one(db, "PRAGMA data_version")) == (0, version)
+    with at_start_of_call("read"), pytest.raises(TimeLimit):
+        db.execute(STATE)
+    assert one(db, "PRAGMA data_version") != version
