@@ -28,6 +28,8 @@ CONSTANTS = {
     "zraft.node.worker.trial:MAX_GROWTH_BYTES": "ms, or {size} of memory",
     "zraft.node.server.user_code.databases.long_queries:MAX_QUEUED": "for the worker | {n} |",
     "zraft.node.server.reads.watched_queries:MAX_HELD_BYTES": "; {size} of queries together",
+    "zraft.sqlite.store.file:MAX_TRANSACTION_BYTES": "transaction changes | {n} bytes",
+    "zraft.sqlite.store.cache:MAX_BYTES": "for each cluster | {size} of blocks",
     "zraft.testing.checker.jepsen:MAX_OPERATIONS": "formats | {n} operations",
     "zraft.lab.judge.cluster:INIT_MS": "`init` | {time} |",
     "zraft.lab.judge.cluster:MAX_MESSAGES": "in one run | {n} lines",

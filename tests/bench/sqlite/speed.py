@@ -73,6 +73,8 @@ def main(options):
             order = [system, addresses[system], row.load, row.threads, options.seconds]
             return ms_for_each(workers[: row.processes], order, seeds)
 
+        if workers:  # or their imports would compete with the first rows
+            measure(Row("", "read", len(workers)), "zraft")
         write("| ms | zraft |" + "".join(f" {peer} | ratio |" for peer in options.peers))
         write("|---" * (2 + 2 * len(options.peers)) + "|")
         plain = {"get": partial(kv.get, "plain"), "put": partial(kv.put, "plain", "1")}
