@@ -92,7 +92,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         cluster: str | None = self.settings_dict["OPTIONS"].get("cluster")
         return cluster
 
-    def check_settings(self) -> None:
+    def check_cluster_settings(self) -> None:
         """Refuse what would be ignored, because the data would go to an unexpected place."""
         settings, where = self.settings_dict, f"settings.DATABASES[{self.alias!r}]"
         if given := [key for key in ("HOST", "PORT", "USER", "PASSWORD") if settings[key]]:
@@ -119,7 +119,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         if self.is_local:
             params.pop("cluster", None)
             return params
-        self.check_settings()
+        self.check_cluster_settings()
         if "transaction_mode" not in self.settings_dict["OPTIONS"]:
             # A deferred transaction that reads and then writes fails if another commits between.
             self.transaction_mode = "IMMEDIATE"

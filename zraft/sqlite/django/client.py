@@ -25,5 +25,5 @@ class DatabaseClient(BaseDatabaseClient):
 
     def runshell(self, parameters: list[str]) -> None:
         """Run the shell, unless the settings are wrong."""
-        self.connection.check_settings()
+        self.connection.check_cluster_settings()
         super().runshell(parameters)

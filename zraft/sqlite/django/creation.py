@@ -58,7 +58,7 @@ class DatabaseCreation(creation.DatabaseCreation):
         if frameworks.looks_like_file(name):
             settings["TEST"][_FILE_ALLOWED] = True
             return super()._create_test_db(verbosity, autoclobber, keepdb)
-        self.connection.check_settings()
+        self.connection.check_cluster_settings()
         if not keepdb and self._exists(name):
             question = f"The cluster has a database \"{name}\". Type 'yes' to delete it: "
             if not autoclobber and input(question) != "yes":
