@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 import apsw
 
-from zraft.sqlite.dbapi.execution import Execution, describe, is_locked
+from zraft.sqlite.dbapi.execution import Execution, begin_implicitly, describe, is_locked
 from zraft.sqlite.dbapi.handle import Handle
 from zraft.sqlite.dbapi.parameters import Bindings, bind
 from zraft.sqlite.dbapi.rows import (
@@ -97,12 +97,7 @@ class Cursor:
                 # The items may come from this very cursor, whose rows are dropped here.
                 self._refusal = _RECURSIVE_USE
                 self._clear()
-                changed = 0
-                for parameters in seq_of_parameters:
-                    self._run(statement, bind(parameters), must_write=True)
-                    changed += self._rowcount
-                self._drop_rows()
-                self._rowcount = changed if statement.is_dml else -1
+                self._run_many(statement, seq_of_parameters)
             except BaseException as error:
                 self._clear()
                 self._handle.report(error)
@@ -197,6 +192,18 @@ class Cursor:
             self._execute_any(statement, bindings, must_write)
         if statement.is_dml:
             self._rowcount = db.changes()
+
+    def _run_many(self, statement: Statement, seq_of_parameters: Iterable[Any]) -> None:
+        runs = changed = 0
+        for parameters in seq_of_parameters:
+            self._run(statement, bind(parameters), must_write=True)
+            runs += 1
+            changed += self._rowcount
+        self._drop_rows()
+        if statement.is_dml:
+            self._rowcount = changed
+            if runs == 0 and self._handle.transactions.admit(statement):
+                begin_implicitly(self._handle)  # as in `sqlite3`: a COMMIT may follow
 
     def _select(self, statement: Statement, bindings: Bindings) -> None:
         cursor = self._running = self._handle.db.cursor()

@@ -70,8 +70,8 @@ class Execution:
         self.writes = not cursor.is_readonly
         if self._must_write and not self.writes:
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
-        if statement.is_dml and (begin := self._handle.transactions.implicit_begin()):
-            Execution(self._handle, begin, []).run_script()
+        if statement.is_dml:
+            begin_implicitly(self._handle)
         self._announce(statement, cursor)
         return self._trace(cursor, prepared, used)
 
@@ -117,6 +117,12 @@ class Execution:
         if self._announced:
             self._handle.db.file_control("main", WILL_WRITE, 0)
             self._announced = False
+
+
+def begin_implicitly(handle: Handle) -> None:
+    """Begin the transaction that `isolation_level` asks for before DML, if any."""
+    if begin := handle.transactions.implicit_begin():
+        Execution(handle, begin, []).run_script()
 
 
 def is_locked(db: apsw.Connection) -> bool:

@@ -92,6 +92,11 @@ def test_only_dml_begins_a_transaction(connect, level, begins):
     assert db.in_transaction is bool(begins)
 
 
+def test_executemany_begins_a_transaction_even_without_items(db):
+    db.executemany("INSERT INTO t VALUES (?)", [])
+    assert db.in_transaction
+
+
 def test_a_statement_that_cannot_be_prepared_begins_nothing(db):
     with pytest.raises(sqlite3.OperationalError):
         db.execute("INSERT INTO missing VALUES (1)")
