@@ -68,7 +68,7 @@ class Connection(sqlite3.Connection):
 
     @property
     def _db(self) -> apsw.Connection:
-        """APSW's connection. It closes with this one; begin and end a transaction on one of them."""
+        """APSW's connection, which closes with this one. Do not mix the two in a transaction."""
         return self._handle.db
 
     def close(self) -> None:
