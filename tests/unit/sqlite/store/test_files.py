@@ -124,3 +124,16 @@ def test_a_connection_takes_its_vfs_along(site):
         assert name not in apsw.vfs_names()
     finally:
         gc.enable()
+
+
+@pytest.mark.parametrize("synchronous", ["OFF", "NORMAL", "EXTRA"])
+def test_the_usual_pragmas_of_a_server_are_harmless(site, synchronous):
+    db = site.connect()
+    db.executescript(f"""
+        PRAGMA journal_mode = WAL; PRAGMA synchronous = {synchronous}; PRAGMA temp_store = MEMORY;
+        PRAGMA mmap_size = 134217728; PRAGMA journal_size_limit = 27103364;
+        PRAGMA cache_size = 2000; PRAGMA wal_autocheckpoint = 0; PRAGMA auto_vacuum = INCREMENTAL;
+        VACUUM; UPDATE t SET v = zeroblob(50000); UPDATE t SET v = 1;
+        PRAGMA incremental_vacuum; PRAGMA wal_checkpoint(TRUNCATE); PRAGMA optimize;
+    """)
+    assert (site.rows(), site.head().block_count, site.turns()) == ([(1,)], 3, [])
