@@ -37,6 +37,13 @@ def copy_to_sqlite3(
 ) -> None:
     """Copy a database through memory, because `sqlite3` has its own copy of the library."""
     with closing(sqlite3.connect(":memory:")) as between:
-        if contents := source.serialize(name):
-            between.deserialize(contents)
+        between.deserialize(serialize(source, name))
         between.backup(target, pages=pages, progress=progress, sleep=sleep)
+
+
+def serialize(db: apsw.Connection, name: str) -> bytes:
+    """Return the bytes of a database, and never none in place of an error."""
+    contents: bytes | None = db.serialize(name)
+    if contents is None:
+        raise sqlite3.OperationalError(f"unable to serialize '{name}'")
+    return contents

@@ -252,7 +252,7 @@ class Connection(sqlite3.Connection):
     def serialize(self, *, name: str = "main") -> bytes:
         """Return the bytes that the database would have as a file."""
         with self._handle.use() as db:
-            return db.serialize(name)
+            return backups.serialize(db, name)
 
     def deserialize(self, data: bytes, /, *, name: str = "main") -> None:
         """Leave the database, and continue with one in memory that has these bytes."""

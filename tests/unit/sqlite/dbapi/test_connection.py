@@ -3,6 +3,7 @@
 import sqlite3
 from contextlib import closing
 
+import apsw
 import pytest
 
 from zraft.sqlite.dbapi.connection import Connection, Target
@@ -156,6 +157,32 @@ def test_a_backup_goes_into_either_kind_of_connection(ours, kind):
         ours.backup(target, pages=1, progress=lambda *step: steps.append(step))
         assert target.execute("SELECT a FROM t").fetchall() == [(1,)]
     assert steps == [(sqlite3.SQLITE_OK, 1, 2), (sqlite3.SQLITE_DONE, 0, 2)]
+
+
+@pytest.mark.parametrize("kind", [Connection, sqlite3.Connection])
+@pytest.mark.parametrize("fault", ["name", "xLock", "xRead"])
+def test_a_failed_backup_leaves_its_target_alone(disk, kind, fault):
+    db = disk.connect()
+    db.execute("SELECT a FROM t").fetchall()
+    # The first read of a transaction only checks the header. Fail the one after it.
+    error = apsw.IOError("no majority")
+    if fault == "xRead":
+        disk.hooks["xRead"] = lambda: disk.fail("xRead", error)
+    elif fault == "xLock":
+        disk.fail("xLock", error)
+    with closing(kind(":memory:")) as target:
+        target.executescript("CREATE TABLE kept(a); INSERT INTO kept VALUES (1)")
+        with pytest.raises(sqlite3.OperationalError):
+            db.backup(target, name="mian" if fault == "name" else "main")
+        assert target.execute("SELECT a FROM kept").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("kind", [Connection, sqlite3.Connection])
+def test_an_empty_database_can_be_backed_up(kind):
+    with closing(Connection(":memory:")) as empty, closing(kind(":memory:")) as target:
+        target.execute("CREATE TABLE old(a)")
+        empty.backup(target)
+        assert target.execute("SELECT * FROM sqlite_master").fetchall() == []
 
 
 def test_a_dump_and_the_bytes_restore_the_database(db, connect):
