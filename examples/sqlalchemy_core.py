@@ -2,13 +2,16 @@
 
 It needs SQLAlchemy 2. Use only Core in commands: the ORM flushes rows in an order that differs
 between processes, so the nodes would give them different ids.
+
+zraft undoes a command as a whole, or not at all. So once SQLAlchemy has rolled a write back, the
+command fails: with its own exception, or with `zraft.InvalidCommand` if it catches that.
 """
 
 from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import date
 from typing import Any
 
@@ -21,26 +24,38 @@ import zraft
 class Adapter:
     """`self.db` as the connection and the cursor that SQLAlchemy expects."""
 
-    def __init__(self, db: Any = None) -> None:
-        self.db = db
+    def __init__(self, connection: Adapter | None = None) -> None:
+        self.db: Any = None
+        self.has_written = False  # since the last commit
+        self._connection = connection or self
         self._result: Any = None
 
     def cursor(self) -> Adapter:
-        return Adapter(self.db)
+        return Adapter(self)
 
     def execute(self, sql: str, parameters: Any = ()) -> None:
-        self._result = self.db.execute(sql, parameters)
+        self._result = self._connection.db.execute(sql, parameters)
+        self._connection.has_written |= not sql.lstrip().upper().startswith("SELECT")
 
     def executemany(self, sql: str, parameters: Any) -> None:
-        self._result = self.db.executemany(sql, parameters)
+        self._connection.has_written = True  # even if it fails, after some rows
+        self._result = self._connection.db.executemany(sql, parameters)
 
     def __getattr__(self, name: str) -> Any:  # the rows, `description`, `lastrowid` and `rowcount`
         return getattr(self._result, name)
 
     def close(self) -> None:
-        """Do nothing: zraft commits a command when it returns, and undoes it when it raises."""
+        """Do nothing: `self.db` belongs to zraft."""
 
-    commit = rollback = close
+    def commit(self) -> None:
+        self.has_written = False  # zraft commits when the command returns
+
+    def rollback(self) -> None:
+        if self.has_written:
+            # zraft refuses this statement, and then lets the command raise, but not return. The
+            # refusal must not replace the exception for which SQLAlchemy rolls back.
+            with suppress(BaseException):
+                self.db.execute("ROLLBACK")
 
 
 # `create_engine` would configure each connection, which zraft refuses.
@@ -54,6 +69,7 @@ def connect(database: zraft.Database) -> Iterator[sa.Connection]:
         adapter: Any = connection.connection.dbapi_connection
         adapter.db = database.db
         yield connection
+        connection.commit()  # or SQLAlchemy would roll back
 
 
 tasks = sa.Table(
