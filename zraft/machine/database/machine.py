@@ -72,7 +72,7 @@ def tables_in_memory(kind: Any, level: int = NEWEST.number) -> Tables:
     ):
         raise ConfigError(
             what,
-            why="it must map versions, from 1 on, to SQL",
+            why=f"it must map versions to SQL, and each must be an int from 1 to {2**31 - 1:,}",
             try_='schema = {1: "CREATE TABLE orders (id INTEGER PRIMARY KEY, sku TEXT)"}',
         )
     if kind.row_factory not in (None, sqlite3.Row):

@@ -441,7 +441,9 @@ def newest_version(kind: type) -> int:
     methods = methods_of(kind)
     newest = methods[-1].version if methods else 1
     is_database = hasattr(kind, "_zraft_durable") and issubclass(kind, Replicated)
-    return max([newest, *cast(Any, kind).schema]) if is_database else newest
+    versions = cast(Any, kind).schema if is_database else ()
+    # Other keys are refused with the rest of the schema, when the tables are made.
+    return max([newest, *(version for version in versions if isinstance(version, int))])
 
 
 def newest_methods(kind: type) -> dict[str, AnyMethod]:

@@ -60,6 +60,15 @@ def test_a_schema_that_cannot_be_replicated_is_refused_when_the_class_is_loaded(
         make_machine(with_schema(script), "Sql")
 
 
+@pytest.mark.parametrize("version", [0, 20240301120000, "001"])
+def test_the_refusal_of_a_version_names_the_limit(version):
+    kind = type("Numbered", (Sql,), {"schema": {version: "CREATE TABLE t (a)"}})
+    with pytest.raises(ConfigError, match="an int from 1 to 2,147,483,647"):
+        make_machine(kind, "Numbered")
+    with pytest.raises(ConfigError, match="an int from 1 to 2,147,483,647"):
+        kind().db.execute("SELECT 1")
+
+
 def test_a_field_is_refused():
     class Mixed(Sql):
         total: int = 0
