@@ -58,7 +58,8 @@ def find_class(name: str, directories: Sequence[str], flag: str = "--state-machi
         )
     directories = [*dict.fromkeys(filter(None, directories))]
     sys.path += [directory for directory in directories if directory not in sys.path]
-    return _find(_import(module_name, " or ".join(directories)), module_name, class_name, flag)
+    module = _import(module_name, " or ".join(directories), f"{flag} {name}")
+    return _find(module, module_name, class_name, flag)
 
 
 def directory_of(machine: StateMachine) -> str:
@@ -76,7 +77,7 @@ def directory_above(module: ModuleType, module_name: str) -> str:
     return str(Path(file).resolve().parents[above])
 
 
-def _import(module_name: str, directory: str) -> object:
+def _import(module_name: str, directory: str, option: str) -> object:
     importing.append(module_name)
     try:
         with guard.importing():
@@ -100,6 +101,7 @@ def _import(module_name: str, directory: str) -> object:
             try_=(
                 "run this in the directory that holds the package",
                 f"or install it for zraft: {pip_install('PACKAGE')}",
+                f"if a cluster's project has moved, in its new place: zraft cluster up {option}",
             ),
         ) from error
     except ConfigError:  # from `zraft.start`, which explains it already
