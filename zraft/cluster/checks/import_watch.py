@@ -48,7 +48,8 @@ class ImportWatch:
 
     def _note(self, path: object) -> None:
         if isinstance(path, str | Path):
-            self._paths.add(os.path.abspath(path))  # noqa: PTH100  # `resolve` would call `stat`
+            # In /, `abspath` would drop a leading "..". `resolve` would call `stat`.
+            self._paths.add(str(Path(path).absolute()))
 
     def directories(self) -> list[str]:
         """Return the directories from which the classes were loaded."""
@@ -79,15 +80,16 @@ def _is_importing() -> bool:
 
 
 def _missed_files(paths: Collection[str], roots: Collection[Path]) -> Iterator[str]:
+    tried = {*map(os.path.normpath, paths)}
     for path in sorted(paths):
         if os.path.lexists(path):
             continue
-        for file in sorted(root / path.lstrip("/") for root in roots):
-            if str(file) not in paths and os.path.isfile(file):  # noqa: PTH113  # it never raises
+        for file in sorted({os.path.normpath(root / path.lstrip("/")) for root in roots}):
+            if file not in tried and os.path.isfile(file):  # noqa: PTH113  # it never raises
                 yield (
                     f"importing your classes looks for {path.lstrip('/')} in the working directory."
-                    f" Nodes run in /, so they do not read {file}. Name it relative to the module,"
-                    f' as in Path(__file__).with_name("{file.name}"), and deploy. If it sets'
+                    f" Nodes run in /, so they do not read {file}. Use an absolute path that"
+                    " leads there, which you can build from __file__, and deploy. If it sets"
                     " environment variables, stop and start the cluster instead"
                 )
 

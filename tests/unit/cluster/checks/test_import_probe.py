@@ -91,3 +91,21 @@ def test_nor_does_one_that_was_read_before_it_was_overwritten(tmp_path):
     (tmp_path / "environ.py").write_text(ENVIRON)
     found = set_in_time(tmp_path, OVERRIDES)
     assert found == {b"SHOP_IN_TIME", b"SHOP_LAYERED", b"SHOP_EXTENDED", b"SHOP_OF_DJANGO"}
+
+
+@pytest.mark.parametrize(
+    ("path", "is_missed"),
+    [
+        ('"../.env"', True),
+        ('Path.cwd() / ".." / ".env"', True),
+        ('Path(__file__).parent / "../.env"', False),
+    ],
+)
+def test_a_file_above_the_project_is_missed_by_a_relative_path(tmp_path, path, is_missed):
+    (tmp_path / ".env").touch()
+    (backend := tmp_path / "backend").mkdir()
+    prelude = f"from pathlib import Path\nPath({path}).is_file()"
+    (backend / "shop.py").write_text(source(prelude))
+    settings = Machine(objects="shop:Shop", directory=str(backend))
+    warnings = probe_import(settings, child_environment(os.environ)).warnings
+    assert [f"do not read {tmp_path}/.env." in one for one in warnings] == [True] * is_missed
