@@ -41,7 +41,7 @@ from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DivergedError
 from zraft.events.spec import EventReporter
-from zraft.machine.digests import DigestHistory
+from zraft.machine.digests import COMMON_CAUSES, DigestHistory
 from zraft.transport.base import Peers
 
 INTERVAL = 1024
@@ -312,8 +312,8 @@ def diverged_error(index: int, compared: int, *, exact: bool) -> DivergedError:
     # Not in the class: a user's command may raise it, so its own text is replicated bytes.
     error.why += "; or a class, or a file that it reads, was edited without a deploy"
     error.try_ = (
-        "after such an edit: zraft cluster deploy",
-        *error.try_,
-        "zraft node replace NAME    if its state is on disk, which no start rebuilds",
+        error.try_[0],  # which shows the entry
+        f"look for {COMMON_CAUSES}",
+        "zraft cluster status    names the way out, which depends on the nodes that are left",
     )
     return error
