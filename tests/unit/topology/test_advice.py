@@ -19,6 +19,8 @@ PASSED_ON = {
     "zraft/client/engine/outcomes.py",
     "zraft/client/engine/outcomes.py:_full",
     "zraft/cluster/access/credentials.py:revoke_command",
+    "zraft/cluster/health/failures.py",
+    "zraft/cluster/health/failures.py:divergence_advice",
     "zraft/cluster/health/failures.py:lost_data_advice",
     "zraft/cluster/health/problems/codes.py",
     "zraft/cluster/health/problems/hosts.py:_files",
@@ -29,7 +31,6 @@ PASSED_ON = {
     "zraft/errors.py:UnusableStateError",
     "zraft/machine/objects/calls.py:decode_result",
     "zraft/node/admin/members.py:_describe",
-    "zraft/node/server/members/digests.py:diverged_error",
     "zraft/node/server/user_code/settling/refusals.py",
     "zraft/node/server/user_code/settling/settler.py:warnings",
 }

@@ -34,7 +34,7 @@ from zraft.cluster.health.conditions import (
     preparation_text,
     unmet,
 )
-from zraft.cluster.health.failures import revival_advice, with_reason
+from zraft.cluster.health.failures import RESCUE, needs_rescue, revival_advice, with_reason
 from zraft.cluster.health.problems.codes import Problem
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.supervisors.files import HostFiles
@@ -355,7 +355,9 @@ class ClusterView:
             raise Unavailable(
                 "there is no leader, and there can be none without a quorum",
                 why=with_reason(why, rows.values()),
-                try_=revival_advice(self.name, down, rows),
+                try_=RESCUE
+                if needs_rescue(statuses, rows)
+                else revival_advice(self.name, down, rows),
             )
 
     def need_help(self, statuses: Statuses, deadline: Deadline) -> set[str]:

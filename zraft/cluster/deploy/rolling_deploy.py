@@ -46,6 +46,7 @@ from zraft.cluster.health.failures import (
     has_diverged,
     has_failed,
     has_stopped_for_its_code,
+    needs_rescue,
     start_commands,
     why_not_serving,
 )
@@ -246,7 +247,8 @@ class Deploy(HoldingOperation):
         """Without a leader, start the nodes that have failed: their code may be mended by now."""
         statuses, rows = self._cluster.overview()
         failed = [name for name, row in rows.items() if needs_start(row)]
-        if failed and leader_status(statuses) is None:
+        # One that has diverged could win the election, and then outvote the last sound database.
+        if failed and leader_status(statuses) is None and not needs_rescue(statuses, rows):
             check_hosts(self._cluster, self._ask, CheckClasses(), failed)
             self._act("restart", failed, timeout_ms=self._deadline.step_ms)
             self._deadline.on_progress()

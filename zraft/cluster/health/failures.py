@@ -5,19 +5,25 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from zraft.cluster.health.conditions import lost_quorum
 from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.quorum import Statuses, assess_quorum
 from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, DivergedError, LevelError
+from zraft.machine.digests import COMMON_CAUSES
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
 from zraft.storage.state_directories import STATE_DIRECTORY
 
 _WHAT_IS_LEFT = "zraft doctor DIR...    with the directories of all nodes: what is left"
 COMPARE_LOGS = (
-    "if a disk was restored: zraft doctor DIR...; else compare the hosts' .env files and variables,"
+    f"if a disk was restored: zraft doctor DIR...; else look for {COMMON_CAUSES},"
     " and see: zraft logs tail -e 'digest.*'"
 )
 """The advice for states that differ: two histories, other settings, or a faulty state machine."""
+RESCUE = (
+    "zraft cluster down, which prints DIR; on a host whose node has not diverged:"
+    " zraft doctor DIR --new-cluster rescued -n 1 --accept-loss"
+)
 
 
 def has_failed(row: NodeRow) -> bool:
@@ -37,6 +43,32 @@ def has_diverged(row: NodeRow) -> bool:
     """Return whether a node is down because its state differs from that of the others."""
     last = row.last_exit
     return row.state == "fatal" and last is not None and last.reason == DivergedError.code
+
+
+def needs_rescue(statuses: Statuses, rows: Mapping[str, NodeRow]) -> bool:
+    """Return whether so many databases have diverged that the others can never be a quorum.
+
+    No start rebuilds their rows, and a replacement needs a quorum.
+    """
+    has_database = any(status.sqlite_version for status in statuses.values() if status)
+    return has_database and _lacks_sound_quorum(statuses, rows)
+
+
+def _lacks_sound_quorum(statuses: Statuses, rows: Mapping[str, NodeRow]) -> bool:
+    diverged = {name for name, row in rows.items() if has_diverged(row)}
+    return bool(diverged and lost_quorum(statuses, {*statuses} - diverged))
+
+
+def divergence_advice(names: list[str], statuses: Statuses, rows: Mapping[str, NodeRow]) -> str:
+    """Return the way out after these nodes have stopped over a difference."""
+    if needs_rescue(statuses, rows):
+        return f"neither a start nor a deploy can help, so make a new cluster: {RESCUE}"
+    if _lacks_sound_quorum(statuses, rows):  # a start rebuilds a state that is in memory
+        start = f"zraft node start {','.join(names)}"
+        return f"remove the cause, then {start}; only if that does not help: {RESCUE}"
+    if any(status.build for status in statuses.values() if status):
+        return "remove the cause, then zraft cluster deploy"  # which replaces those nodes
+    return "; ".join(f"zraft node replace {name}" for name in names)
 
 
 def cannot_replay(last: LastExit | None) -> bool:

@@ -28,6 +28,7 @@ from zraft.cluster.health.conditions import leader_status, unmet
 from zraft.cluster.health.failures import (
     edit_advice,
     has_changed_results,
+    has_diverged,
     has_failed,
     why_not_serving,
 )
@@ -586,6 +587,8 @@ class UpOperation:
             repair = replace if result.leader else rescue
         elif code == EXIT_CONFIG and has_changed_results(first.last_exit):
             repair = edit_advice(result.name, has_leader=result.leader is not None)
+        elif has_diverged(first):
+            repair = "zraft cluster status    names the way out"
         elif first.progress:
             repair = "zraft cluster wait"
         elif first.last_exit is not None and first.last_exit.out_of_memory:

@@ -24,7 +24,7 @@ from zraft.cluster.backup.backups import damage_in_needed_files, origin_of
 from zraft.cluster.backup.migrations import names_class_version
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.recovery.replay import ReplayOptions, find_fatal_entries
-from zraft.cluster.recovery.survivors import rivals_text
+from zraft.cluster.recovery.survivors import has_diverged, rivals_text
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import EntryType
 from zraft.errors import Conflict, ControlError, LockedError, NotRunning
@@ -95,6 +95,12 @@ def plan_recovery(spec: RecoverySpec, environ: Mapping[str, str], report: Report
             " state machine, put its cluster.toml beside one of them"
         )
     best = _best_with_whole_tables(comparison, origin, report)
+    if has_diverged(best):
+        report.warning(
+            f"{best.member.name} has the best log, but it stopped because its state differed from"
+            " the others', so acknowledged results may change. To keep another node's results,"
+            " up to the end of its log, name only its directory"
+        )
     if spec.skip:
         _check_skipped(spec, best, origin, report)
         nodes = nodes or len(comparison.configuration.voters)
@@ -146,6 +152,7 @@ def check_recoverable(
             try_=(
                 f"zraft cluster up -C {best.member.cluster}",
                 "if a start refuses their state's files, repeat the command with --accept-loss",
+                "if they stop because their states differ, repeat the command with --accept-loss",
                 "if these are images of an earlier time, repeat the command with --accept-loss",
             ),
         )

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from zraft.cluster.backup.snapshot_files import newest_snapshot
-from zraft.errors import ControlError, ZraftError
+from zraft.cluster.supervisors.ownership import last_exit_noted
+from zraft.errors import ControlError, DivergedError, ZraftError
 from zraft.inputs.text import join_and
 from zraft.storage.audit import audit_member, newest_whole_snapshot
 from zraft.storage.directory import MEMBER_FILE, has_stale_marks, open_member
@@ -33,7 +34,13 @@ def compare_directories(directories: Sequence[Path]) -> tuple[SurvivorComparison
             "these directories hold no data of a present member",
             try_="name the directory of each member",
         )
-    return compare(found), left_out
+    return compare(sorted(found, key=has_diverged)), left_out  # equal logs keep this order
+
+
+def has_diverged(survivor: Survivor) -> bool:
+    """Return whether a survivor has stopped because its state differed from that of the others."""
+    last = last_exit_noted(survivor.member.directory)
+    return last is not None and last.reason == DivergedError.code
 
 
 def _read_if_needed(directory: Path, others: Sequence[Survivor]) -> Survivor | None:

@@ -277,6 +277,7 @@ def test_earlier_crashes_hide_no_present_problem_and_no_better_advice():
 def test_states_still_differ_after_the_node_has_stopped_for_that():
     stopped = silent("fatal", last_exit=LastExit(pid=1, code=70, reason="diverged"))
     assert named(stopped) == named(SITUATIONS["states-differ"]) == [("states-differ", "cluster")]
+    assert judge(facts(**stopped)).problems[0].advice.endswith("zraft node replace n1")
 
 
 def test_nodes_that_accept_connections_do_not_hang_although_their_replies_are_lost():

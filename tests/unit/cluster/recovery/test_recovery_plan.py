@@ -9,6 +9,7 @@ from zraft.cluster.recovery.recover import recover
 from zraft.cluster.recovery.replay import ENTRY_TIMEOUT_MS, ReplayOptions
 from zraft.cluster.recovery.survivors import compare_directories
 from zraft.errors import Conflict, ControlError
+from zraft.node.process_files import write_exit_file
 
 
 @pytest.fixture
@@ -78,3 +79,28 @@ def test_a_directory_with_only_a_half_made_member_is_refused(lost, tmp_path):
     (lost / "n1").rename(tmp_path / "left" / ".n1")
     with pytest.raises(ControlError, match="no data of a present member"):
         compare_directories([tmp_path / "left"])
+
+
+def stop_diverged(directory):
+    write_exit_file(directory, code=70, reason="diverged")
+
+
+@pytest.mark.parametrize("sound", ["n1", "n2", "n3"])
+def test_among_equal_logs_a_node_that_has_not_diverged_is_taken(tmp_path, sound):
+    cluster = make_cluster(tmp_path / "old", nodes=3)
+    for name in ("n1", "n2", "n3"):
+        with cluster.log(name) as wal:
+            append(wal, 1, 1, [noop(1)])
+        if name != sound:
+            stop_diverged(cluster.place.directory / name)
+    comparison, _ = compare_directories([cluster.place.directory])
+    assert comparison.best.member.name == sound
+
+
+def test_a_better_log_of_a_diverged_node_is_taken_with_a_warning(plan_for, lost, report):
+    stop_diverged(lost / "n1")
+    plan_for("n1 n2 n3", accept_loss=True)
+    assert not report.warnings
+    stop_diverged(lost / "n2")
+    assert plan_for("n1 n2 n3", accept_loss=True).survivor.member.name == "n2"
+    assert "n2 has the best log, but it stopped" in report.warnings[0]

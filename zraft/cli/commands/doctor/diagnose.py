@@ -272,7 +272,7 @@ def findings_in_words(
     comparison: SurvivorComparison, *, has_whole_files: bool = True
 ) -> list[tuple[str, str]]:
     """Return what the comparison means, as lines with a verdict each."""
-    from zraft.cluster.recovery.survivors import rivals_text
+    from zraft.cluster.recovery.survivors import has_diverged, rivals_text
 
     best, names = comparison.best, _names(comparison)
     last = best.last_id.index
@@ -287,8 +287,15 @@ def findings_in_words(
     ):
         damaged = f"{join_and(unfit)} {'has' if len(unfit) == 1 else 'have'} lost data"
         gone = f"{gone}, {damaged}" if missing else damaged
+    diverged = sorted(one.member.name for one in comparison.survivors if has_diverged(one))
     if comparison.has_quorum and not has_whole_files:
         lines.append(("warn", "a majority of the voters has its log, but see the state's files"))
+    elif comparison.has_quorum and diverged:
+        text = (
+            f"a majority of the voters has its log, but {join_and(diverged)} stopped with another"
+            " state; if the others are no majority, add: --new-cluster rescued -n 1 --accept-loss"
+        )
+        lines.append(("warn", text))
     elif comparison.has_quorum:
         lines.append(("ok", "a majority of the voters is here: start the cluster; nothing is lost"))
     elif comparison.rivals:

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 
 from zraft.cluster.checks.settings import value_text
 from zraft.cluster.health import objects, replicas
-from zraft.cluster.health.failures import has_diverged
+from zraft.cluster.health.failures import divergence_advice, has_diverged
 from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.inputs.text import join_and
 from zraft.inputs.units import format_ms
+from zraft.machine.digests import COMMON_CAUSES
 
 MAX_BACKUP_AGE_MS = 26 * 3_600_000  # for daily backups
 
@@ -38,8 +39,8 @@ def _divergence(facts: Facts) -> Iterator[Finding]:
             names,
             f"{join_and(names)} stopped with a state that differs from that of the others",
             "cluster",
-            advice="zraft logs tail -e 'digest.*' shows the entry; remove the cause, then"
-            f" zraft node start {','.join(names)}",
+            advice=f"zraft logs tail -e 'digest.*' shows the entry; look for {COMMON_CAUSES};"
+            f" {divergence_advice(names, facts.statuses, facts.rows)}",
             explains="node-down learner-down node-crashing",
         )
     elif not state.equal:

@@ -1,0 +1,101 @@
+"""The ways out after nodes have stopped because their states differ."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+import zraft
+from tests.cluster.following import follow, wait_for_problem
+from tests.cluster.harness import wait_until
+from tests.cluster.supervised import NAME, home
+from tests.support.advice import commands_in
+from tests.support.shops import ShopProject, source
+from zraft.node.server.members.digests import INTERVAL
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+IN_MEMORY = """\
+import os, zraft
+class Shop(zraft.Replicated):
+    sales: list[int]
+    @zraft.command
+    def sell(self) -> int:
+        self.sales.append({fee})
+        return self.sales[-1]
+    @zraft.query
+    def fees(self) -> list[int]:
+        return list(self.sales)
+"""
+
+
+@pytest.fixture
+def project():
+    with home() as place:
+        yield ShopProject(place)
+
+
+def diverge(project, code, *, stopping):
+    """Sell once, and write on until the nodes compare. Return the cluster, and the sale's fee."""
+    project.write("shop.py", code)
+    project.run("cluster up -n 3 --object shop:Shop")
+    cluster = zraft.Cluster.open(NAME, project.environ)
+    fee = project.call("sell")
+
+    async def fill():
+        async with zraft.AsyncClient(NAME, environ=project.environ, timeout=10) as client:
+            puts = (client.kv.put("key", "value") for _ in range(INTERVAL))
+            await asyncio.gather(*puts, return_exceptions=True)  # the quorum may end first
+
+    def have_stopped():
+        return sum(row.state == "fatal" for row in cluster.table().values()) == stopping or None
+
+    with contextlib.closing(cluster):
+        asyncio.run(fill())
+        wait_until("the nodes stop", have_stopped, timeout_ms=60_000)
+    return cluster, fee
+
+
+def test_a_deploy_repairs_one_database(project):
+    code = source("import sys", '7 + any(word.endswith("/n3") for word in sys.argv)')
+    cluster, _ = diverge(project, code, stopping=1)
+    follow(
+        cluster, "states-differ", project.run, by_hand=lambda: project.write("shop.py", source())
+    )
+    project.run("cluster wait --for up=3 --for converged")
+    assert "equal on n1 n2 n3" in project.run("cluster status")
+    assert project.call("fees") == [7]
+
+
+def test_a_start_repairs_a_majority_whose_state_is_in_memory(project):
+    cluster, fee = diverge(project, IN_MEMORY.format(fee="os.getpid()"), stopping=2)
+    (_, _logs), (_, start), *_ = commands_in(wait_for_problem(cluster, "states-differ").advice)
+    project.write("shop.py", IN_MEMORY.format(fee=1))
+    project.run(start)
+    project.run("cluster deploy")
+    project.call("sell")
+    assert project.call("fees") == [fee, 1]
+
+
+def test_a_rescue_keeps_the_acknowledged_rows_after_a_majority_of_databases_has_stopped(project):
+    cluster, fee = diverge(project, source("import os", "os.getpid()"), stopping=2)
+    advice = wait_for_problem(cluster, "states-differ").advice
+    assert "uuid4" in advice
+    project.write("shop.py", source())
+    exits = {name: row.last_exit for name, row in cluster.table().items()}
+    assert "--new-cluster" in project.run("cluster deploy", exits=6)
+    with contextlib.closing(cluster):
+        assert {name: row.last_exit for name, row in cluster.table().items()} == exits
+
+    _, (_, down), (_, rescue) = commands_in(advice)
+    assert str(cluster.link) in project.run(down)
+    assert "--new-cluster" in project.run(f"doctor {cluster.link}")
+    project.environ["ZRAFT_CLUSTER"] = "rescued"
+    try:
+        assert "best log, but" not in project.run(rescue.replace("DIR", str(cluster.link)))
+        project.run("cluster deploy")
+        project.run("node add")
+        project.run("call Shop.sell")
+        assert project.run("call Shop.fees") == f"[{fee}, 1]\n"
+    finally:
+        project.run("cluster down --purge --yes")
