@@ -18,7 +18,7 @@ import os
 import secrets
 import sys
 import sysconfig
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from itertools import takewhile
 from pathlib import Path
@@ -34,16 +34,21 @@ from zraft.client.sync.client import Client
 from zraft.client.values.arguments import ProxyOptions
 from zraft.cluster.checks.settings import recorded_changes
 from zraft.cluster.control import Cluster, UpSpec
+from zraft.cluster.health.failures import has_diverged
+from zraft.cluster.health.replicas import compare_states
 from zraft.cluster.injection.faults import Faults
+from zraft.cluster.lifecycle.class_check import has_users_code
 from zraft.cluster.lifecycle.readiness import wait_for_restarted
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import Merger
 from zraft.cluster.logs.search import Filters, search
 from zraft.cluster.settings_resolver import Given, find_machine, resolve_settings
-from zraft.cluster.supervisors.record import recorded_config
+from zraft.cluster.supervisors.record import recorded_config, rows_without_supervisor
 from zraft.cluster.targets import needs_roles, resolve, views
 from zraft.config import BUILT_IN_MACHINE, Config, Machine, to_jsonable
 from zraft.errors import ConfigError, ControlError, NotRunning
+from zraft.inputs.text import join_and
+from zraft.machine.digests import COMMON_CAUSES
 from zraft.machine.load import importing
 from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import AsyncProxy, Object
@@ -55,6 +60,7 @@ from zraft.transport.deadlines import Deadline, IdleTimeout
 
 TIMEOUT_S = 30.0
 LOG_BYTES = 64 << 20  # of each log file, at most
+COMPARE_MS = 200  # for the nodes' states at the end; a paused node never answers
 
 GivenSettings = Mapping[str, Mapping[str, int | bool | str]]
 
@@ -161,6 +167,7 @@ class LocalCluster:
         self._proxy_client: Client | None = None
         self._async_proxy_client: AsyncClient | None = None
         self._is_async = False
+        self._on_difference: Callable[[str], None] = logging.getLogger("zraft").warning
 
     def __repr__(self) -> str:
         """Show the cluster's name, for commands such as `zraft cluster status -C NAME`."""
@@ -232,6 +239,8 @@ class LocalCluster:
 
             cluster.stop()
 
+        The logger `zraft` warns if the nodes have different states of your classes.
+
         Args:
             purge: delete the data. Data in a temporary directory is always deleted.
         """
@@ -241,6 +250,11 @@ class LocalCluster:
         cluster, self._cluster = self._cluster, None
         if cluster is not None and self._process is Process.current:  # not in a fork
             try:
+                if difference := _find_difference(cluster):
+                    self._on_difference(
+                        f'cluster "{self.name}": {difference}, so a class is not deterministic.'
+                        f" Look for {COMMON_CAUSES}"
+                    )
                 result = cluster.down(now=purge or self._spec.ephemeral, purge=purge)
                 for warning in result.warnings:
                     logging.getLogger("zraft").warning('cluster "%s": %s', self.name, warning)
@@ -510,6 +524,20 @@ class OwnCluster(Cluster):
     """A cluster whose supervisor exits with this program, even if it had to be restarted."""
 
     owned = True
+
+
+def _find_difference(cluster: Cluster) -> str:
+    """Return how the states of the user's classes differ; empty if they are not seen to."""
+    with suppress(Exception):  # nothing may keep the cluster from stopping
+        if not has_users_code(cluster.file):
+            return ""
+        state = compare_states([*filter(None, cluster.statuses(timeout_ms=COMPARE_MS).values())])
+        if not state.equal:
+            return f"the nodes' states differ at index {state.index}"
+        rows = rows_without_supervisor(cluster.directory, cluster.file)
+        if names := [name for name, row in rows.items() if has_diverged(row)]:
+            return f"{join_and(names)} stopped with a state that differs from that of the others"
+    return ""
 
 
 def _resolve_machine(machine: type | str | None) -> Machine:

@@ -32,6 +32,7 @@ read its logs:   zraft logs tail -C {0}
 start it again:  zraft cluster up -C {0}
 delete it:       zraft cluster down -C {0} --purge"""
 HAS_FAILED = pytest.StashKey[bool]()
+DIFFERENCES = pytest.StashKey[list[str]]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -69,7 +70,8 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
     `zraft.start` does. Without it, three nodes run the key-value store.
 
     After the test, nothing of the cluster is left. Meanwhile it is named in $ZRAFT_CLUSTER, unless
-    that is set, and lazy clients that name no cluster use it.
+    that is set, and lazy clients that name no cluster use it. If its nodes end with different
+    states of your classes, pytest's summary says so.
     """
     from zraft.checked import CheckedCluster
     from zraft.client.net.redirection import redirect
@@ -87,6 +89,7 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
     directory = tempfile.mkdtemp(prefix="zraft-test-") if keeps else None
     spec = up_spec(*(() if marker is None else marker.args), directory=directory, **options)
     with CheckedCluster(spec) as cluster:
+        cluster._on_difference = request.node.stash.setdefault(DIFFERENCES, []).append
         with redirect(cluster.name):
             yield cluster
         cluster.stop(purge=not keeps or not request.node.stash.get(HAS_FAILED, False))
@@ -98,6 +101,8 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Add the cluster's last events to the report of a failed test, and how to inspect it."""
     report = yield
+    if call.when == "teardown" and (differences := item.stash.get(DIFFERENCES, [])):
+        vars(report)["zraft_differences"] = differences  # xdist passes a report's attributes on
     cluster = getattr(item, "funcargs", {}).get("zraft_cluster")
     if cluster is not None and report.failed and call.when == "call":
         item.stash[HAS_FAILED] = True
@@ -106,3 +111,17 @@ def pytest_runtest_makereport(
         if item.config.getoption("--zraft-keep-on-fail"):
             report.sections.append((f"cluster {cluster.name}: kept", KEPT.format(cluster.name)))
     return report
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Name the tests after which the nodes' states differed. A warning would fail with -W error."""
+    lines = [
+        f"{report.nodeid}: {difference}"
+        for reports in terminalreporter.stats.values()
+        for report in reports
+        for difference in getattr(report, "zraft_differences", ())
+    ]
+    if lines:
+        terminalreporter.section("zraft: replicas differ", yellow=True)
+        for line in sorted(lines):
+            terminalreporter.line(line)

@@ -68,6 +68,38 @@ def test_stale(zraft_cluster):
 def test_good(zraft_cluster):
     pass
 """
+CLASSES = """
+import os, pytest, zraft
+
+class Notes(zraft.Database):
+    schema = {1: "CREATE TABLE notes (n INT)"}
+
+    @zraft.command
+    def add(self, is_sound: bool) -> None:
+        self.db.execute("INSERT INTO notes VALUES (?)", (is_sound or os.getpid(),))
+
+pytestmark = pytest.mark.zraft(objects=[Notes])
+
+def test_unsound(zraft_cluster):
+    zraft_cluster.proxy(Notes, timeout=60).add(False)
+    zraft_cluster.wait("converged", "up=3")
+
+def test_faults(zraft_cluster):
+    notes = zraft_cluster.proxy(Notes, timeout=60)
+    notes.add(True)
+    zraft_cluster.kill("leader", power_cut=True)
+    notes.add(True)
+    zraft_cluster.restart("down")
+    zraft_cluster.partition("leader")
+    notes.add(True)
+    zraft_cluster.pause("n1")
+
+def test_start(caplog):
+    with zraft.start(objects=[Notes]) as cluster:
+        cluster.proxy(Notes, timeout=60).add(False)
+        cluster.wait("converged", "up=3")
+    assert "states differ" in caplog.text
+"""
 PLAIN = """
 import sys
 
@@ -121,6 +153,18 @@ def test_a_failure_shows_what_happened_and_keeps_the_data_if_told_to(
         (kept,) = place.state.iterdir()
         assert (kept / "n1" / "log.jsonl").exists()
         Cluster.open(kept.name, place.environ).down(purge=True)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("workers", ["0", "1"])
+def test_the_summary_names_a_test_whose_class_is_not_deterministic(
+    pytester: pytest.Pytester, workers: str
+) -> None:
+    with home() as place:
+        result = run(pytester, place, CLASSES, "-Werror", "-n", workers)
+    result.assert_outcomes(passed=3)
+    result.stdout.fnmatch_lines(["*zraft: replicas differ*", "*::test_unsound: *differ*uuid4*"])
+    assert result.stdout.str().count("not deterministic") == 1
 
 
 def test_runs_that_do_not_use_it_import_nothing_of_it(pytester: pytest.Pytester) -> None:
