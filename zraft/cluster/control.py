@@ -34,7 +34,11 @@ from zraft.cluster.health.problems.codes import Problem
 from zraft.cluster.injection.faults import TRACK_MS, Faults
 from zraft.cluster.injection.renewal import stop_renewing
 from zraft.cluster.lifecycle import aliases
-from zraft.cluster.lifecycle.environments import move_here
+from zraft.cluster.lifecycle.environments import (
+    move_here,
+    new_supervisor_warnings,
+    temporary_warnings,
+)
 from zraft.cluster.lifecycle.listing import ClusterSummary, list_clusters
 from zraft.cluster.lifecycle.lost_files import check_files, stop_warnings
 from zraft.cluster.lifecycle.restarts import (
@@ -419,8 +423,11 @@ class Cluster(ClusterView):
         )
         for warning in check_files(self, self.file.names):  # before commands are held
             deploy.warn(warning)
+        for warning in new_supervisor_warnings(self.directory, self.file):
+            deploy.warn(warning)
         if note := move_here(self.link, self.file, self._environ):
-            deploy.warn(note)
+            for warning in (note, *temporary_warnings()):
+                deploy.warn(warning)
         return deploy.run(hold_only=hold_only)
 
     # --------------------------------------------------------------------------------- membership

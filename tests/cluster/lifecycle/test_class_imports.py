@@ -1,12 +1,18 @@
 """What an import does in a command, and what zraft says of all that it cannot apply to nodes."""
 
+import re
+import shutil
+import sys
+
 import psutil
 import pytest
 
 from tests.cluster.harness import wait_until
 from tests.cluster.supervised import home
+from tests.support.accounts import make_environment
 from tests.support.processes import with_variable
 from tests.support.shops import WORKER, ShopProject, source
+from zraft.cluster.supervisors.launch import wait_for_end
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -113,6 +119,7 @@ def test_the_advice_for_a_changed_variable_works_also_after_a_crash(project):
     project.run(UP, SHOP_FEE="1")
     printed = project.run("cluster deploy", SHOP_FEE="5")
     assert f"loaded from {project.directory}\n" in printed
+    assert "a variable that their supervisor has wins" in printed
     assert "neither this command's environment variables nor a switched symlink" in printed
     project.run("cluster down")
     project.write("till.py", IN_MEMORY)
@@ -124,6 +131,65 @@ def test_the_advice_for_a_changed_variable_works_also_after_a_crash(project):
         project.run("cluster down")
         project.run("cluster up", SHOP_FEE=fee)
     assert project.run("call Till.sell") == "6\n"
+
+
+def test_a_move_to_another_environment_keeps_the_variables_that_its_shell_lacks(project):
+    project.write("shop.py", source("import os", f'{FEE} + int(os.getenv("SHOP_TAX", 0))'))
+    project.run(UP, SHOP_FEE="7", SHOP_TAX="10")
+    project.python = make_environment(project.place.base / "new")
+    assert "keep the old ones that it lacks" in project.run("cluster deploy", SHOP_TAX="20")
+    assert project.call("sell") == 27
+    project.python = sys.executable
+    project.run("cluster up")
+    project.run("cluster restart --all-at-once")
+    assert project.call("sell") == 27
+
+
+@pytest.mark.parametrize("line", ["node restart n1", "cluster restart", "cluster deploy"])
+def test_a_command_says_so_if_it_gives_a_new_supervisor_its_variables(project, line):
+    said = "this command starts one"
+    project.write("shop.py", source("import os", FEE))
+    project.run(UP, SHOP_FEE="7")
+    assert said not in project.run(line)
+    supervisor = psutil.Process(project.place.supervisor_pid())
+    supervisor.kill()
+    wait_for_end(supervisor.pid, 30_000)
+    assert said in project.run(line, SHOP_FEE="8")
+    assert project.call("sell") == 8
+
+
+def test_host_install_says_that_the_service_lacks_the_variables(project):
+    project.write("shop.py", source("import os", FEE))
+    project.run(UP, SHOP_FEE="7")
+    printed = project.run("host install --print", SHOP_FEE="7")
+    assert "systemctl --user edit zraft-t" in printed
+    assert "SHOP_FEE" not in printed
+
+
+def test_the_advice_for_an_environment_that_uv_deletes_works(project):
+    temporary = project.place.base / "builds-v0/.tmpAbC123"
+    project.python = make_environment(temporary)
+    with (temporary / "pyvenv.cfg").open("a") as file:
+        file.write("uv = 0.14.0\n")
+    project.write("shop.py", source("import os", FEE))
+    assert "uv deletes" in project.run(UP, SHOP_FEE="7")
+    shutil.rmtree(temporary)
+    project.python = sys.executable
+    assert "uv deletes" not in project.run("cluster up")
+    project.run("node restart n1")
+    assert project.call("sell") == 7
+
+
+def test_the_advice_for_a_renamed_project_works(project):
+    project.write("shop.py", source())
+    project.write("till.py", IN_MEMORY)
+    project.run(f"{UP} --object till:Till")
+    project.call("sell")
+    project.run("cluster down")
+    project.directory = project.directory.rename(project.directory.with_name("renamed"))
+    advised = re.search(r"its new place: zraft (.*)", project.run("cluster up", exits=78))
+    project.run(advised[1])
+    assert project.call("fees") == [1]
 
 
 def test_an_import_that_calls_the_cluster_gets_advice(project):

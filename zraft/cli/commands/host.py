@@ -52,6 +52,11 @@ def install(
     }
 
     def human() -> None:
+        service = unit.path.stem
+        run.out.message(
+            "The service lacks this shell's variables. Set those that your classes read with"
+            f" `systemctl --user edit {service}`, and reload it."
+        )
         if only_print:
             run.out.message(f"# {unit.path}")
             run.out.value(unit.text.rstrip("\n"))
@@ -59,7 +64,6 @@ def install(
         tick = run.out.paint("✓", "green")
         for step in (f"wrote {unit.path}", *done):
             run.out.line(f"  {tick} {step}")
-        service = unit.path.stem
         run.out.line(f"After an upgrade: systemctl --user reload {service}")
 
     run.out.result(document, human)

@@ -193,6 +193,7 @@ class Deploy(HoldingOperation):
         advisor = self._cluster.advisor
         return [
             "no code has changed; the nodes restart, and read files such as .env again",
+            "a variable that their supervisor has wins over such a file; while that process runs,",
             "neither this command's environment variables nor a switched symlink reach them",
             advisor.complete("for a shell's variable: zraft cluster down, and up with it"),
             "under systemd: set it in the service, reload that on each host, and deploy",

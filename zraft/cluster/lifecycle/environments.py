@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -21,15 +22,25 @@ from zraft.cluster.supervisors.launch import (
     ensure_supervisor,
     greet,
     is_newer,
-    kept_in_upgrade,
     retire,
 )
-from zraft.cluster.supervisors.record import recorded_config
+from zraft.cluster.supervisors.record import find_supervisor, recorded_config
+from zraft.cluster.supervisors.variables import variables_to_keep
 from zraft.errors import ConfigError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import CheckClasses, HelloReply
 from zraft.topology.paths import ClusterFile
 from zraft.transport.control import ControlSockets
+
+_TEMPORARY = (
+    "uv deletes this temporary environment when the command ends, and nodes that run in it then"
+    " cannot restart. Install zraft and your packages into a lasting one, as with `uv add`, and"
+    " run `zraft cluster up` from there"
+)
+_NEW_SUPERVISOR = (
+    "this host has no supervisor, so this command starts one. From their next start on, the host's"
+    " nodes have this command's environment variables"
+)
 
 
 def is_elsewhere(hello: HelloReply) -> bool:
@@ -49,13 +60,31 @@ def move_here(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> s
         if found is None or found.hello is None or not is_elsewhere(found.hello):
             return ""
         old = found.hello.environment
-        environ = {**environ, **kept_in_upgrade(directory, found, environ)}
+        environ = {**environ, **variables_to_keep(directory, found.running.pid, environ)}
         obstacle = _why_kept(found.hello) or _why_unfit(directory, cluster, environ)
         if obstacle:
             return f"this host's nodes stay in {old}, not in {sys.prefix}: {obstacle}"
         retire(sockets, found, clock.now_ms() + START_TIMEOUT_MS)
         ensure_supervisor(sockets, LaunchOptions(link), environ)
-    return f"this host's nodes now start in {sys.prefix}; keep {old} until all have restarted"
+    note = f"this host's nodes now start in {sys.prefix}; keep {old} until all have restarted"
+    if has_users_code(cluster):
+        note += ". They get this command's variables, and keep the old ones that it lacks"
+    return note
+
+
+def temporary_warnings() -> list[str]:
+    """Return a warning if uv deletes this environment when the command ends."""
+    with suppress(OSError):
+        if "/.tmp" in sys.prefix and b"\nuv = " in Path(sys.prefix, "pyvenv.cfg").read_bytes():
+            return [_TEMPORARY]
+    return []
+
+
+def new_supervisor_warnings(directory: Path, cluster: ClusterFile) -> list[str]:
+    """Return a warning if a request to this host would change the variables of its classes."""
+    if not (cluster.members and has_users_code(cluster)) or find_supervisor(directory) is not None:
+        return []
+    return [_NEW_SUPERVISOR]
 
 
 def _why_kept(hello: HelloReply) -> str:

@@ -36,7 +36,7 @@ from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.objects import code_warnings
 from zraft.cluster.health.quorum import Electorate
 from zraft.cluster.lifecycle.aliases import check_own_supervisor, started_as
-from zraft.cluster.lifecycle.environments import move_here
+from zraft.cluster.lifecycle.environments import move_here, temporary_warnings
 from zraft.cluster.lifecycle.listing import list_clusters
 from zraft.cluster.lifecycle.readiness import wait_for_level, wait_for_objects, wait_for_replay
 from zraft.cluster.supervisors.launch import (
@@ -312,6 +312,8 @@ class UpOperation:
             reply.warnings.extend(warnings)
             if note:
                 reply.warnings.append(note)
+            if not self._owned:  # else the nodes end with the command
+                reply.warnings.extend(temporary_warnings())
             with _stopped_if_it_fails(own):
                 return self._finish(self._with_others(reply, pending or self._start_remote()), own)
 

@@ -29,6 +29,7 @@ from zraft.cluster.checks.gateways import settings_for_host
 from zraft.cluster.control import Cluster
 from zraft.cluster.health.conditions import Statuses, leader_status, preparation_text, unmet
 from zraft.cluster.health.quorum import failed_voters
+from zraft.cluster.lifecycle.environments import temporary_warnings
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.provision.join_listener import JoinListener
 from zraft.cluster.provision.keyring import authorize_key
@@ -193,8 +194,9 @@ class JoinOperation:
                 ),
             )
         with self._deadline.paused():
-            for warning in review_import(cluster.file.settings.get("machine", {}), self._environ):
-                self._report(JoinEvent("warning", warning))
+            warnings = review_import(cluster.file.settings.get("machine", {}), self._environ)
+        for warning in (*warnings, *temporary_warnings()):
+            self._report(JoinEvent("warning", warning))
         (started,) = cluster.act("start", [node.name], timeout_ms=self._deadline.step_ms)
         self._deadline.on_progress()
         if started.failure is not None:

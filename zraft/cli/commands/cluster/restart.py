@@ -52,10 +52,14 @@ def restart(
     hands over first. Nodes that you stopped stay down. If a host cannot import your classes, no
     node is stopped.
     """
+    from zraft.cluster.lifecycle.environments import new_supervisor_warnings
+
     if rolling and at_once:
         raise ControlError(
             "--rolling and --all-at-once exclude each other", try_="zraft cluster restart"
         )
+    for warning in new_supervisor_warnings(run.directory, run.cluster_file()):
+        run.out.warning(warning)
     code = _all_at_once(run) if at_once else _rolling(run)
     warn_of_unused_settings(run)
     _warn_of_other_environment(run)

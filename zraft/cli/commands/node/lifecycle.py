@@ -238,8 +238,13 @@ def _do(
     signal: str | None,
     timeout_ms: int,
 ) -> list[ActionResult]:
+    from zraft.cluster.lifecycle.environments import new_supervisor_warnings
+
     if not goal.names:
         return []
+    if not all(map(goal.cluster.file.remote, goal.names)):
+        for warning in new_supervisor_warnings(goal.cluster.directory, goal.cluster.file):
+            run.out.warning(warning)
     if action in {"stop", "restart"}:
         from zraft.cluster.health.stops import stop_warning
 
