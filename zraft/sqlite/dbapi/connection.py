@@ -17,7 +17,7 @@ import apsw
 from zraft.sqlite.dbapi import backups, callbacks
 from zraft.sqlite.dbapi.callbacks import Function
 from zraft.sqlite.dbapi.cursor import Cursor
-from zraft.sqlite.dbapi.errors import CLOSED_DATABASE, translate
+from zraft.sqlite.dbapi.errors import translate
 from zraft.sqlite.dbapi.handle import Handle
 from zraft.sqlite.dbapi.transactions import LEGACY_TRANSACTION_CONTROL
 
@@ -103,15 +103,14 @@ class Connection(sqlite3.Connection):
 
     def interrupt(self) -> None:
         """Abort the statements that run now. Any thread may call this."""
-        if self._handle.is_closed:
-            raise sqlite3.ProgrammingError(CLOSED_DATABASE)
+        self._handle.check_open()
         self._db.interrupt()
 
     @property
     def total_changes(self) -> int:
         """How many rows this connection has inserted, changed or deleted."""
-        with self._handle.use() as db:
-            return db.total_changes()
+        with self._handle.lock(any_thread=True):
+            return self._db.total_changes()
 
     # Transactions
 
@@ -127,7 +126,7 @@ class Connection(sqlite3.Connection):
 
     def __enter__(self) -> Self:
         """Return the connection. This begins no transaction."""
-        self._handle.lock()
+        self._handle.check_open()
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object, /) -> Literal[False]:
@@ -145,8 +144,9 @@ class Connection(sqlite3.Connection):
     @property
     def in_transaction(self) -> bool:
         """Whether a transaction waits for its commit or rollback."""
-        with self._handle.use():
-            return self._handle.transactions.is_open
+        # Without the lock: aiosqlite asks in the event loop, while its thread may wait for a turn.
+        self._handle.check_open()
+        return self._handle.transactions.is_open
 
     @property
     def isolation_level(self) -> str | None:
@@ -155,8 +155,9 @@ class Connection(sqlite3.Connection):
 
     @isolation_level.setter
     def isolation_level(self, level: str | None) -> None:
-        with self._handle.use():
-            self._handle.transactions.set_isolation_level(level)
+        self._handle.transactions.set_isolation_level(level)
+        if level is None and self.in_transaction:
+            Connection.commit(self)
 
     @property
     def autocommit(self) -> int:
@@ -245,7 +246,7 @@ class Connection(sqlite3.Connection):
 
     def iterdump(self, **options: str | None) -> Iterator[str]:
         """Return the statements that build the database again. `filter` needs Python 3.13."""
-        self._handle.lock()
+        self._handle.check_open()
         dump: Callable[..., Iterator[str]] = sqlite3.dump._iterdump  # type: ignore[attr-defined]
         return dump(self, **options)
 

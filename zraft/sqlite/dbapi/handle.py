@@ -35,9 +35,14 @@ class Handle:
         """
         self.db.close(True)
 
-    def lock(self) -> threading.RLock:
+    def check_open(self) -> None:
+        """Refuse a closed database."""
+        if self.is_closed:
+            raise sqlite3.ProgrammingError(CLOSED_DATABASE)
+
+    def lock(self, *, any_thread: bool = False) -> threading.RLock:
         """Return the lock, if the database is open and this thread may use it."""
-        if self._owner is not None and self._owner != threading.get_ident():
+        if self._owner is not None and self._owner != threading.get_ident() and not any_thread:
             raise self._wrong_thread()
         if self.is_closed:
             raise sqlite3.ProgrammingError(CLOSED_DATABASE)

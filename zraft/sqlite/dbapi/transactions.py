@@ -41,8 +41,11 @@ class Transactions:
 
     @property
     def is_open(self) -> bool:
-        """Whether the program has a transaction to end, be it a lost one."""
-        return self._db.in_transaction or (self._expected_open and not self._tried_commit)
+        """Whether the program has a transaction to end, be it a lost one. Any thread may ask."""
+        try:
+            return self._db.in_transaction or (self._expected_open and not self._tried_commit)
+        except apsw.ThreadingViolationError:  # another thread's statement runs now
+            return self._expected_open
 
     def admit(self, statement: Statement) -> bool:
         """Return whether SQLite has to run a statement, or raise if a loss forbids it."""
@@ -115,11 +118,9 @@ class Transactions:
         self.settle()
 
     def set_isolation_level(self, level: object) -> None:
-        """Do what an assignment to `Connection.isolation_level` does."""
+        """Check and keep the level for the next implicit transaction."""
         if level is None:
             self.isolation_level = None
-            if self.is_open:
-                self.commit()
         elif not isinstance(level, str):
             raise TypeError("isolation_level must be str or None")
         elif level.isascii() and str.upper(level) in {"", "DEFERRED", "IMMEDIATE", "EXCLUSIVE"}:

@@ -39,6 +39,32 @@ def test_another_thread_is_refused_by_default(db, method):
     assert "same thread" in str(error)
 
 
+def test_another_thread_may_use_the_attributes(db):
+    """aiosqlite does so in its event loop."""
+
+    def use_attributes():
+        db.isolation_level = "IMMEDIATE"
+        return db.in_transaction, db.total_changes, db.isolation_level
+
+    assert Call(use_attributes).result() == (False, 3, "IMMEDIATE")
+
+
+def test_in_transaction_does_not_wait_for_the_statement_of_another_thread(disk):
+    db = disk.connect()
+    other = Call(lambda: db.in_transaction)
+    seen = []
+
+    def ask():
+        other.start()
+        other.join(10)
+        seen.append(other.outcome)
+
+    disk.hooks["xLock"] = ask
+    db.execute("SELECT a FROM t")
+    other.join()
+    assert seen == [False]
+
+
 def test_a_thread_waits_for_the_statement_of_another(disk):
     db = disk.connect(check_same_thread=False)
     other = Call(lambda: db.total_changes)
