@@ -97,7 +97,8 @@ class Process(_Blocking):
         """Let this request and all later ones fail without effect."""
 
         def refuse(_request):
-            raise Unavailable("no node answers; nothing changed")
+            advice = "zraft cluster status", "zraft kv get KEY --consistency stale"
+            raise Unavailable("no node answers; nothing changed", try_=advice)
 
         self.intercept = refuse
         if _request is not None:

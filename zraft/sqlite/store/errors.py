@@ -94,4 +94,6 @@ def from_client(error: ZraftError) -> apsw.Error:
         return _coded(apsw.FullError(text), apsw.SQLITE_FULL)
     if isinstance(error, PermissionDenied):
         return _coded(apsw.PermissionsError(str(error)), apsw.SQLITE_PERM)
-    return io_error(str(error))
+    # Advice about keys, such as a stale read of one, does not apply to a database.
+    advice = tuple(line for line in error.try_ if not line.startswith("zraft kv "))
+    return io_error(str(ZraftError(error.what, why=error.why, try_=advice)))

@@ -98,7 +98,10 @@ def test_a_commit_that_certainly_failed_says_so(site):
     process = site.process()
     db = process.connect()
     process.at(puts_head, process.cut_off)
-    assert error_of(db.execute, "UPDATE t SET v = 1")[0] == "SQLITE_IOERR"
+    assert error_of(db.execute, "UPDATE t SET v = 1") == (
+        "SQLITE_IOERR",
+        "no node answers; nothing changed\ntry: zraft cluster status",
+    )
     process.heal()
     assert one(db) == 0
 
