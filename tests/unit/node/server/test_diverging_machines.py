@@ -70,7 +70,10 @@ def test_a_flipped_bit_of_a_follower_is_found_at_the_next_multiple() -> None:
         put(bench, 2)
     assert (stopped.value.index, stopped.value.exact) == (21, True)
     assert "edited without a deploy" in stopped.value.why
-    assert "zraft cluster deploy" in stopped.value.try_[0]
+    entry, causes, way_out = stopped.value.try_
+    assert "--index 19..23" in entry
+    assert "uuid4" in causes
+    assert way_out.startswith("zraft cluster status")
     assert stopped.value.compared == 2 * INTERVAL
     bench.down = {victim}
     put(bench, 3 * INTERVAL)
