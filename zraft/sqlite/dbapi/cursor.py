@@ -6,6 +6,7 @@ import operator
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Self
 
 import apsw
@@ -128,27 +129,11 @@ class Cursor:
     def fetchmany(self, size: int | None = None) -> list[Any]:
         """Return the next `size` rows; by default, `arraysize` of them."""
         size = operator.index(self.arraysize if size is None else size)
-        if size < 0:
-            return self.fetchall()
-        rows: list[Any] = []
-        with self._lock():
-            while self._next_row is not None and len(rows) < size:
-                rows.append(self._fetch())
-        return rows
+        return self._fetch_many(None if size < 0 else size)
 
     def fetchall(self) -> list[Any]:
         """Return all remaining rows."""
-        with self._lock():
-            if self._next_row is None:
-                return []
-            try:
-                rows = [self._next_row, *self._later_rows]
-            except BaseException as error:
-                self._drop_rows()
-                self._handle.report(error)
-                raise
-            self._next_row = None
-            return rows if self._rows_are_plain() else [self._present(row) for row in rows]
+        return self._fetch_many(None)
 
     def __iter__(self) -> Self:
         """Return this cursor, which yields the remaining rows."""
@@ -252,6 +237,21 @@ class Cursor:
             self._handle.report(error)
             raise
         return row if self._rows_are_plain() else self._present(row)
+
+    def _fetch_many(self, most: int | None) -> list[Any]:
+        with self._lock():
+            if self._next_row is None or most == 0:
+                return []
+            later_rows = self._later_rows
+            try:
+                more = later_rows if most is None else islice(later_rows, most - 1)
+                rows = [self._next_row, *more]
+                self._next_row = next(later_rows, None)
+            except BaseException as error:
+                self._drop_rows()
+                self._handle.report(error)
+                raise
+            return rows if self._rows_are_plain() else [self._present(row) for row in rows]
 
     def _rows_are_plain(self) -> bool:
         return (
