@@ -14,6 +14,7 @@ MIB, GIB = 1 << 20, 1 << 30
 # Each figure, with the words around it on the page.
 CONSTANTS = {
     "zraft.node.worker.variables:MAX_OBJECTS": "| {n} below each global variable",
+    "zraft.cli.commands.sqlite.shell:MAX_STATEMENT_CHARACTERS": "shell` | {size} of characters",
     "zraft.web.server:MAX_CONNECTIONS": "connections to a host | {n};",
     "zraft.web.server:FIRST_REQUEST_S": "; {n} s for the first request",
     "zraft_supervisor.faults:MAX_FAULTS": "injected faults | {n};",

@@ -113,12 +113,16 @@ def read_lines(
     limit_bytes: int | None,
     line_limit: int = LINE_LIMIT,
     error: type[ZraftError] = ControlError,
+    keep_returns: bool = False,
 ) -> Iterator[str]:
-    """Yield every line without its end, blank ones too, holding one at a time in memory."""
+    """Yield every line without its end, blank ones too, holding one at a time in memory.
+
+    With `keep_returns`, a CR is data, unless the first line ends in the same way.
+    """
     file = _File(source, what, limit_bytes, error)
     begun: list[str] = []
     length, number = 0, 1
-    for piece in file.text(keep_bytes=False):
+    for piece in file.text(keep_bytes=False, keep_returns=keep_returns):
         for position, part in enumerate(piece.split("\n")):
             if position:
                 yield "".join(begun)
@@ -176,7 +180,7 @@ class _File:
         except (OSError, ValueError) as cause:  # ValueError: a path with NUL, a closed stream
             raise self._unreadable(getattr(cause, "strerror", None) or str(cause)) from cause
 
-    def text(self, keep_bytes: bool) -> Iterator[str]:
+    def text(self, keep_bytes: bool, keep_returns: bool = False) -> Iterator[str]:
         blocks = self.blocks()
         head = b""
         while len(head) < _HEAD_BYTES and (block := next(blocks, b"")):
@@ -184,7 +188,7 @@ class _File:
         encoding, mark = self._encoding(head)
         errors = "surrogateescape" if keep_bytes and encoding == "UTF-8" else "strict"
         decoder = codecs.getincrementaldecoder(encoding)(errors)
-        line, held = 1, ""
+        line, held, line_end = 1, "", _LINE_END
         for data in itertools.chain([head.removeprefix(mark)], blocks, [None]):
             try:
                 piece = held + decoder.decode(data or b"", final=data is None)
@@ -194,7 +198,10 @@ class _File:
                 raise self._undecodable(line, encoding, cause) from cause
             # A CR at the end of a block may be the first half of a CRLF.
             held = "\r" if data is not None and piece.endswith("\r") else ""
-            piece = _LINE_END.sub("\n", piece.removesuffix(held))
+            piece = piece.removesuffix(held)
+            if keep_returns and line == 1 and (first := re.search(r"\r\n?|\n", piece)):
+                line_end = re.compile(first[0])
+            piece = line_end.sub("\n", piece)
             line += piece.count("\n")
             yield piece
 

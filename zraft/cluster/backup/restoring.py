@@ -61,16 +61,19 @@ def check_kind(path: Path) -> None:
         )
     if (packing := packing_of(path)) is not None:
         why, unpacker = packing
-        try_ = f"{unpacker} {quoted(path)} > FILE    unpacks it"
+        try_ = [f"{unpacker} {quoted(path)} > FILE    unpacks it"]
     elif _is_etcdctl_json(path):
         why = "it is JSON, as etcdctl get -w json prints it"
-        try_ = f"zraft kv import {quoted(path)}    adds its keys to a running cluster"
+        try_ = [f"zraft kv import {quoted(path)}    adds its keys to a running cluster"]
     elif is_sqlite(path):
         why = "it is an SQLite database"
-        try_ = f"zraft backup restore {quoted(path)} --object MODULE:CLASS    imports its rows"
+        try_ = [
+            f"zraft backup restore {quoted(path)} --object MODULE:CLASS    imports its rows",
+            f"zraft sqlite import NAME {quoted(path)}    imports it for zraft.sqlite",
+        ]
     else:
         return
-    raise CorruptLogError("not a backup", path=str(path), offset=0, why=why, try_=try_)
+    raise CorruptLogError("not a backup", path=str(path), offset=0, why=why, try_=(*try_,))
 
 
 def _etcd_database(directory: Path) -> Path:

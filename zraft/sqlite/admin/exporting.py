@@ -9,7 +9,7 @@ from zraft.cluster.backup.reporter import Reporter
 from zraft.errors import LockedError, StorageError
 from zraft.inputs.text import quoted
 from zraft.inputs.units import rounded_size
-from zraft.sqlite.admin.failures import NoSuchDatabase, explained
+from zraft.sqlite.admin.failures import NoSuchDatabase, explained, file_error
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import BLOCK_BYTES
 from zraft.sqlite.store.reader import Reader
@@ -21,7 +21,7 @@ _UNCACHED = -1  # the cache keeps no block of this version, so memory stays cons
 
 def check_target(path: Path) -> bool:
     """Refuse a path that cannot take a database; return whether a file is there."""
-    with DiskStep("write", path):
+    with DiskStep("write", path, file_error):
         exists = path.exists()
         if exists and not path.is_file():
             why = "it is a directory" if path.is_dir() else "it is a pipe or a device"
@@ -48,7 +48,7 @@ def export_file(database: StoredDatabase, path: Path, report: Reporter) -> int:
             raise NoSuchDatabase(database.name)
         total = rounded_size(head.size)
         with (
-            DiskStep("write", path),
+            DiskStep("write", path, file_error),
             replacing(Path(os.path.realpath(path)), temporary=".zraft-export-*") as write,
         ):
             for number in range(head.block_count):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import apsw
 
@@ -15,11 +16,13 @@ from zraft.errors import (
     LockBusy,
     NotFound,
     OutcomeUnknown,
+    StorageError,
     Unavailable,
     ZraftError,
 )
 from zraft.sqlite.dbapi.errors import translate
 from zraft.sqlite.store.errors import may_be_applied
+from zraft.storage.files import io_error
 
 
 class NoSuchDatabase(NotFound):
@@ -30,6 +33,14 @@ class NoSuchDatabase(NotFound):
 
     def __init__(self, name: str) -> None:
         super().__init__(f'the cluster has no database "{name}"', try_="zraft sqlite list")
+
+
+def file_error(action: str, path: Path, error: OSError) -> StorageError:
+    """Return the error of a `DiskStep` on a user's file. The usual advice is for a node's."""
+    failure = io_error(action, path, error)
+    if isinstance(error, PermissionError):
+        failure.try_ = ("check who may use the file and its directory",)
+    return failure
 
 
 @contextmanager
@@ -43,6 +54,9 @@ def explained(name: str, what: str) -> Iterator[None]:
         raise _of_sqlite(name, what, translate(error)) from error
     except sqlite3.Error as error:
         raise _of_sqlite(name, what, error) from error
+    except UnicodeDecodeError as error:
+        why = "its result has a text that is not UTF-8"
+        raise ControlError(what, why=why, try_="select CAST(column AS BLOB)") from error
     except ZraftError as error:
         raise _of_client(what, error) from error.__cause__
 

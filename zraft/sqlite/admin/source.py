@@ -18,6 +18,7 @@ from zraft.cluster.backup.sqlite.source import committed_file
 from zraft.errors import ForeignDataError, StorageError
 from zraft.inputs.files import packing_of
 from zraft.inputs.text import quoted
+from zraft.sqlite.admin.failures import file_error
 from zraft.sqlite.store.layout import BLOCK_BYTES, as_stored, count_blocks
 from zraft.storage.files import DiskStep
 
@@ -31,7 +32,7 @@ _OF_THE_PAGES = "*** in database"  # so begins a finding of `quick_check` that i
 
 def check_kind(path: Path) -> None:
     """Refuse what is no SQLite database, and say what it may be instead."""
-    with DiskStep("read", path):
+    with DiskStep("read", path, file_error):
         found = path.stat()
         if not stat.S_ISREG(found.st_mode):
             why = "it is a directory" if path.is_dir() else "it is a pipe or a device"

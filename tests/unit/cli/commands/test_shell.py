@@ -15,6 +15,8 @@ from zraft.cli.output import Output
 from zraft.errors import TooLargeError
 from zraft.machine.objects.shell import Selected
 
+TRIGGER = "create temp trigger x insert ON t BEGIN SELECT CASE 1 END;\nSELECT ';END;'; End /**/ ;"
+
 
 class Terminal(io.StringIO):
     def isatty(self):
@@ -38,6 +40,7 @@ def printed(show, rows, stream=io.StringIO, mode="table"):
         ("/* a */ SELECT 1 /* b */", ["SELECT 1 /* b */"]),
         ('/*\n.no;\n*/ SELECT [a;\n]`;`";"/*/;*/;', ['SELECT [a;\n]`;`";"/*/;*/;']),
         ("SELECT '\0'; SELECT 'open", ["SELECT '\0';", "SELECT 'open"]),
+        (f"{TRIGGER}\nEND; SELECT 1", [TRIGGER, "END;", "SELECT 1"]),
     ],
 )
 def test_a_script_is_split_as_sqlite_would(script, statements):

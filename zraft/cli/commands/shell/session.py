@@ -47,6 +47,8 @@ class Dialect(NamedTuple):
     """Patterns for GLOB: the names that dot commands leave out."""
     max_characters: int
     """Of a statement."""
+    keeps_returns: bool = False
+    """Whether a CR within a text of a script is data, as it is in a dump."""
 
 
 def check_format(run: CommandContext, *, as_csv: bool) -> None:
@@ -85,8 +87,13 @@ class Session:
 
     def _lines_of(self, script: str | None) -> Iterable[str]:
         if script is None or script == STDIN:
-            limit = max(LINE_LIMIT, self._dialect.max_characters)
-            return read_lines(STDIN, what="the SQL", limit_bytes=None, line_limit=limit)
+            return read_lines(
+                STDIN,
+                what="the SQL",
+                limit_bytes=None,
+                line_limit=max(LINE_LIMIT, self._dialect.max_characters),
+                keep_returns=self._dialect.keeps_returns,
+            )
         # "$(cat report.sql)" keeps the file's byte order mark.
         return script.removeprefix("\ufeff").split("\n")
 

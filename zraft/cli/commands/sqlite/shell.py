@@ -22,6 +22,7 @@ DIALECT = Dialect(
     history_file="sqlite-history",
     hidden=("sqlite_*",),
     max_characters=MAX_STATEMENT_CHARACTERS,
+    keeps_returns=True,
 )
 
 

@@ -1,0 +1,206 @@
+"""`zraft sqlite` on a real node. tests/unit/sqlite/admin has the files and the faults."""
+
+import json
+import os
+import pty
+import select
+import signal
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing, contextmanager
+from functools import partial
+
+import pytest
+
+from tests.cluster.harness import STEADY, live_cluster
+from tests.cluster.in_process import run_in_process
+from tests.cluster.reader import new_reader
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+CLASS = """
+import zraft
+
+class Tables(zraft.Database):
+    schema = {1: "CREATE TABLE t (a)"}
+
+    @zraft.query
+    def one(self) -> int:
+        return 1
+"""
+WITHOUT_APSW = (
+    "import sys; sys.modules['apsw'] = None; from zraft.cli.main import main; sys.exit(main())"
+)
+
+
+@pytest.fixture(scope="module")
+def live(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("classes")
+    (directory / "tables.py").write_text(CLASS)
+    machine = {"objects": "tables:Tables", "directory": str(directory)}
+    with live_cluster(1, settings={**STEADY, "machine": machine}, transport="tcp") as shared:
+        yield shared
+
+
+@pytest.fixture
+def environ(live):
+    return {**live.environ, "ZRAFT_CLUSTER": live.cluster.name}
+
+
+@pytest.fixture
+def zraft(environ, tmp_path):
+    def run(*words, expect=0, stdin="", environ=environ):
+        data = stdin.encode() if isinstance(stdin, str) else stdin
+        done = run_in_process([*words, "--timeout", "60s"], environ, stdin=data, cwd=tmp_path)
+        assert done.returncode == expect, done
+        return (done.stderr if expect else done.stdout).decode()
+
+    return run
+
+
+def rows(zraft, name, sql):
+    return json.loads(zraft("sqlite", "shell", name, sql, "--json"))["rows"]
+
+
+def test_a_database_moves_out_and_in_and_nothing_is_lost_without_yes(zraft, tmp_path):
+    zraft("sqlite", "shell", "moved", "CREATE TABLE t AS SELECT 1 AS a")
+    assert zraft("sqlite", "export", "moved", "a.db", "--field", "size_bytes") == "8192\n"
+    zraft("sqlite", "shell", "moved", "UPDATE t SET a = 2")
+    for words in (["export", "moved", "a.db"], ["import", "moved", "a.db"], ["drop", "moved"]):
+        assert f"zraft sqlite {' '.join(words)} --yes" in zraft("sqlite", *words, expect=2)
+    assert rows(zraft, "moved", "SELECT a FROM t") == [[2]]
+    assert zraft("sqlite", "import", "copy", "a.db", "--field", "replaced") == "false\n"
+    assert zraft("sqlite", "import", "moved", "a.db", "--yes", "--field", "replaced") == "true\n"
+    assert rows(zraft, "moved", "SELECT a FROM t") == [[1]]
+    assert "copy\tok\t8192\t1\t0\t-\t-\n" in zraft("sqlite", "list", "-o", "plain")
+    zraft("sqlite", "export", "copy", "a.db", "--yes")
+    zraft("sqlite", "drop", "moved", "--yes")
+    for words in (["list"], ["drop"], ["drop", "--yes"]):
+        assert 'no database "moved"' in zraft("sqlite", *words, "moved", expect=4)
+    assert "cannot name a database" in zraft("sqlite", "import", "./a.db", "moved", expect=2)
+    assert [path.name for path in tmp_path.iterdir()] == ["a.db"]
+
+
+@pytest.mark.parametrize(("end", "encoding"), [("\n", "utf-8"), ("\r\n", "utf-16")])
+def test_a_dump_loads_exactly(zraft, end, encoding):
+    text, name = "a;\r\n.quit\r-- 'größe'\n", f"dump-{encoding}"
+    with closing(sqlite3.connect(":memory:")) as db:
+        db.executescript(
+            "CREATE TABLE t (a); CREATE TRIGGER x DELETE ON t BEGIN SELECT 1; SELECT 2; END"
+        )
+        db.execute("INSERT INTO t VALUES (?), (zeroblob(1000000))", [text])
+        dump = "\n".join(db.iterdump())
+    assert zraft("sqlite", "shell", name, stdin=dump.replace("\n", end).encode(encoding)) == ""
+    assert rows(zraft, name, "SELECT a FROM t LIMIT 1") == [[text]]
+    assert "SELECT 1; SELECT 2; END;" in zraft("sqlite", "shell", name, ".schema")
+
+
+def test_a_script_ends_at_an_error_or_without_its_commit_and_rolls_back(zraft):
+    zraft("sqlite", "shell", "script", "CREATE TABLE t (a)")
+    begun = "INSERT INTO t VALUES (1); BEGIN; INSERT INTO t VALUES (2);"
+    assert "in: wrong;" in zraft("sqlite", "shell", "script", f"{begun} wrong; COMMIT", expect=2)
+    assert "rolled back" in zraft("sqlite", "shell", "script", stdin=begun, expect=2)
+    assert zraft("sqlite", "shell", "script", "SELECT a FROM t", "--csv") == "a\r\n1\r\n1\r\n"
+    assert zraft("sqlite", "list", "script", "--field", "databases.script.writer") == "\n"
+
+
+def test_each_shell_points_to_the_other(zraft):
+    zraft("sqlite", "shell", "shop", "CREATE TABLE t (a)")
+    assert "zraft sqlite shell shop " in zraft("sql", "shop", "SELECT 1", expect=2)
+    assert "zraft sqlite shell NAME" in zraft("sql", "my-shop", expect=2)
+    assert "zraft sqlite list" in zraft("sql", "list", "SELECT 1", expect=2)
+    assert "try: zraft sql Tables" in zraft("sqlite", "shell", "Tables", ".tables", expect=4)
+    assert "try: zraft sql Tables" in zraft("sqlite", "export", "tables", "a.db", expect=4)
+    assert "zraft sql " not in zraft("sqlite", "shell", "shpo", ".tables", expect=4)
+
+
+@contextmanager
+def prompt(environ, name):
+    """Yield the process, and a function that types a line and waits for a text."""
+    ours, theirs = pty.openpty()
+    words = [sys.executable, "-m", "zraft", "sqlite", "shell", name]
+    process = subprocess.Popen(words, env=environ, stdin=theirs, stdout=theirs, stderr=theirs)
+
+    def type_(line, *expected):
+        os.write(ours, line.encode())
+        seen = b""
+        for text in map(str.encode, expected):
+            while text not in seen:
+                assert select.select([ours], [], [], 60)[0], seen
+                seen += os.read(ours, 4096)
+            seen = seen.partition(text)[2]
+
+    try:
+        type_("", f"{name}> ")
+        yield process, type_
+    finally:
+        process.kill()
+        process.wait()
+        os.close(ours)
+        os.close(theirs)
+
+
+def test_the_prompt_outlives_errors_and_ctrl_c_and_gives_its_turn_back(zraft, environ):
+    endless = "WITH RECURSIVE n AS (SELECT 1 UNION ALL SELECT 1 FROM n) SELECT count(*) FROM n;\n"
+    with prompt({**environ, "TERM": "xterm"}, "typed") as (process, type_):
+        type_(".tables\n", "not_found", "typed> ")
+        type_(f"CREATE TABLE t (a); {endless}", "running")
+        process.send_signal(signal.SIGINT)
+        type_("", "interrupted", "typed> ")
+        type_("BEGIN; INSERT INTO t VALUES (6 * 7) RETURNING a;\n", "42", "typed> ")
+        assert f"pid {process.pid} on " in zraft("sqlite", "list")
+        process.send_signal(signal.SIGHUP)
+        assert process.wait(60) == 128 + signal.SIGHUP
+    assert f"pid {process.pid} on " not in zraft("sqlite", "list")
+    assert rows(zraft, "typed", "SELECT * FROM t") == []
+
+
+def test_without_apsw_help_and_zraft_sql_work_and_each_verb_says_what_to_install(environ):
+    def run(*words):
+        program = [sys.executable, "-c", WITHOUT_APSW, *words]
+        return subprocess.run(program, env=environ, capture_output=True, text=True, check=False)
+
+    assert "Examples" in run("sqlite", "shell", "--help").stdout
+    assert "no class shop" in run("sql", "shop", "SELECT 1").stderr
+    done = run("sqlite", "list")
+    assert (done.returncode, "apsw>=" in done.stderr) == (78, True)
+
+
+@pytest.mark.parametrize("line", ["import a b", "export a b", "drop a", "shell a"])
+def test_each_verb_looks_for_apsw_first(zraft, monkeypatch, line):
+    monkeypatch.setitem(sys.modules, "apsw", None)
+    monkeypatch.delitem(sys.modules, "zraft.sqlite", raising=False)
+    assert "needs the library APSW" in zraft("sqlite", *line.split(), expect=78)
+
+
+@pytest.mark.thorough
+def test_no_node_and_no_other_command_tries_to_import_apsw(tmp_path):
+    (tmp_path / "apsw.py").write_text("open(__file__ + '.imported', 'w')")
+    load_all = "from zraft.cli.main import *; [*map(load_command, NOUNS + VERBS)]"
+    with new_reader() as reader:
+        reader.environ["PYTHONPATH"] = str(tmp_path)
+        reader.type(f"python -c '{load_all}'")
+        reader.type("zraft run -n 1 -- sh -c 'zraft kv put sqlite/a/h 1 && zraft cluster status'")
+        assert not (tmp_path / "apsw.py.imported").exists()
+        reader.type("zraft sqlite list  # fails")
+        assert (tmp_path / "apsw.py.imported").exists()
+
+
+def test_a_user_who_may_read_one_database_sees_only_that(zraft, live, environ, tmp_path):
+    zraft("sqlite", "shell", "own", "CREATE TABLE t AS SELECT 1")
+    zraft("role", "add", "reader")
+    zraft("role", "grant", "reader", "read", "--prefix", "sqlite/own/")
+    zraft("user", "add", "ada")
+    zraft("user", "grant", "ada", "reader")
+    far = {**environ, "ZRAFT_HOME": str(live.home.parent / "far"), "ZRAFT_CLUSTER": "far"}
+    (tmp_path / "far.zraft").write_text(zraft("key", "add", "far", "--user", "ada"))
+    zraft("cluster", "use", "far.zraft", environ=far)
+    ada = partial(zraft, "sqlite", environ=far)
+    assert "zraft sqlite list NAME" in ada("list", expect=2)
+    assert "8192 bytes" in ada("list", "own")
+    assert ada("shell", "own", "SELECT * FROM t", "-o", "plain") == "1\n"
+    ada("export", "own", "a.db")
+    for words in (["shell", "own", "DELETE FROM t"], ["import", "own", "a.db"], ["drop", "own"]):
+        yes = [] if "shell" in words else ["--yes"]
+        assert "error[permission_denied]" in ada(*words, *yes, expect=2)

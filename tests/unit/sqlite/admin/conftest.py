@@ -1,0 +1,1 @@
+from tests.support.sqlite_bench import site  # noqa: F401
