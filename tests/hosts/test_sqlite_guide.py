@@ -1,0 +1,70 @@
+"""The guide to `zraft.sqlite` works as it is written: a Django project moves to three hosts."""
+
+import os
+import re
+import shlex
+import sqlite3
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.machines import CODE
+from tests.cluster.reader import Reader
+from tests.hosts.network import hosts
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
+
+GUIDE = (Path(__file__).parents[2] / "docs/build/sqlite.md").read_text("utf-8")
+ADD_USER = "from django.contrib.auth.models import User; User.objects.create(username={!r})"
+
+
+class ReaderOnHosts(Reader):
+    """Types each command on the host of its prompt. The hosts share the project's directory."""
+
+    def __init__(self, base, made):
+        super().__init__(base)
+        self.hosts = {host.name: host for host in made}
+
+    def type(self, command, terminal="a"):
+        line = f"cd {self.directory}; exec 2>&1; {command.replace('zr1:…', self._join_code)}"
+        printed = self.hosts[terminal].run(f"bash -ec {shlex.quote(line)}", timeout_s=120)
+        sys.stderr.write(f"{terminal}$ {command}\n{printed}")  # shown after a failure
+        if code := CODE.search(printed):
+            self._join_code = code[0]
+        return printed
+
+    def add_user(self, name, terminal):
+        self.type(f"python manage.py shell -c {shlex.quote(ADD_USER.format(name))}", terminal)
+
+
+def users_in(path):
+    with closing(sqlite3.connect(path)) as db:
+        return [name for (name,) in db.execute("SELECT username FROM auth_user ORDER BY id")]
+
+
+def test_the_guide_from_top_to_bottom_and_then_without_a_host(tmp_path):
+    to_import, from_setting = GUIDE.split("## 4. ")
+    django, sqlalchemy, plain = re.findall(r"```python\n(.*\n)```", from_setting)
+    with hosts(3, {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}) as made:
+        reader = ReaderOnHosts(tmp_path, made)
+        reader.type("python -m django startproject project .; python manage.py migrate")
+        reader.add_user("ada", "a")
+        reader.follow(to_import)
+        with (reader.directory / "project/settings.py").open("a") as settings:
+            settings.write(django)
+        reader.add_user("bob", "b")
+        reader.follow(from_setting)
+
+        reader.type("zraft cluster wait --for converged --timeout 50s")
+        made[0].power_off()
+        reader.add_user("eve", "c")
+        (reader.directory / "count.py").write_text(
+            f"import sqlalchemy, zraft.sqlite\n{sqlalchemy}{plain}"
+            "for run in (db.execute, engine.connect().exec_driver_sql):\n"
+            "    print(*run('SELECT count(*) FROM auth_user').fetchone())\n"
+        )
+        assert reader.type("python count.py", "b") == "3\n3\n"
+    assert users_in(reader.directory / "db.sqlite3") == ["ada"]
+    assert users_in(reader.directory / "copy.sqlite3") == ["ada", "bob"]
