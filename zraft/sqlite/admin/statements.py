@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
+from typing import Any, NamedTuple
 
 from zraft.errors import ControlError
-from zraft.machine.objects.shell import Selected
 from zraft.sqlite.admin.catalog import exists
 from zraft.sqlite.admin.failures import NoSuchDatabase, explained
 from zraft.sqlite.connecting import open_in
@@ -14,6 +14,13 @@ from zraft.sqlite.store.database import StoredDatabase
 PROGRESS_STEPS = 10_000
 
 _SETTING = re.compile(r"PRAGMA\b[^=]*=", re.IGNORECASE)
+
+
+class Result(NamedTuple):
+    """What a statement has returned."""
+
+    columns: list[str]
+    rows: list[tuple[Any, ...]]
 
 
 class Statements:
@@ -34,22 +41,22 @@ class Statements:
         """Whether a transaction waits for its COMMIT."""
         return self._connection.in_transaction
 
-    def run(self, statement: str) -> Selected:
+    def run(self, statement: str) -> Result:
         """Run one statement, and return all its rows."""
         try:
-            selected = self._run(statement)
+            result = self._run(statement)
         except ControlError as error:
             if error.why.startswith("no such table") and self._is_still_missing():
                 raise NoSuchDatabase(self._name) from None
             raise
-        if selected.columns and not _SETTING.match(statement) and self._is_still_missing():
+        if result.columns and not _SETTING.match(statement) and self._is_still_missing():
             raise NoSuchDatabase(self._name)
-        return selected
+        return result
 
-    def _run(self, statement: str) -> Selected:
+    def _run(self, statement: str) -> Result:
         with explained(self._name, "the statement failed"):
             cursor = self._connection.execute(statement)
-            return Selected([column[0] for column in cursor.description or ()], cursor.fetchall())
+            return Result([column[0] for column in cursor.description or ()], cursor.fetchall())
 
     def _is_still_missing(self) -> bool:
         self.is_missing = self.is_missing and self._run("PRAGMA page_count").rows == [(0,)]

@@ -56,7 +56,7 @@ def shell(run: CommandContext, name: Name, script: Script = None, as_csv: Csv = 
 
         def execute(statement: str) -> Selected:
             with run.out.working("running"):
-                return statements.run(statement)
+                return Selected(*statements.run(statement))
 
         session = Session(run, DIALECT, execute, as_csv=as_csv)
         if script is None and not run.no_input:
