@@ -14,6 +14,7 @@ x-container: &container
 # Add the variables that your classes read here, so that hosts and jobs import the same code.
 # If you edit one, give ZRAFT_BUILD_TAG a new value too, with BUILD_TAG in the file .env. Otherwise
 # the commands are not held, and their results can change during the release.
+# Once BUILD_TAG is set, change it with each image.
 x-code: &code
   ZRAFT_MACHINE_OBJECTS: ${OBJECTS-}
   ZRAFT_BUILD_TAG: ${BUILD_TAG:-${IMAGE}}

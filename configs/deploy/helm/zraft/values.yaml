@@ -10,7 +10,7 @@ objects: []
 # Further variables of the hosts and the jobs. Settings are recorded when the cluster is created.
 # ZRAFT_BUILD_TAG is the image's name, unless you set it here. If you edit a variable that your
 # classes read, set a new ZRAFT_BUILD_TAG too. Otherwise the commands are not held, and the hosts
-# compute different results during the rollout.
+# compute different results during the rollout. Once it is set, change it with each image.
 env:
   ZRAFT_STORE_MAX_BYTES: 256MiB
 
