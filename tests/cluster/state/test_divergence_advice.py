@@ -11,6 +11,7 @@ from tests.cluster.harness import wait_until
 from tests.cluster.supervised import NAME, home
 from tests.support.advice import commands_in
 from tests.support.shops import ShopProject, source
+from zraft.local import _find_difference
 from zraft.node.server.members.digests import INTERVAL
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -69,6 +70,7 @@ def test_a_deploy_repairs_one_database(project):
 
 def test_a_start_repairs_a_majority_whose_state_is_in_memory(project):
     cluster, fee = diverge(project, IN_MEMORY.format(fee="os.getpid()"), stopping=2)
+    assert "stopped with a state that differs" in _find_difference(cluster)  # as at a test's end
     (_, _logs), (_, start), *_ = commands_in(wait_for_problem(cluster, "states-differ").advice)
     project.write("shop.py", IN_MEMORY.format(fee=1))
     project.run(start)
