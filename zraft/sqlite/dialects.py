@@ -123,9 +123,11 @@ def _check(url: URL) -> None:
             )
         if not isinstance(value, str):
             raise ArgumentError(f'{url} has the option "{option}" more than once')
+    if not url.database:  # SQLite's own dialect would keep the data in memory
+        raise ArgumentError(f"{url} names no database. Write {url.drivername}:///NAME")
     if url.database != connecting.MEMORY:
         try:
-            connecting.check_name(url.database or "")
+            connecting.check_name(url.database)
         except sqlite3.ProgrammingError as error:
             raise ArgumentError(str(error)) from None
 
