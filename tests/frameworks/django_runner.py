@@ -1,0 +1,42 @@
+"""Runs Django's own tests: it knows which must fail, and checks that they use the cluster."""
+
+from django.test.runner import DiscoverRunner
+from django.test.utils import iter_test_cases
+from proof import must_use_the_cluster
+
+EXPECTED_FAILURES = {
+    "A password is refused, because zraft would not use it.": (
+        "backends.tests.BackendTestCase.test_unicode_password",
+    ),
+    "Transactions begin with BEGIN IMMEDIATE.": (
+        "backends.base.test_base.DatabaseWrapperLoggingTests.test_commit_debug_log",
+        "backends.sqlite.tests.TestTransactionMode.test_default_transaction_mode",
+    ),
+    "The backend does not probe for JSON, which APSW always has.": (
+        "backends.sqlite.test_features.FeaturesTests.test_supports_json_field_operational_error",
+    ),
+    "It mocks Django's own dbshell, which the backend replaces.": (
+        (
+            "dbshell.test_sqlite.SqliteDbshellCommandTestCase"
+            ".test_non_zero_exit_status_when_path_to_db_is_path"
+        ),
+    ),
+    "It expects a worker to open a file, but the clone is in the cluster.": (
+        (
+            "backends.sqlite.test_creation.TestDbSignatureTests"
+            ".test_setup_worker_connection_respects_test_database_name"
+        ),
+    ),
+}
+"""The ids of the tests for each reason. If one of them passes, the run fails."""
+
+
+class Runner(DiscoverRunner):
+    def run_suite(self, suite, **options):
+        expected = {name for names in EXPECTED_FAILURES.values() for name in names}
+        for test in iter_test_cases(suite):
+            if test.id() in expected:
+                test.__unittest_expecting_failure__ = True
+        # The tables exist by now, so what counts is the work of the tests themselves.
+        with must_use_the_cluster():
+            return super().run_suite(suite, **options)
