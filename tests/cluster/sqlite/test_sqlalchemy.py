@@ -4,7 +4,6 @@ import asyncio
 import sqlite3
 import subprocess
 import sys
-import threading
 
 import pytest
 from sqlalchemy import AsyncAdaptedQueuePool, create_engine, event, exc, text
@@ -173,13 +172,13 @@ def test_a_pool_for_asyncio_replaces_its_connection(name, pings):
 @pytest.mark.usefixtures("engine_for")
 def test_rule_17_the_loop_runs_while_a_write_waits_for_the_turn(name):
     async def work(engine):
-        started = threading.Event()
+        started, loop = asyncio.Event(), asyncio.get_running_loop()
         async with engine.begin() as connection:
             raw = (await connection.get_raw_connection()).driver_connection
-            await raw.set_trace_callback(lambda _sql: started.set())
+            await raw.set_trace_callback(lambda _sql: loop.call_soon_threadsafe(started.set))
             with another_writer(name):  # only the loop can end this block
                 write = asyncio.create_task(connection.execute(text("UPDATE t SET v = 'async'")))
-                assert await asyncio.to_thread(started.wait, 60)
+                await started.wait()
                 assert not write.done()
             await write
 
