@@ -101,6 +101,7 @@ CATCH_ALL = {
     "zraft/cli/commands/queue/handlers.py": "a user's module may raise anything at its import",
     "zraft/etcd/server/app.py": "the top of each call of the gateway: its client must get a status",
     "zraft/etcd/server/fast_path.py": "the same, for a call without a task",
+    "zraft/sqlite/store/file.py": "SQLite must see an I/O error; the caller gets the original",
     "zraft/sqlite/dbapi/callbacks.py": "sqlite3 turns what a callback raises into an error of SQL",
     "zraft/lab/exercises/worker.py": "what a learner's code raises is reported as theirs",
     "zraft/machine/load.py": "a user's module may raise anything; it becomes a ConfigError",

@@ -15,6 +15,7 @@ django          Django's backend; only its name is public, as the `ENGINE`
 file_controls   how the DB-API layer tells the VFS what a statement is going to do
 frameworks      what the backend and the dialects share
 store           the VFS, which keeps the file in the store
+vfs_errors      errors that tell the DB-API layer more than they tell SQLite
 """
 
 import sqlite3 as _sqlite3
@@ -50,6 +51,7 @@ from sqlite3.dbapi2 import (
     register_adapter,
     register_converter,
 )
+from typing import Any as _Any
 
 try:
     import apsw as _apsw
@@ -115,8 +117,8 @@ threadsafety = 3
 """Threads may share the module, connections and cursors."""
 
 
-def __getattr__(name: str) -> int:
+def __getattr__(name: str) -> _Any:
     """Return a constant of `sqlite3`, such as `SQLITE_BUSY`. Each Python has other ones."""
     if name.startswith("SQLITE_") and hasattr(_sqlite3, name):
-        return int(getattr(_sqlite3, name))
+        return getattr(_sqlite3, name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,9 +1,12 @@
 """APSW is an extra: `zraft.sqlite` needs it, and nothing else does."""
 
+import sqlite3
 import subprocess
 import sys
 
 import pytest
+
+import zraft.sqlite
 
 pytestmark = pytest.mark.slow
 
@@ -22,3 +25,10 @@ def test_without_apsw_the_import_says_what_to_install():
 def test_with_apsw_the_import_works():
     done = python("import zraft.sqlite")
     assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_every_constant_of_sqlite3_is_offered():
+    names = [name for name in dir(sqlite3) if name.startswith(("SQLITE_", "PARSE_"))]
+    assert len(names) > 100
+    assert [name for name in names if getattr(zraft.sqlite, name) != getattr(sqlite3, name)] == []
+    assert not hasattr(zraft.sqlite, "SQLITE_NO_SUCH_THING")

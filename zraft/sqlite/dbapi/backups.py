@@ -43,6 +43,9 @@ def copy_to_sqlite3(
 
 def serialize(db: apsw.Connection, name: str) -> bytes:
     """Return the bytes of a database, and never none in place of an error."""
+    # SQLite takes the page size before it locks, and another connection may have changed that.
+    if name in db.db_names():
+        db.pragma("page_count", schema=name)
     contents: bytes | None = db.serialize(name)
     if contents is None:
         raise sqlite3.OperationalError(f"unable to serialize '{name}'")

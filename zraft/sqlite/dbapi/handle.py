@@ -10,6 +10,7 @@ import apsw
 from zraft.sqlite.dbapi.errors import CLOSED_DATABASE, translate
 from zraft.sqlite.dbapi.rows import Values
 from zraft.sqlite.dbapi.transactions import Transactions
+from zraft.sqlite.vfs_errors import first_of_step
 
 
 class Handle:
@@ -57,10 +58,13 @@ class Handle:
 
     def report(self, error: BaseException) -> None:
         """Note what has come out of APSW. If it is APSW's own, raise `sqlite3`'s in its place."""
+        first = first_of_step(error)
         if not self.is_closed:
-            self.transactions.note_failure(error)
-        if isinstance(error, apsw.Error):
-            raise translate(error)
+            self.transactions.note_failure(first)
+        if isinstance(first, apsw.Error):
+            raise translate(first)
+        if first is not error:
+            raise first from first.__cause__
 
     @contextmanager
     def use(self) -> Iterator[apsw.Connection]:

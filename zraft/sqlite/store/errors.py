@@ -5,6 +5,7 @@ from __future__ import annotations
 import apsw
 
 from zraft.errors import Full, PermissionDenied, ZraftError
+from zraft.sqlite.vfs_errors import Aftermath
 
 NOT_COMMITTED = "nothing was committed"
 
@@ -17,6 +18,12 @@ def _coded(error: apsw.Error, code: int) -> apsw.Error:
 def io_error(text: str) -> apsw.Error:
     """Return an error after which the same transaction may succeed from its start."""
     return _coded(apsw.IOError(text), apsw.SQLITE_IOERR)
+
+
+def interrupted() -> apsw.Error:
+    """Return the error for the rest of a transaction in which a call has failed."""
+    text = "this transaction was interrupted, and cannot go on: roll it back, and close its cursors"
+    return _coded(Aftermath(text), apsw.SQLITE_IOERR)
 
 
 def cannot_open(text: str) -> apsw.Error:

@@ -16,6 +16,7 @@ import re
 import apsw
 
 from zraft.client.net.threads import Process
+from zraft.errors import ZraftError
 from zraft.sqlite.file_controls import WILL_WRITE
 from zraft.sqlite.store import errors, layout
 from zraft.sqlite.store.cache import Snapshot
@@ -26,6 +27,7 @@ from zraft.sqlite.store.layout import BLOCK_BYTES, Head
 from zraft.sqlite.store.reader import ZEROS, Reader
 from zraft.sqlite.store.turn import Turn
 from zraft.sqlite.store.writer import Writer
+from zraft.sqlite.vfs_errors import FailedCommit
 
 MAX_TRANSACTION_BYTES = 10**9  # with its overhead, the journal stays below SQLite's 1 GiB
 
@@ -141,10 +143,7 @@ class File:
                 "this transaction or cursor was open at a fork, and belongs to the parent process"
             )
         if self._owner.calls.failures != self._failures:
-            raise errors.io_error(
-                "this transaction was interrupted, and cannot go on:"
-                " roll it back, and close its cursors"
-            )
+            raise errors.interrupted()
 
     # Reads
 
@@ -201,6 +200,16 @@ class File:
 
     def _commit(self) -> None:
         self._check()
+        try:
+            self._store_writes()
+        except ZraftError as error:
+            explained = self._owner.cluster.explain(error)
+            explained.__cause__ = error
+            raise FailedCommit(explained) from error
+        except BaseException as error:
+            raise FailedCommit(error) from error
+
+    def _store_writes(self) -> None:
         old, count = self._reader.snapshot.head, layout.count_blocks(self._size)
         # SQLite does not write a page that it has added and freed again.
         blocks = dict.fromkeys(range(old.block_count, count), ZEROS)

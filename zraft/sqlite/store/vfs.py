@@ -6,6 +6,7 @@ Every other name is a local file, as in `sqlite3`: temporary tables, and the tar
 
 from __future__ import annotations
 
+import os
 from functools import partial
 from types import SimpleNamespace
 
@@ -97,4 +98,5 @@ def _access(name: str, flags: int) -> bool:
 
 
 def _full_pathname(name: str) -> str:
-    return name if name.startswith(PREFIX) else _LOCAL.xFullPathname(name)
+    # Not the local VFS: its "OK, through a symlink" would reach us as an error.
+    return name if name.startswith(PREFIX) else os.path.realpath(name)

@@ -3,9 +3,12 @@
 The rules that the tests of this folder name are in docs/internals/sqlite-vfs.md.
 """
 
+import sqlite3
+
 import pytest
 
 from tests.support.sqlite_bench import KEYS, LARGE, error_of, lose_reply, lose_request, one
+from zraft.errors import PermissionDenied
 from zraft.sqlite.store import file
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import KEPT_HINTS, State
@@ -92,6 +95,42 @@ def test_rule_10_no_other_write_of_a_large_commit_has_one(site, fault, step):
     site.connect().execute("INSERT INTO t VALUES (1)")
     assert_tidy(site)
     assert site.rows("SELECT length(v) FROM t") == [(expected,), (1,)]
+
+
+def test_rule_10_a_read_beside_an_open_cursor_has_no_unknown_outcome(site):
+    process = site.process()
+    db = process.connect()
+    cursor = db.execute("SELECT v FROM t, (VALUES (1), (2), (3))")
+    process.at(puts_head, lose_reply)
+    assert error_of(db.execute, "UPDATE t SET v = 1")[0] == UNKNOWN
+    assert error_of(one, db)[0] == "SQLITE_IOERR"
+    cursor.close()
+    assert one(db) == 1
+
+
+@pytest.mark.parametrize(
+    ("fault", "raised"),
+    [
+        (PermissionDenied("refused"), sqlite3.OperationalError),
+        (KeyboardInterrupt(), KeyboardInterrupt),
+    ],
+    ids=["denied", "Ctrl-C"],
+)
+def test_a_failed_commit_does_not_show_beside_an_open_cursor(site, fault, raised):
+    process = site.process()
+    db = process.connect()
+    cursor = db.execute("SELECT v FROM t, (VALUES (1), (2), (3))")
+
+    def fail(_request):
+        raise fault
+
+    process.at(puts_head, fail)
+    with pytest.raises(raised) as caught:
+        db.execute("UPDATE t SET v = 1")
+    assert fault in (caught.value, caught.value.__cause__)
+    assert error_of(one, db)[0] == "SQLITE_IOERR"
+    cursor.close()
+    assert one(db) == 0
 
 
 def test_a_commit_that_certainly_failed_says_so(site):

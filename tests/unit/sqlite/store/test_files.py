@@ -27,6 +27,17 @@ def test_rule_12_only_names_with_the_prefix_are_in_the_cluster(site, tmp_path, m
         assert one(copy) == one(site.connect("twin")) == 0
 
 
+def test_a_local_path_may_lead_through_a_symlink(site, tmp_path):
+    (tmp_path / "release").mkdir()
+    (tmp_path / "current").symlink_to("release")
+    db, path = site.connect(), str(tmp_path / "current/copy")
+    db.execute("VACUUM INTO ?", [path])
+    db.execute("ATTACH ? AS copy", [path])
+    db.execute("UPDATE copy.t SET v = 1")
+    with closing(sqlite3.connect(tmp_path / "release/copy")) as copy:
+        assert one(copy) == 1
+
+
 def test_an_attached_database_can_be_read_beside_a_write(site):
     site.connect("other").execute("CREATE TABLE u AS SELECT 5 AS w")
     db = site.connect(uri=True)
@@ -98,14 +109,21 @@ def test_rule_13_a_file_without_locks_is_refused(site, option):
     assert option in error_of(db.execute, f"ATTACH 'file:zraft:db?{option}=1' AS x")[1]
 
 
-@pytest.mark.parametrize("is_cached", [True, False])
 @pytest.mark.parametrize("page_bytes", [512, 1024, 8192, 65536])
-def test_rule_14_serialize_knows_the_page_size_at_once(site, page_bytes, is_cached):
+def test_rule_14_a_new_connection_knows_the_page_size(site, page_bytes):
+    site.connect().executescript(f"PRAGMA page_size = {page_bytes}; VACUUM")
+    db = site.connect()
+    assert len(db._db.serialize("main")) == site.head().size == 2 * page_bytes
+
+
+@pytest.mark.parametrize("page_bytes", [1024, 8192])
+def test_serialize_copies_all_after_another_process_has_changed_the_page_size(site, page_bytes):
     process = site.process()
-    process.connect().executescript(
+    one(process.connect())
+    site.connect().executescript(
         f"UPDATE t SET v = printf('%.9000c', 'x'); PRAGMA page_size = {page_bytes}; VACUUM"
     )
-    data = (process if is_cached else site.process()).connect().serialize()
+    data = process.connect().serialize()
     assert len(data) == site.head().size
     with closing(sqlite3.connect(":memory:")) as copy:
         copy.deserialize(data)

@@ -61,16 +61,21 @@ def wide(site):
 
 
 def careless(db):
-    """Go on after each error, and commit."""
+    """Go on after each error, and commit. Return how often the time limit has come through."""
+    limits = 0
     for sql in (
         "BEGIN",
         "UPDATE wide SET v = v + 1",
         "INSERT INTO wide (v, pad) SELECT v, zeroblob(20000) FROM wide LIMIT 1",
+        "COMMIT",
     ):
-        with suppress(TimeLimit, sqlite3.OperationalError):
+        try:
             db.execute(sql)
-    with suppress(TimeLimit, sqlite3.OperationalError):
-        db.commit()
+        except TimeLimit:
+            limits += 1
+        except sqlite3.OperationalError:
+            pass
+    return limits
 
 
 @pytest.mark.parametrize("has_open_cursor", [False, True])
@@ -88,7 +93,8 @@ def test_rules_6_and_7_no_interrupt_leaves_half_a_statement_or_a_turn(
         db.execute("PRAGMA cache_size = 5")
         cursor = db.execute("SELECT id FROM wide" if has_open_cursor else "SELECT 1")
         with striking(lambda _: next(steps) == point) as struck:  # noqa: B023
-            careless(db)
+            limits = careless(db)
+        assert limits == len(struck), struck
         cursor.close()
         db.rollback()
         assert site.turns() == [], struck
@@ -129,7 +135,7 @@ def test_rule_6_an_interrupted_commit_does_not_show_beside_an_open_cursor(site, 
     db = site.connect()
     cursor = db.execute("SELECT id FROM wide")
     db.executescript("BEGIN; UPDATE t SET v = 1")
-    with at_start_of_call(name), pytest.raises((TimeLimit, sqlite3.OperationalError)):
+    with at_start_of_call(name), pytest.raises(TimeLimit):
         db.commit()
     db.rollback()
     with suppress(sqlite3.OperationalError):
@@ -164,3 +170,16 @@ def test_rule_6_sqlite_forgets_its_own_cache_after_a_failed_call(site):
     with at_start_of_call("read"), pytest.raises(TimeLimit):
         db.execute(STATE)
     assert one(db, "PRAGMA data_version") != version
+
+
+@pytest.mark.usefixtures("wide")
+def test_an_interrupt_that_the_program_is_handling_is_not_raised_again(site):
+    db = site.connect()
+    db.executescript("BEGIN; UPDATE t SET v = 1")
+    try:
+        with at_start_of_call("read"):
+            db.execute(STATE)
+    except TimeLimit:
+        with pytest.raises(sqlite3.OperationalError, match="was interrupted"):
+            db.commit()
+    assert site.rows() == [(0,)]
