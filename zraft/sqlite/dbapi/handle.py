@@ -25,6 +25,7 @@ class Handle:
         self.detect_types = detect_types
         self.is_closed = False
         self._lock = threading.RLock()  # a user's function may use its own connection
+        self._dropped: list[apsw.Cursor] = []  # while another thread had the lock
         self._owner = threading.get_ident() if check_same_thread else None
 
     def __del__(self) -> None:
@@ -47,6 +48,10 @@ class Handle:
             raise self._wrong_thread()
         if self.is_closed:
             raise sqlite3.ProgrammingError(CLOSED_DATABASE)
+        if self._dropped:  # they would keep the next statement on an old snapshot
+            with self._lock:
+                while self._dropped:
+                    self._dropped.pop().close(True)
         return self._lock
 
     def _wrong_thread(self) -> sqlite3.Error:
@@ -86,8 +91,15 @@ class Handle:
             for row in cursor:  # noqa: UP028  # `yield from` would close it, without the lock
                 yield row
         finally:
-            with self._lock:
-                cursor.close(True)
+            # Never wait here. The collector may run this while its thread has a mutex of the cache
+            # or the client, for which the thread with our lock is waiting.
+            if self._lock.acquire(blocking=False):
+                try:
+                    cursor.close(True)
+                finally:
+                    self._lock.release()
+            else:
+                self._dropped.append(cursor)
 
     def close(self) -> None:
         """Close the database and its cursors. An open transaction is rolled back."""

@@ -3,6 +3,7 @@
 import sqlite3
 import threading
 
+import apsw
 import pytest
 
 
@@ -81,6 +82,25 @@ def test_a_thread_waits_while_another_drops_the_rest_of_a_result(disk):
     del cursor
     assert disk.hooks == {}
     assert other.result() == 3
+
+
+def test_dropping_a_result_waits_for_no_other_thread(disk):
+    """The collector drops results in any thread, whatever mutexes that has."""
+    db = disk.connect(check_same_thread=False)
+    results = [db.execute("SELECT a FROM t")]
+    other, was_held_up = Call(results.clear), []
+
+    def drop_in_another_thread():
+        other.start()
+        other.join(10)
+        was_held_up.append(other.is_alive())
+
+    db.create_function("pause", 0, drop_in_another_thread)
+    db.execute("SELECT pause()").fetchall()
+    other.join()
+    assert was_held_up == [False]
+    db.execute("SELECT 1")
+    assert db._db.txn_state() == apsw.SQLITE_TXN_NONE
 
 
 def test_any_thread_may_interrupt(db):
