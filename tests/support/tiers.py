@@ -12,9 +12,14 @@ ROOT = Path(__file__).parents[2]
 VITAL = (
     "tests/apps/test_imports.py",
     "tests/apps/test_layouts.py",
+    "tests/apps/test_own_tests.py::test_zraft_run_",
     "tests/apps/test_service.py",
     "tests/apps/test_upgrades.py::test_a_node_has_the_build_",
     "tests/apps/test_upgrades.py::test_an_upgrade_names_",
+    (
+        "tests/apps/test_web_servers.py"
+        "::test_a_worker_that_is_killed_in_a_transaction_fails_no_other_request[django]"
+    ),
     "tests/degraded/test_matrix.py::test_the_cluster_serves_beside_a_member_that_is[dead]",
     "tests/degraded/test_matrix.py::test_the_cluster_serves_beside_a_member_that_is[receiving]",
     "tests/degraded/test_matrix.py::test_the_cluster_serves_beside_a_member_that_is[unresolved]",
