@@ -48,10 +48,10 @@ from zraft.cluster.targets import needs_roles, resolve, views
 from zraft.config import BUILT_IN_MACHINE, Config, Machine, to_jsonable
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.text import join_and
-from zraft.machine.digests import COMMON_CAUSES
 from zraft.machine.load import importing
 from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import AsyncProxy, Object
+from zraft.protocol.node import DIVERGENCE_CAUSES
 from zraft.protocol.supervisor import Action
 from zraft.system.line_coverage import ProgramCoverage
 from zraft.topology.paths import ClusterFile, read_cluster_file
@@ -253,7 +253,7 @@ class LocalCluster:
                 if difference := _find_difference(cluster):
                     self._on_difference(
                         f'cluster "{self.name}": {difference}, so a class is not deterministic.'
-                        f" Look for {COMMON_CAUSES}"
+                        f" Look for {DIVERGENCE_CAUSES}"
                     )
                 result = cluster.down(now=purge or self._spec.ephemeral, purge=purge)
                 for warning in result.warnings:

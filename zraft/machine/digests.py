@@ -11,9 +11,6 @@ from array import array
 KEPT = 4096
 """How many of the newest digests are kept at least; `trim` leaves at most twice as many."""
 
-COMMON_CAUSES = "a clock or uuid4 in a default, the order of a set, or a setting of one host"
-"""Why digests differ, for messages."""
-
 
 class DigestHistory:
     """Digests after the entries from `first_index` on, without gaps."""

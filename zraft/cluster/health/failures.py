@@ -9,14 +9,13 @@ from zraft.cluster.health.conditions import lost_quorum
 from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.quorum import Statuses, assess_quorum
 from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, DivergedError, LevelError
-from zraft.machine.digests import COMMON_CAUSES
-from zraft.protocol.node import NodeStatus
+from zraft.protocol.node import DIVERGENCE_CAUSES, NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
 from zraft.storage.state_directories import STATE_DIRECTORY
 
 _WHAT_IS_LEFT = "zraft doctor DIR...    with the directories of all nodes: what is left"
 COMPARE_LOGS = (
-    f"if a disk was restored: zraft doctor DIR...; else look for {COMMON_CAUSES},"
+    f"if a disk was restored: zraft doctor DIR...; else look for {DIVERGENCE_CAUSES},"
     " and see: zraft logs tail -e 'digest.*'"
 )
 """The advice for states that differ: two histories, other settings, or a faulty state machine."""

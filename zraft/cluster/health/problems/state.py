@@ -10,7 +10,7 @@ from zraft.cluster.health.failures import divergence_advice, has_diverged
 from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.inputs.text import join_and
 from zraft.inputs.units import format_ms
-from zraft.machine.digests import COMMON_CAUSES
+from zraft.protocol.node import DIVERGENCE_CAUSES
 
 MAX_BACKUP_AGE_MS = 26 * 3_600_000  # for daily backups
 
@@ -39,7 +39,7 @@ def _divergence(facts: Facts) -> Iterator[Finding]:
             names,
             f"{join_and(names)} stopped with a state that differs from that of the others",
             "cluster",
-            advice=f"zraft logs tail -e 'digest.*' shows the entry; look for {COMMON_CAUSES};"
+            advice=f"zraft logs tail -e 'digest.*' shows the entry; look for {DIVERGENCE_CAUSES};"
             f" {divergence_advice(names, facts.statuses, facts.rows)}",
             explains="node-down learner-down node-crashing",
         )

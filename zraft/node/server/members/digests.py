@@ -41,7 +41,8 @@ from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DivergedError
 from zraft.events.spec import EventReporter
-from zraft.machine.digests import COMMON_CAUSES, DigestHistory
+from zraft.machine.digests import DigestHistory
+from zraft.protocol.node import DIVERGENCE_CAUSES
 from zraft.transport.base import Peers
 
 INTERVAL = 1024
@@ -313,7 +314,7 @@ def diverged_error(index: int, compared: int, *, exact: bool) -> DivergedError:
     error.why += "; or a class, or a file that it reads, was edited without a deploy"
     error.try_ = (
         error.try_[0],  # which shows the entry
-        f"look for {COMMON_CAUSES}",
+        f"look for {DIVERGENCE_CAUSES}",
         "zraft cluster status    names the way out, which depends on the nodes that are left",
     )
     return error
