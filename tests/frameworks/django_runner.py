@@ -21,6 +21,11 @@ EXPECTED_FAILURES = {
             ".test_non_zero_exit_status_when_path_to_db_is_path"
         ),
     ),
+    "They set up tests in the database that NAME has by then. A user's tests would empty it.": (
+        "test_runner.test_debug_sql.TestDebugSQL.test_output_normal",
+        "test_runner.test_debug_sql.TestDebugSQL.test_output_verbose",
+        "test_runner.test_debug_sql.TestDebugSQL.test_setupclass_exception",
+    ),
     "It expects a worker to open a file, but the clone is in the cluster.": (
         (
             "backends.sqlite.test_creation.TestDbSignatureTests"
