@@ -5,6 +5,7 @@ A test plays several processes, and can step into each request. Import the fixtu
 
 import sqlite3
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -56,6 +57,7 @@ class Process(_Blocking):
 
     def __init__(self, site):
         super().__init__(site.bench)
+        self.core = SimpleNamespace(nodes=SimpleNamespace(is_replaced=False))
         self.site = site
         self.cluster = SharedCluster(self)
         self.requests = []

@@ -32,7 +32,8 @@ def connect(database: str, **options: Any) -> Connection:
             name = database.partition(".")[0]
             raise sqlite3.ProgrammingError(
                 f'"{database}" looks like a file, and the cluster has no database of that name.'
-                f' Use a name such as "{name}", and move the file in with:'
+                f' Use a name such as "{name}". Unless `zraft sqlite list` shows that already,'
+                " move the file in, from its directory (with Flask, instance/):"
                 f" zraft sqlite import {name} {shlex.quote(database)}"
             )
     except BaseException:

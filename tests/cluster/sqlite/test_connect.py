@@ -1,7 +1,6 @@
 """`zraft.sqlite.connect` on real nodes: the cluster that it finds, its client, forks and exits."""
 
 import os
-import re
 import shlex
 import sqlite3
 import subprocess
@@ -22,26 +21,9 @@ from zraft.sqlite import connecting
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("ZRAFT_HOME", str(tmp_path_factory.mktemp("h")))
-        with zraft.start(nodes=1) as started:
-            yield started
-
-
-@pytest.fixture(autouse=True)
-def no_shared_client_left(nothing_left_behind):
-    yield
-    for key in list(connecting._clusters):
-        connecting._close(key)
-
-
 @pytest.fixture
-def name(cluster, request, monkeypatch):
-    """The name of a database of the selected cluster, whose table `t (v)` has a row with 0."""
-    monkeypatch.setenv("ZRAFT_CLUSTER", cluster.name)
-    name = re.sub(r"\W", "-", request.node.name, flags=re.ASCII)[:120]
+def name(name):
+    """That database, with a table `t (v)` that has a row with 0."""
     with closing(zraft.sqlite.connect(name)) as db:
         db.execute("CREATE TABLE t AS SELECT 0 AS v")
     return name
@@ -68,7 +50,7 @@ def test_rule_1_the_argument_names_another_cluster_than_the_variable(cluster, na
     monkeypatch.setenv("ZRAFT_CLUSTER", "missing")
     with closing(zraft.sqlite.connect(name, cluster=cluster.name)) as db:
         assert one(db) == 0
-    with pytest.raises(sqlite3.OperationalError, match=r'(?s)"missing".*zraft cluster up'):
+    with pytest.raises(sqlite3.OperationalError, match=r'(?s)"missing".*ACCESS_FILE.*cluster up'):
         zraft.sqlite.connect(name)
     with pytest.raises(sqlite3.OperationalError, match="name"):
         zraft.sqlite.connect(name, cluster="a/b")

@@ -261,14 +261,6 @@ class Run:
         self.reader.open_results.clear()
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("ZRAFT_HOME", str(tmp_path_factory.mktemp("h")))
-        with zraft.start(nodes=1) as started:
-            yield started
-
-
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_sql_has_the_same_outcomes(cluster, tmp_path, seed):
     name, seen = f"seed{seed}", Counter()

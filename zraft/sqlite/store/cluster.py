@@ -14,6 +14,11 @@ from zraft.sqlite.store.cache import Cache
 LEASE_S = 10.0
 """For so long a killed writer keeps its turn. A shorter lease would not outlast a pause."""
 
+ELSEWHERE = (
+    "if it runs under another account or on another host: zraft key add NAME > FILE there,"
+    " and name that file in ZRAFT_ACCESS_FILE here"
+)
+
 
 class SharedCluster:
     """One cluster, as the VFS uses it. Any thread may do so, and so may a fork."""
@@ -32,8 +37,11 @@ class SharedCluster:
     @property
     def is_gone(self) -> bool:
         """Whether the client can never work again: it does not follow its cluster's name."""
-        core = getattr(self.client, "core", None)  # a lazy client has none before its first call
-        return self.client.is_closed or (core is not None and core.nodes.is_replaced)
+        return self.client.is_closed or (self._is_found and self.client.core.nodes.is_replaced)
+
+    @property
+    def _is_found(self) -> bool:
+        return hasattr(self.client, "core")  # a lazy client has none until it finds its cluster
 
     def explain(self, error: ZraftError) -> apsw.Error:
         """Return what SQLite is told of a request that has failed."""
@@ -41,6 +49,10 @@ class SharedCluster:
             return errors.gone(
                 "this connection's cluster was restored, purged or stopped by a test"
             )
+        if not self._is_found:
+            # First, because a web server often has its own account, and there `cluster up` would
+            # start a second, empty cluster.
+            error.try_ = (ELSEWHERE, *error.try_)
         return errors.from_client(error)
 
     def lease(self) -> KeyLease:

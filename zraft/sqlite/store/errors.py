@@ -47,11 +47,7 @@ def gone(what: str) -> apsw.Error:
 
 def stale_snapshot() -> apsw.Error:
     """Return the error at which SQLite starts a statement again, if it has not read yet."""
-    text = (
-        "database is locked: another writer has committed since this transaction began to read;"
-        " repeat it, after BEGIN IMMEDIATE"
-    )
-    return _coded(apsw.BusyError(text), apsw.SQLITE_BUSY)
+    return _coded(apsw.BusyError("database is locked"), apsw.SQLITE_BUSY)
 
 
 def locked(holder: str) -> apsw.Error:
