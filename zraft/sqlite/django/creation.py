@@ -23,7 +23,7 @@ from zraft.sqlite.store.database import StoredDatabase
 
 ENGINE = "zraft.sqlite.django"
 
-_FILE_ALLOWED = "ZRAFT_FILE_ALLOWED"
+_FILE_ALLOWED = "zraft_file_allowed"
 """A key in `TEST`, once tests run in a file. Django passes settings on to threads and workers."""
 
 
