@@ -271,7 +271,8 @@ def test_random_sql_has_the_same_outcomes(cluster, tmp_path, seed):
             return SharedCluster(stack.enter_context(zraft.Client(cluster.name)))
 
         def connect(label, process, **options):
-            local = sqlite3.connect(tmp_path / name, timeout=0, **options)
+            # A cached statement that is both wrong by now and locked out would report the lock.
+            local = sqlite3.connect(tmp_path / name, timeout=0, cached_statements=0, **options)
             stack.enter_context(closing(local))
             remote = stack.enter_context(closing(open_in(process, name, **options)))
             return Twins(label, local, remote, seen)
