@@ -120,7 +120,11 @@ def prompt(environ, name):
     """Yield the process, and a function that types a line and waits for a text."""
     ours, theirs = pty.openpty()
     words = [sys.executable, "-m", "zraft", "sqlite", "shell", name]
-    process = subprocess.Popen(words, env=environ, stdin=theirs, stdout=theirs, stderr=theirs)
+    before = signal.signal(signal.SIGHUP, signal.SIG_DFL)  # under nohup, the shell would ignore it
+    try:
+        process = subprocess.Popen(words, env=environ, stdin=theirs, stdout=theirs, stderr=theirs)
+    finally:
+        signal.signal(signal.SIGHUP, before)
 
     def type_(line, *expected):
         os.write(ours, line.encode())
