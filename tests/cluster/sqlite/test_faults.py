@@ -185,8 +185,8 @@ def test_lost_requests_and_replies_fail_no_statement():
 def test_a_commit_whose_replies_are_all_lost_is_unknown_and_not_failed():
     with bank_on(1, STEADY) as (cluster, _, bank):
         bank.open(tellers=2)
-        # Of all writes, only one that commits names a hint. The reply comes after the timeout.
-        cluster.faults.late_reply(prefix=KEYS.hints, delay_ms=60_000, times=0)
+        # The write that joins the queue names no block, so a teller still gets to its commit.
+        cluster.faults.late_reply(prefix=KEYS.blocks, delay_ms=60_000, times=0)
         bank.wait_until("an unknown outcome", lambda: UNKNOWN in bank.error_codes())
         cluster.heal()
         bank.work()
