@@ -32,8 +32,10 @@ SUBCLASSES = {
     " TakenOver _Elapsed _NodeExited _OutOfRuns _Stop",
     "ForeignDataError": "OutdatedDataError",
     "Http2Error": "StreamError",
+    "IOError": "Aftermath FailedCommit",  # that of APSW
     "InvalidCommand": "MethodRaised PermissionDenied",
     "LockLost": "NotHeld",
+    "NotFound": "NoSuchDatabase",
     "OSError": "InjectedError",
     "OutdatedDataError": "CopiedDataError",
     "PicklableError": "AnswerFailed BadLine Broken EdnError Http2Error LineError ModelError"
