@@ -27,8 +27,8 @@ class Aftermath(apsw.IOError):
     exception, with the earlier one as its context. That would turn Ctrl-C into an error of SQL.
     """
 
-    def __init__(self, *args: object) -> None:
-        super().__init__(*args)
+    def __init__(self, text: str) -> None:
+        super().__init__(text)
         self.handled = sys.exception()
         """What the program was handling when it made this step. It has seen that already."""
 
