@@ -185,6 +185,18 @@ def test_a_dying_process_is_found_dead_although_it_accepted(net: Net) -> None:
     assert probe.pollable() is None
 
 
+def test_a_dying_process_is_found_dead_although_it_reset_the_connect(port: int) -> None:
+    """With tcp, the listener may close after its handshake, before the probe reads the result."""
+    with socket.create_server(("127.0.0.1", port)) as listener:
+        probe = Probe(f"tcp://127.0.0.1:{port}", deadline_ms=1000)
+        assert select.select([listener], [], [], 10)[0]
+    assert select.select([probe.pollable()[0]], [], [], 10)[0]  # the reset has arrived
+    while probe.outcome is None:
+        wait_for(probe)
+        probe.on_ready()
+    assert state(probe) == ("refused", True)
+
+
 def test_a_listener_that_only_hangs_up_is_not_dead(net: Net) -> None:
     """A program that accepts and closes, again and again, lives: the probe ends after a few."""
     listener = net.listener(2)

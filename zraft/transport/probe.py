@@ -103,10 +103,8 @@ class Probe:
             greeting = b""
         if greeting:
             self._decide("greeted")
-        elif self._connects < MAX_CONNECTS:
-            self._connect()
         else:
-            self._decide("hung_up")
+            self._on_hang_up()
 
     def on_timer(self, now_ms: int) -> None:
         """End the probe as inconclusive once its deadline has passed."""
@@ -147,8 +145,16 @@ class Probe:
             self._wait_for(zmq.POLLIN)
         elif result == errno.ECONNREFUSED:
             self._decide("refused")
+        elif result == errno.ECONNRESET:  # accepted, and closed before we have read that
+            self._on_hang_up()
         else:
             self._decide(errno.errorcode.get(result, str(result)))
+
+    def _on_hang_up(self) -> None:
+        if self._connects < MAX_CONNECTS:
+            self._connect()
+        else:
+            self._decide("hung_up")
 
     def _decide(self, outcome: str) -> None:
         self.outcome = outcome
