@@ -6,7 +6,6 @@ import contextlib
 import json
 import subprocess
 import sys
-from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -17,6 +16,7 @@ from tests.cluster.writers import writers_on
 from tests.releases.programs import COMMAND, RELEASES, ROOT, unpack
 from tests.support import careless
 from tests.support.accounts import Project
+from tests.support.shops import STEADY
 from zraft._version import __version__
 from zraft.cluster.control import Cluster
 from zraft.machine.levels import NEWEST
@@ -34,6 +34,7 @@ def test_a_rolling_upgrade_from_the_last_release_fails_no_write(tmp_path: Path) 
     installed.symlink_to(before)
     with home() as place:
         place.environ["PYTHONPATH"] = f"{installed}:{installed}/supervisor"
+        place.environ.update(STEADY)  # an unplanned election may leave a plain write unknown
 
         def type_command(*words: str) -> None:
             subprocess.run(
@@ -53,7 +54,8 @@ def test_a_rolling_upgrade_from_the_last_release_fails_no_write(tmp_path: Path) 
             installed.symlink_to(ROOT)
             type_command("cluster", "restart", "-C", NAME, "--rolling")
             history = writers.stop()
-        assert Counter(write.outcome for write in history).keys() == {"ok"}
+        assert history
+        assert [write for write in history if write.outcome != "ok"] == []
         statuses = live.converged()
         assert {status.version for status in statuses.values()} == {__version__}
         assert {status.level for status in statuses.values()} == {NEWEST.number}
