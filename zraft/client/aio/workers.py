@@ -1,4 +1,4 @@
-"""`queue.work` of the asyncio client: a task for each consumer, and one for each job."""
+"""`queue.work` of the asyncio client: a task for each consumer."""
 
 from __future__ import annotations
 
@@ -108,30 +108,29 @@ class AsyncQueueWorker:
         await asyncio.gather(*consumers, return_exceptions=True)  # each releases its job
 
     async def _consume(self) -> None:
-        try:
-            await AsyncConsumer(self._pool, self._call).run()
-        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001  # see `self.error`
-            if not self._pool.stop.is_forced:
-                self._pool.end_with(error)
+        """Run job after job in this one task: programs keep a database session for each task."""
+        while not self._pool.stop.is_forced:
+            try:
+                await AsyncConsumer(self._pool, self._call).run()
+            except asyncio.CancelledError:
+                continue  # unless the stop is forced, an earlier job has cancelled this task
+            except Exception as error:  # noqa: BLE001  # see `self.error`
+                if not self._pool.stop.is_forced:
+                    self._pool.end_with(error)
+            return
 
     async def _call(self, job: object) -> None:
-        # In a shared task, a job's context variables or a late `cancel` would reach the next job.
-        if (error := await asyncio.create_task(self._run_handler(job))) is not None:
-            raise error
-
-    async def _run_handler(self, job: object) -> BaseException | None:
         _own_job.set(job)
         self._jobs_in_handlers.add(job)
         try:
             if inspect.isawaitable(result := self._handler(job)):
                 await result
-        except SystemExit as error:  # if a task raises it, the event loop ends
-            return error
         except GeneratorExit as error:
-            return as_failure(error)
+            if error.__traceback__ is None or error.__traceback__.tb_next is None:
+                raise  # not from the handler: this coroutine is being closed
+            raise as_failure(error) from error
         finally:
             self._jobs_in_handlers.remove(job)
-        return None
 
     def _log_end(self, _: object) -> None:
         if self.error is not None:
