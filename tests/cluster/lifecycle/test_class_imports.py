@@ -1,5 +1,6 @@
 """What an import does in a command, and what zraft says of all that it cannot apply to nodes."""
 
+import json
 import re
 import shutil
 import sys
@@ -156,6 +157,19 @@ def test_a_command_says_so_if_it_gives_a_new_supervisor_its_variables(project, l
     wait_for_end(supervisor.pid, 30_000)
     assert said in project.run(line, SHOP_FEE="8")
     assert project.call("sell") == 8
+
+
+@pytest.mark.parametrize(
+    ("line", "code"), [("node start n1", 78), ("cluster restart --all-at-once", 6)]
+)
+def test_with_json_that_warning_does_not_precede_an_error(project, line, code):
+    project.write("shop.py", source())
+    project.run(UP)
+    project.run("cluster down")
+    project.write("shop.py", "raise ValueError")
+    printed = project.run(f"{line} --json", exits=code)
+    documents = [json.loads(line) for line in printed.splitlines()]
+    assert "this command starts one" in documents[-1]["error"]["why"]
 
 
 def test_host_install_says_that_the_service_lacks_the_variables(project):

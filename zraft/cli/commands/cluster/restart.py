@@ -59,7 +59,7 @@ def restart(
             "--rolling and --all-at-once exclude each other", try_="zraft cluster restart"
         )
     for warning in new_supervisor_warnings(run.directory, run.cluster_file()):
-        run.out.warning(warning)
+        run.out.early_warning(warning)
     code = _all_at_once(run) if at_once else _rolling(run)
     warn_of_unused_settings(run)
     _warn_of_other_environment(run)

@@ -244,7 +244,7 @@ def _do(
         return []
     if not all(map(goal.cluster.file.remote, goal.names)):
         for warning in new_supervisor_warnings(goal.cluster.directory, goal.cluster.file):
-            run.out.warning(warning)
+            run.out.early_warning(warning)
     if action in {"stop", "restart"}:
         from zraft.cluster.health.stops import stop_warning
 
