@@ -21,7 +21,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.sqlite.dbapi.errors import translate
-from zraft.sqlite.store.errors import may_be_applied
+from zraft.sqlite.store.errors import advice_of, may_be_applied
 from zraft.storage.files import io_error
 
 
@@ -92,6 +92,7 @@ def _of_client(what: str, error: ZraftError) -> ZraftError:
         # The store's own advice is to delete keys, which would damage a database.
         advice = ("zraft sqlite list    shows what you could drop", "or raise store.max_bytes")
         return Full(f"{what}, because the store is full", why=error.why, try_=advice)
+    error.try_ = advice_of(error)
     return error
 
 

@@ -97,6 +97,9 @@ def from_client(error: ZraftError) -> apsw.Error:
         return _coded(apsw.FullError(text), apsw.SQLITE_FULL)
     if isinstance(error, PermissionDenied):
         return _coded(apsw.PermissionsError(str(error)), apsw.SQLITE_PERM)
-    # Advice about keys, such as a stale read of one, does not apply to a database.
-    advice = tuple(line for line in error.try_ if not line.startswith("zraft kv "))
-    return io_error(str(ZraftError(error.what, why=error.why, try_=advice)))
+    return io_error(str(ZraftError(error.what, why=error.why, try_=advice_of(error))))
+
+
+def advice_of(error: ZraftError) -> tuple[str, ...]:
+    """Return an error's advice, without that about keys, such as a stale read of one."""
+    return tuple(line for line in error.try_ if not line.startswith("zraft kv "))

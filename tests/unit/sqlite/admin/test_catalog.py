@@ -89,3 +89,11 @@ def test_the_error_of_a_statement_tells_whether_it_may_have_committed(site):
     with pytest.raises(OutcomeUnknown):
         statements.run("DELETE FROM t")
     statements.close()
+
+
+def test_in_an_outage_the_shell_gives_no_advice_about_keys(site):
+    process = site.process()
+    process.cut_off()
+    with pytest.raises(Unavailable) as caught:
+        Statements(database_in(process, "db"), wait_s=1)
+    assert caught.value.try_ == ("zraft cluster status",)
