@@ -11,7 +11,9 @@ from zraft.topology.addresses import KnownMembers
 
 CONTROL_VERSION = 1
 
-DIVERGENCE_CAUSES = "a clock or uuid4 in a default, the order of a set, or a setting of one host"
+DIVERGENCE_CAUSES = (
+    "a clock or uuid4 in a command or a default, the order of a set, or a setting of one host"
+)
 """The common reasons why the nodes' states differ, for messages."""
 
 KeyLifetimeMs = Annotated[int, msgspec.Meta(ge=0, le=1 << 42)]

@@ -10,7 +10,7 @@ from tests.cluster.following import follow, wait_for_problem
 from tests.cluster.harness import wait_until
 from tests.cluster.supervised import NAME, home
 from tests.support.advice import commands_in
-from tests.support.shops import ShopProject, source
+from tests.support.shops import STEADY, ShopProject, source
 from zraft.local import _find_difference
 from zraft.node.server.members.digests import INTERVAL
 
@@ -28,6 +28,13 @@ class Shop(zraft.Replicated):
     def fees(self) -> list[int]:
         return list(self.sales)
 """
+DATABASE = """\
+class Books(zraft.Database):
+    schema = {1: "CREATE TABLE books (title TEXT)"}
+    @zraft.query
+    def titles(self) -> list[tuple[str]]:
+        return self.db.execute("SELECT title FROM books").fetchall()
+"""
 
 
 @pytest.fixture
@@ -36,10 +43,10 @@ def project():
         yield ShopProject(place)
 
 
-def diverge(project, code, *, stopping):
+def diverge(project, code, *, stopping, flags=""):
     """Sell once, and write on until the nodes compare. Return the cluster, and the sale's fee."""
     project.write("shop.py", code)
-    project.run("cluster up -n 3 --object shop:Shop")
+    project.run(f"cluster up -n 3 --object shop:Shop {flags}")
     cluster = zraft.Cluster.open(NAME, project.environ)
     fee = project.call("sell")
 
@@ -68,12 +75,62 @@ def test_a_deploy_repairs_one_database(project):
     assert project.call("fees") == [7]
 
 
+def differ(project, code):
+    """Sell once, so that each node has another state, and still runs. Return the sale's fee."""
+    project.write("shop.py", code)
+    project.run("cluster up -n 3 --object shop:Shop", **STEADY)
+    fee = project.call("sell")
+    with contextlib.closing(zraft.Cluster.open(NAME, project.environ)) as cluster:
+        advice = wait_for_problem(cluster, "states-differ").advice
+    assert [command for _, command in commands_in(advice)] == [f"-C {NAME} cluster deploy"]
+    return fee
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["cluster deploy"],
+        ["cluster deploy --prepare", "cluster restart", "cluster deploy --finish"],
+    ],
+    ids=["deploy", "platform"],
+)
+@pytest.mark.parametrize(
+    ("faulty", "corrected"),
+    [
+        (source("import os", "os.getpid()"), source()),
+        (IN_MEMORY.format(fee="os.getpid()"), IN_MEMORY.format(fee=1)),
+    ],
+    ids=["database", "memory"],
+)
+def test_a_deploy_keeps_the_leaders_state_if_all_nodes_differ(project, faulty, corrected, lines):
+    fee = differ(project, faulty)
+    project.write("shop.py", corrected)
+    for line in lines:
+        project.run(line)
+    project.call("sell")
+    assert project.call("fees") == [fee, 1]
+    project.run("cluster wait --for up=3 --for converged")
+    assert "equal on n1 n2 n3" in project.run("cluster status")
+
+
 def test_a_start_repairs_a_majority_whose_state_is_in_memory(project):
     cluster, fee = diverge(project, IN_MEMORY.format(fee="os.getpid()"), stopping=2)
     assert "stopped with a state that differs" in _find_difference(cluster)  # as at a test's end
     (_, _logs), (_, start), *_ = commands_in(wait_for_problem(cluster, "states-differ").advice)
     project.write("shop.py", IN_MEMORY.format(fee=1))
     project.run(start)
+    project.run("cluster deploy")
+    project.call("sell")
+    assert project.call("fees") == [fee, 1]
+
+
+def test_a_deploy_repairs_such_a_majority_beside_a_sound_database(project):
+    code = IN_MEMORY.format(fee="os.getpid()") + DATABASE
+    cluster, fee = diverge(project, code, stopping=2, flags="--object shop:Books")
+    advice = wait_for_problem(cluster, "states-differ").advice
+    assert "node start" in advice
+    assert "--new-cluster" in advice
+    project.write("shop.py", IN_MEMORY.format(fee=1) + DATABASE)
     project.run("cluster deploy")
     project.call("sell")
     assert project.call("fees") == [fee, 1]

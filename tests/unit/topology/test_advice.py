@@ -25,6 +25,7 @@ PASSED_ON = {
     "zraft/cluster/health/problems/codes.py",
     "zraft/cluster/health/problems/hosts.py:_files",
     "zraft/cluster/health/problems/hosts.py:_silent_nodes",
+    "zraft/cluster/health/problems/state.py:_divergence",
     "zraft/cluster/health/replicas.py:store_text",
     "zraft/cluster/lifecycle/lost_files.py:_cure",
     "zraft/cluster/lifecycle/up.py:_some_failed",

@@ -18,6 +18,7 @@ from zraft import clock
 from zraft.cluster.access.contexts import may_ask_supervisors
 from zraft.cluster.access.host_settings import classes_by_host, with_host_settings
 from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.deploy.differences import differing_followers
 from zraft.cluster.deploy.holding import (
     UNDO_MS,
     DeployEvent,
@@ -275,8 +276,11 @@ class ImageDeploy(HoldingOperation):
         self._present = present
 
     def _resume_rollout(self, leader: NodeStatus, repair: Callable[[], list[str]]) -> NodeStatus:
-        """Repair nodes that got the image without a hold: the platform only waits for them."""
-        if leader.hold is None or not any(map(_has_other_results, self._cluster.table().values())):
+        """Repair nodes that differ, or got the image without a hold: the platform cannot."""
+        if leader.hold is None:
+            return leader
+        rows = self._cluster.table().values()
+        if not (any(map(_has_other_results, rows)) or differing_followers(self._cluster)):
             return leader
         try:
             with self._deadline.paused():

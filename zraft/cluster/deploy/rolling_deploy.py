@@ -11,7 +11,7 @@ so another one finishes or undoes a deploy that was killed, from any host.
 
 A node that is down for its code is started under the hold, and gets a snapshot if it cannot run its
 log. It is replaced by a new member if that fails, or if it has diverged: its own snapshot may then
-be wrong.
+be wrong. So is a node that still runs, with another state than the leader's.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ import msgspec
 
 from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.checks.refusals import check_restartable
+from zraft.cluster.deploy.differences import differing_followers
 from zraft.cluster.deploy.holding import (
     UNDO_MS,
     HoldingOperation,
@@ -122,13 +123,14 @@ class Deploy(HoldingOperation):
             leader = self._find_members(hold_only=False)  # both may have taken long
         for name in sorted(members(leader, self._cluster.statuses()) - {*self._present}):
             self._leave_out(name)
+        differing = differing_followers(self._cluster)
         was_held = leader.hold is not None
         held_since_ms = self._deadline.elapsed_ms - (leader.hold.elapsed_ms if leader.hold else 0)
         try:
             self._hold()
             self._tell("held")
             self._warn_of_snapshots()
-            self._repair()
+            self._repair(differing)
             if not hold_only:
                 leader = self._roll_out()
                 self._tell("released")
@@ -311,11 +313,14 @@ class Deploy(HoldingOperation):
 
     # The steps
 
-    def _repair(self) -> None:
+    def _repair(self, differing: Collection[str]) -> None:
         leader = self._cluster.wait_for_leader(self._deadline)
         statuses, rows = self._cluster.overview()
-        for name in [*self._present]:
+        for name in sorted(self._present, key=lambda name: name in differing):  # those down first
             must_replace = is_half_replaced(statuses[name], leader) or has_diverged(rows[name])
+            if name in differing and Electorate.of(leader).margin(self._present) > 0:
+                self._act("stop", [name], timeout_ms=self._deadline.step_ms)
+                must_replace = True
             if not (must_replace or needs_start(rows[name])):
                 continue
             self._tell("repairing", name)
@@ -423,7 +428,9 @@ class Deploy(HoldingOperation):
     def _repair_advice(self) -> tuple[str, ...]:
         """A node may learn only at its restart that it has diverged. The next deploy repairs it."""
         with contextlib.suppress(ZraftError):
-            if names := [name for name, row in self._cluster.table().items() if has_diverged(row)]:
+            statuses, rows = self._cluster.overview()
+            names = [name for name, row in rows.items() if has_diverged(row)]
+            if names and not needs_rescue(statuses, rows):
                 return (f"to replace {', '.join(names)} and go on: {self._command}",)
         return ()
 

@@ -47,10 +47,15 @@ def has_diverged(row: NodeRow) -> bool:
 def needs_rescue(statuses: Statuses, rows: Mapping[str, NodeRow]) -> bool:
     """Return whether so many databases have diverged that the others can never be a quorum.
 
-    No start rebuilds their rows, and a replacement needs a quorum.
+    No start rebuilds their rows, and a replacement needs a quorum. Beside other classes, we cannot
+    know that it is the database which differs.
     """
-    has_database = any(status.sqlite_version for status in statuses.values() if status)
-    return has_database and _lacks_sound_quorum(statuses, rows)
+    has_one_class = all(len(status.loaded_objects) <= 1 for status in statuses.values() if status)
+    return _has_database(statuses) and has_one_class and _lacks_sound_quorum(statuses, rows)
+
+
+def _has_database(statuses: Statuses) -> bool:
+    return any(status.sqlite_version for status in statuses.values() if status)
 
 
 def _lacks_sound_quorum(statuses: Statuses, rows: Mapping[str, NodeRow]) -> bool:
@@ -64,6 +69,12 @@ def divergence_advice(names: list[str], statuses: Statuses, rows: Mapping[str, N
         return f"neither a start nor a deploy can help, so make a new cluster: {RESCUE}"
     if _lacks_sound_quorum(statuses, rows):  # a start rebuilds a state that is in memory
         start = f"zraft node start {','.join(names)}"
+        if _has_database(statuses):
+            return (
+                f"if that entry calls a class in memory, remove the cause, then {start};"
+                " if it calls a database, neither start nor deploy, but make a new cluster:"
+                f" {RESCUE}"
+            )
         return f"remove the cause, then {start}; only if that does not help: {RESCUE}"
     if any(status.build for status in statuses.values() if status):
         return "remove the cause, then zraft cluster deploy"  # which replaces those nodes

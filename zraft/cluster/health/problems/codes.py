@@ -369,7 +369,7 @@ CODES = {
         state="degraded",
     ),
     "states-differ": _critical(
-        "Nodes have different states at the same index.", COMPARE_LOGS, state="degraded"
+        "Nodes have different states at the same index.", COMPARE_LOGS, state="degraded", stops=True
     ),
     "command-running": _critical(
         "Nodes have been in one entry for over a second, and their other requests wait.",

@@ -42,9 +42,18 @@ def _divergence(facts: Facts) -> Iterator[Finding]:
             advice=f"zraft logs tail -e 'digest.*' shows the entry; look for {DIVERGENCE_CAUSES};"
             f" {divergence_advice(names, facts.statuses, facts.rows)}",
             explains="node-down learner-down node-crashing",
+            stops=[],
         )
     elif not state.equal:
-        yield Finding("states-differ", [], f"the nodes' states differ at index {state.index}")
+        text = f"the nodes' states differ at index {state.index}"
+        if any(status.build for status in facts.answers):
+            advice = (
+                f"look for {DIVERGENCE_CAUSES}; remove the cause, then zraft cluster deploy;"
+                " restart no node before that, or a majority may stop"
+            )
+            yield Finding("states-differ", [], text, advice=advice)
+        else:
+            yield Finding("states-differ", [], text, stops=[])
 
 
 def _long_entries(facts: Facts) -> Iterator[Finding]:
