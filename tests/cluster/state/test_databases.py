@@ -263,7 +263,7 @@ def test_a_command_that_touches_a_damaged_row_names_the_node_that_diverges():
         (failed, *_) = wait_until("n3 stops", lambda: site.cluster.events("node.failed") or None)
         assert (failed["node"], "differs" in failed["error"]) == ("n3", True), failed
         err = site.state("n3").with_name("err")
-        wait_until("its advice", lambda: " node replace" in err.read_text() or None)
+        wait_until("its advice", lambda: "names the way out" in err.read_text() or None)
 
 
 @pytest.mark.thorough
