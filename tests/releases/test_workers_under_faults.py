@@ -111,7 +111,8 @@ def test_kills_lost_replies_cancellations_and_a_deploy(tmp_path):
             while deploy.poll() is None:
                 ids.append(queue.put(len(ids)))
         assert deploy.returncode == 0
-        eventually("no job is left", lambda: queue.size() == 0 or None)
+        while left := queue.size():  # thousands of jobs, so the deadline is for progress
+            eventually("another job ends", lambda left=left: queue.size() < left or None)
         effects = {item.key.decode(): item.version for item in client.kv.scan("done/")}
         assert effects == {f"done/{one}": 1 for one in ids if one not in cancelled}
         assert [worker.poll() for worker in workers.values()] == len(workers) * [None]
