@@ -46,7 +46,7 @@ def users_in(path):
 
 def test_the_guide_from_top_to_bottom_and_then_without_a_host(tmp_path):
     to_import, from_setting = GUIDE.split("## 4. ")
-    django, sqlalchemy, plain = re.findall(r"```python\n(.*\n)```", from_setting)
+    django, sqlalchemy, plain, _visit = re.findall(r"(?s)```python\n(.*?)```", from_setting)
     with hosts(3, {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}) as made:
         reader = ReaderOnHosts(tmp_path, made)
         reader.type("python -m django startproject project .; python manage.py migrate")
@@ -61,7 +61,7 @@ def test_the_guide_from_top_to_bottom_and_then_without_a_host(tmp_path):
         made[0].power_off()
         reader.add_user("eve", "c")
         (reader.directory / "count.py").write_text(
-            f"import sqlalchemy, zraft.sqlite\n{sqlalchemy}{plain}"
+            f"import sqlalchemy\n{sqlalchemy}{plain}"
             "for run in (db.execute, engine.connect().exec_driver_sql):\n"
             "    print(*run('SELECT count(*) FROM auth_user').fetchone())\n"
         )
