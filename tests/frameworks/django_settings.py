@@ -10,7 +10,7 @@ DATABASES = {
 TEST_RUNNER = "django_runner.Runner"
 
 # Django's tests expect these.
-SECRET_KEY = "only for tests"
+SECRET_KEY = "django_tests_secret_key"
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
 USE_TZ = False
 if django.VERSION < (6,):
