@@ -112,8 +112,11 @@ class AsyncQueueWorker:
         while not self._pool.stop.is_forced:
             try:
                 await AsyncConsumer(self._pool, self._call).run()
-            except asyncio.CancelledError:
-                continue  # unless the stop is forced, an earlier job has cancelled this task
+            except asyncio.CancelledError:  # a forced stop, or a job has cancelled this task late
+                task = asyncio.current_task()
+                while task is not None and task.cancelling():
+                    task.uncancel()  # or a later job's timeout would count as a cancellation
+                continue
             except Exception as error:  # noqa: BLE001  # see `self.error`
                 if not self._pool.stop.is_forced:
                     self._pool.end_with(error)
