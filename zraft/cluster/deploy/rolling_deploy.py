@@ -123,14 +123,15 @@ class Deploy(HoldingOperation):
             leader = self._find_members(hold_only=False)  # both may have taken long
         for name in sorted(members(leader, self._cluster.statuses()) - {*self._present}):
             self._leave_out(name)
-        differing = differing_followers(self._cluster)
         was_held = leader.hold is not None
         held_since_ms = self._deadline.elapsed_ms - (leader.hold.elapsed_ms if leader.hold else 0)
         try:
             self._hold()
             self._tell("held")
             self._warn_of_snapshots()
-            self._repair(differing)
+            self._repair()
+            for name in differing_followers(self._cluster):
+                self._replace_running(name)
             if not hold_only:
                 leader = self._roll_out()
                 self._tell("released")
@@ -313,19 +314,15 @@ class Deploy(HoldingOperation):
 
     # The steps
 
-    def _repair(self, differing: Collection[str]) -> None:
+    def _repair(self) -> None:
         leader = self._cluster.wait_for_leader(self._deadline)
         statuses, rows = self._cluster.overview()
-        for name in sorted(self._present, key=lambda name: name in differing):  # those down first
+        for name in [*self._present]:
             must_replace = is_half_replaced(statuses[name], leader) or has_diverged(rows[name])
-            if name in differing and Electorate.of(leader).margin(self._present) > 0:
-                self._act("stop", [name], timeout_ms=self._deadline.step_ms)
-                must_replace = True
             if not (must_replace or needs_start(rows[name])):
                 continue
             self._tell("repairing", name)
             self._stopped.add(name)
-            message = ""
             try:
                 must_replace = must_replace or not self._try_start(name)
             except ZraftError:
@@ -335,13 +332,34 @@ class Deploy(HoldingOperation):
                     raise
                 self._leave_out(name)  # its host has failed, and not the code
                 continue
-            if must_replace:
-                is_learner = name in leader.learners and name not in leader.joining
-                data = self._replace(name, is_learner, self._deadline.step_ms).data
-                message = f"it is a new member, and its old directory is {data or 'set aside'}"
-            self._deadline.on_progress()
-            self._repaired.append(name)
-            self._tell("repaired", name, message)
+            self._finish_repair(name, leader, must_replace=must_replace)
+
+    def _replace_running(self, name: str) -> None:
+        """Replace a follower whose state differs, unless the others are no quorum."""
+        leader = self._cluster.wait_for_leader(self._deadline)
+        statuses = self._cluster.statuses()
+        others = [one for one in statuses if one != name and follows(statuses[one], leader)]
+        if name == leader.name or Electorate.of(leader).margin(others) < 0:
+            self.warn(f"the state of {name} differs, but the cluster needs that node now")
+            return
+        self._tell("repairing", name)
+        self._stopped.add(name)
+        try:
+            self._act("stop", [name], timeout_ms=self._deadline.step_ms)
+            self._finish_repair(name, leader, must_replace=True)
+        except ZraftError as error:  # the next deploy would take it for stopped on purpose
+            error.try_ += (f"first: zraft node replace {name} -C {self._cluster.name}",)
+            raise
+
+    def _finish_repair(self, name: str, leader: NodeStatus, *, must_replace: bool) -> None:
+        message = ""
+        if must_replace:
+            is_learner = name in leader.learners and name not in leader.joining
+            data = self._replace(name, is_learner, self._deadline.step_ms).data
+            message = f"it is a new member, and its old directory is {data or 'set aside'}"
+        self._deadline.on_progress()
+        self._repaired.append(name)
+        self._tell("repaired", name, message)
 
     def _try_start(self, name: str) -> bool:
         """Start a node, which is enough if the edit was undone; False if its log stops it again."""
