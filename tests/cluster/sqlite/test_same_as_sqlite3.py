@@ -271,8 +271,10 @@ def test_random_sql_has_the_same_outcomes(cluster, tmp_path, seed):
             return SharedCluster(stack.enter_context(zraft.Client(cluster.name)))
 
         def connect(label, process, **options):
-            # A cached statement that is both wrong by now and locked out would report the lock.
-            local = sqlite3.connect(tmp_path / name, timeout=0, cached_statements=0, **options)
+            # A cached statement that is wrong by now first begins its transaction, or meets a lock.
+            # Both sides do that, but their caches hold different statements.
+            options["cached_statements"] = 0
+            local = sqlite3.connect(tmp_path / name, timeout=0, **options)
             stack.enter_context(closing(local))
             remote = stack.enter_context(closing(open_in(process, name, **options)))
             return Twins(label, local, remote, seen)
