@@ -10,3 +10,8 @@ _COMMAND = re.compile(
 def commands_in(advice):
     """Return the host, if it names one, and the words after `zraft` of each command."""
     return _COMMAND.findall(advice)
+
+
+def steps_in(error):
+    """Return the words after `zraft` of each command that a printed error says to try."""
+    return re.findall(r"zraft (.+?)(?= && |$)", error.partition("try:")[2], re.MULTILINE)

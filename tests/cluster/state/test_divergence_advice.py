@@ -9,8 +9,11 @@ import zraft
 from tests.cluster.following import follow, wait_for_problem
 from tests.cluster.harness import wait_until
 from tests.cluster.supervised import NAME, home
-from tests.support.advice import commands_in
+from tests.support.advice import commands_in, steps_in
 from tests.support.shops import STEADY, ShopProject, source
+from zraft.cluster.deploy import rolling_deploy
+from zraft.cluster.deploy.differences import differing_followers
+from zraft.cluster.members.membership import MembershipOperation
 from zraft.local import _find_difference
 from zraft.node.server.members.digests import INTERVAL
 
@@ -75,15 +78,24 @@ def test_a_deploy_repairs_one_database(project):
     assert project.call("fees") == [7]
 
 
-def differ(project, code):
+def differ(project, code, *, nodes=3):
     """Sell once, so that each node has another state, and still runs. Return the sale's fee."""
     project.write("shop.py", code)
-    project.run("cluster up -n 3 --object shop:Shop", **STEADY)
+    project.run(f"cluster up -n {nodes} --object shop:Shop", **STEADY)
     fee = project.call("sell")
     with contextlib.closing(zraft.Cluster.open(NAME, project.environ)) as cluster:
         advice = wait_for_problem(cluster, "states-differ").advice
     assert [command for _, command in commands_in(advice)] == [f"-C {NAME} cluster deploy"]
     return fee
+
+
+def check_all_agree(project, fee, *, nodes=3):
+    project.call("sell")
+    assert project.call("fees") == [fee, 1]
+    project.run(f"cluster wait --for up={nodes} --for converged")
+    status = project.run("cluster status")
+    assert f"equal on {' '.join(f'n{number + 1}' for number in range(nodes))}" in status
+    assert f"quorum {nodes}/{nodes}" in status
 
 
 @pytest.mark.parametrize(
@@ -107,10 +119,53 @@ def test_a_deploy_keeps_the_leaders_state_if_all_nodes_differ(project, faulty, c
     project.write("shop.py", corrected)
     for line in lines:
         project.run(line)
-    project.call("sell")
-    assert project.call("fees") == [fee, 1]
-    project.run("cluster wait --for up=3 --for converged")
-    assert "equal on n1 n2 n3" in project.run("cluster status")
+    check_all_agree(project, fee)
+
+
+def test_if_five_voters_differ_the_deploy_is_refused_and_its_advice_succeeds(project):
+    fee = differ(project, source("import os", "os.getpid()"), nodes=5)
+    project.write("shop.py", source())
+    project.run("cluster deploy --prepare", exits=6)
+    for line in steps_in(project.run("cluster deploy", exits=6)):
+        project.run(line)
+    check_all_agree(project, fee, nodes=5)
+
+
+@pytest.mark.parametrize("error", [zraft.Unavailable, KeyboardInterrupt])
+def test_the_advice_after_an_unfinished_replacement_succeeds(project, monkeypatch, error):
+    def fail(*_arguments, **_options):
+        raise error("planted")
+
+    fee = differ(project, source("import os", "os.getpid()"))
+    project.write("shop.py", source())
+    events = []
+    monkeypatch.setattr(MembershipOperation, "replace", fail)
+    cluster = zraft.Cluster.open(NAME, project.environ)
+    with contextlib.closing(cluster), pytest.raises(error) as caught:
+        cluster.deploy(progress=events.append)
+    advice = events[-1].message if error is KeyboardInterrupt else caught.value.try_[0]
+    ((_, replace),) = commands_in(advice)
+    project.run(f"{replace} --yes")
+    project.run("cluster deploy")
+    check_all_agree(project, fee)
+
+
+def test_no_node_is_replaced_under_a_new_leader_with_another_state(project, monkeypatch):
+    def compare_and_hand_over(cluster):
+        names = differing_followers(cluster)
+        if cluster.statuses()[names[0]].hold is not None:
+            cluster.transfer_leadership(names[-1])
+        return names
+
+    fee = differ(project, source("import os", "os.getpid()"))
+    project.write("shop.py", source())
+    monkeypatch.setattr(rolling_deploy, "differing_followers", compare_and_hand_over)
+    cluster = zraft.Cluster.open(NAME, project.environ)
+    with contextlib.closing(cluster), pytest.raises(zraft.Unavailable, match="leader") as caught:
+        cluster.deploy()
+    for line in steps_in(f"try: {caught.value.try_[0]}"):
+        project.run(line)
+    check_all_agree(project, fee)
 
 
 def test_a_start_repairs_a_majority_whose_state_is_in_memory(project):

@@ -279,13 +279,15 @@ class ImageDeploy(HoldingOperation):
         """Repair nodes that differ, or got the image without a hold: the platform cannot."""
         if leader.hold is None:
             return leader
-        rows = self._cluster.table().values()
-        if not (any(map(_has_other_results, rows)) or differing_followers(self._cluster)):
+        differing = differing_followers(self._cluster)
+        if not (differing or any(map(_has_other_results, self._cluster.table().values()))):
             return leader
         try:
             with self._deadline.paused():
                 self._restarted = repair()
         except ZraftError as error:  # its host may have a third image, which the platform replaces
+            if differing:  # the platform's first restart could stop a majority
+                raise
             advice = self._cluster.advisor.complete("on a host: zraft cluster deploy --hold")
             self.warn(f"a node was not repaired ({error.what}); if the rollout halts, {advice}")
         # After `repair`, the hold names no build, so that it can end without a further restart of

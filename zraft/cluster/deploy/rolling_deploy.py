@@ -129,9 +129,8 @@ class Deploy(HoldingOperation):
             self._hold()
             self._tell("held")
             self._warn_of_snapshots()
+            self._replace_differing()
             self._repair()
-            for name in differing_followers(self._cluster):
-                self._replace_running(name)
             if not hold_only:
                 leader = self._roll_out()
                 self._tell("released")
@@ -176,6 +175,7 @@ class Deploy(HoldingOperation):
         self._watch(self._none_migrates, self._deadline, "an earlier deploy has not ended")
         with contextlib.suppress(Unavailable):  # then those members count as down
             self._cluster.watch(self._all_have_started, Deadline(GRACE_MS), "not all have started")
+        differing_followers(self._cluster)  # it may refuse, and a start would then be bad advice
         leader = self._find_members(hold_only=hold_only)
         installed, warnings = check_deploy(
             self._cluster, self._ask, leader.name, self._present, compares=not hold_only
@@ -314,6 +314,34 @@ class Deploy(HoldingOperation):
 
     # The steps
 
+    def _replace_differing(self) -> None:
+        leader = self._cluster.wait_for_leader(self._deadline)
+        names = differing_followers(self._cluster)
+        for name in names:
+            current = self._cluster.wait_for_leader(self._deadline)
+            if current.name in {*names} - {*self._repaired}:  # the new member would get its state
+                transfer = f"zraft node transfer-leadership --to {leader.name}"
+                raise Unavailable(
+                    f"{current.name} has become the leader, with another state than {leader.name}",
+                    try_=f"{transfer} -C {self._cluster.name} && {self._command}",
+                )
+            self._replace_running(name, current)
+
+    def _replace_running(self, name: str, leader: NodeStatus) -> None:
+        # The next deploy would take it for stopped on purpose.
+        advice = f"first: zraft node replace {name} -C {self._cluster.name}"
+        self._tell("repairing", name)
+        self._stopped.add(name)
+        try:
+            self._act("stop", [name], timeout_ms=self._deadline.step_ms)
+            self._finish_repair(name, leader, must_replace=True)
+        except ZraftError as error:
+            error.try_ = (advice, *error.try_)
+            raise
+        except KeyboardInterrupt:
+            self.warn(f"the replacement of {name} has not ended; {advice}")
+            raise
+
     def _repair(self) -> None:
         leader = self._cluster.wait_for_leader(self._deadline)
         statuses, rows = self._cluster.overview()
@@ -333,23 +361,6 @@ class Deploy(HoldingOperation):
                 self._leave_out(name)  # its host has failed, and not the code
                 continue
             self._finish_repair(name, leader, must_replace=must_replace)
-
-    def _replace_running(self, name: str) -> None:
-        """Replace a follower whose state differs, unless the others are no quorum."""
-        leader = self._cluster.wait_for_leader(self._deadline)
-        statuses = self._cluster.statuses()
-        others = [one for one in statuses if one != name and follows(statuses[one], leader)]
-        if name == leader.name or Electorate.of(leader).margin(others) < 0:
-            self.warn(f"the state of {name} differs, but the cluster needs that node now")
-            return
-        self._tell("repairing", name)
-        self._stopped.add(name)
-        try:
-            self._act("stop", [name], timeout_ms=self._deadline.step_ms)
-            self._finish_repair(name, leader, must_replace=True)
-        except ZraftError as error:  # the next deploy would take it for stopped on purpose
-            error.try_ += (f"first: zraft node replace {name} -C {self._cluster.name}",)
-            raise
 
     def _finish_repair(self, name: str, leader: NodeStatus, *, must_replace: bool) -> None:
         message = ""

@@ -1,5 +1,7 @@
 """Which running nodes a deploy replaces because their states differ."""
 
+import re
+from itertools import starmap
 from types import SimpleNamespace
 
 import pytest
@@ -12,28 +14,69 @@ from zraft.errors import Unavailable
 
 
 def differing(hashes, **of_the_last):
-    """Each letter is the state of one voter. The first of them leads."""
-    names = [f"n{number}" for number in range(1, len(hashes) + 1)]
+    """Each letter is the state of one voter, or of a learner if it is a capital.
+
+    The first of them leads, and a dash is a voter that is down.
+    """
+    letters = {f"n{number}": letter for number, letter in enumerate(hashes, 1)}
+    voters = [name for name, letter in letters.items() if not letter.isupper()]
     statuses = {
-        name: replace(view(name, "n1", 2), voters=names, state_hash=letter)
-        for name, letter in zip(names, hashes, strict=True)
+        name: replace(view(name, "n1", 2), voters=voters, state_hash=letter.lower())
+        for name, letter in letters.items()
     }
-    statuses[names[-1]] = replace(statuses[names[-1]], **of_the_last)
+    last = [*letters][-1]
+    statuses[last] = replace(statuses[last], **of_the_last)
+    statuses |= {name: None for name, letter in letters.items() if letter == "-"}
 
     def watch(until, _deadline, failure):
         if isinstance(found := until(statuses), NotYet):
             raise Unavailable(failure)
         return found
 
-    return differing_followers(SimpleNamespace(watch=watch))
+    return differing_followers(SimpleNamespace(name="t", watch=watch))
 
 
 @pytest.mark.parametrize(
     ("hashes", "expected"),
-    [("aaa", []), ("aab", ["n3"]), ("abc", ["n2", "n3"]), ("aabbc", ["n3", "n4", "n5"])],
+    [
+        ("aaa", []),
+        ("aa-", []),
+        ("aab", ["n3"]),
+        ("abc", ["n2", "n3"]),
+        ("aaab-", ["n4"]),
+        ("aB", ["n2"]),
+    ],
 )
 def test_those_that_differ_from_the_leader_are_found(hashes, expected):
     assert differing(hashes) == expected
+
+
+def test_voters_come_first_because_the_first_start_makes_all_nodes_compare():
+    assert differing("aBcd") == ["n3", "n4", "n2"]
+
+
+@pytest.mark.parametrize(
+    ("hashes", "expected"),
+    [
+        ("ab", ["n2"]),
+        ("ab-", ["n3", "n2"]),
+        ("abcd", ["n2"]),
+        ("abcde", ["n2", "n3"]),
+        ("abcd-", ["n5", "n2"]),
+        ("aabbc", ["n3", "n4"]),
+        ("aab--", ["n4", "n5"]),
+    ],
+)
+def test_too_few_voters_with_the_leaders_state_are_refused(hashes, expected):
+    with pytest.raises(Unavailable) as caught:
+        differing(hashes)
+    assert re.findall(r"demote (\w+)", caught.value.try_[0]) == expected
+    assert re.findall(r"promote (\w+)", caught.value.try_[-1]) == expected
+
+    def after_advice(number, letter):
+        return letter.upper().strip("-") if f"n{number}" in expected else letter
+
+    assert differing("".join(starmap(after_advice, enumerate(hashes, 1))))
 
 
 @pytest.mark.parametrize("hashes", ["abb", "abbcd"])

@@ -49,9 +49,9 @@ def _divergence(facts: Facts) -> Iterator[Finding]:
         if any(status.build for status in facts.answers):
             advice = (
                 f"look for {DIVERGENCE_CAUSES}; remove the cause, then zraft cluster deploy;"
-                " restart no node before that, or a majority may stop"
+                " start or restart no node before that, or a majority may stop"
             )
-            yield Finding("states-differ", [], text, advice=advice)
+            yield Finding("states-differ", [], text, advice=advice, stops=[])
         else:
             yield Finding("states-differ", [], text, stops=[])
 
