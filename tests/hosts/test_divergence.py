@@ -55,8 +55,8 @@ def test_with_a_host_down_the_deploy_is_refused_and_its_advice_succeeds():
         assert "bring back" not in a.zraft("cluster status")
         for line in ("cluster deploy --hold", "cluster deploy"):
             refusal = b.run(f"sh -c '{PROGRAM} {line} 2>&1'", exits=6, timeout_s=WAIT_S)
-        *repair, promote_third, promote_second = steps_in(refusal)
-        for line in (*repair, promote_second):
+        *repair, promote_third = steps_in(refusal)
+        for line in repair:
             b.zraft(line, timeout_s=WAIT_S)
         assert b.zraft("call Shop.fees") == "[7]\n"
 

@@ -122,10 +122,19 @@ def test_a_deploy_keeps_the_leaders_state_if_all_nodes_differ(project, faulty, c
     check_all_agree(project, fee)
 
 
+def test_prepare_replaces_them_too_if_only_a_setting_was_corrected(project):
+    setting = project.directory / "setting"
+    fee = differ(project, source("import os", f'1 if os.path.exists("{setting}") else os.getpid()'))
+    setting.touch()
+    for line in ("cluster deploy --prepare", "cluster restart", "cluster deploy --finish"):
+        project.run(line)
+    check_all_agree(project, fee)
+
+
 def test_if_five_voters_differ_the_deploy_is_refused_and_its_advice_succeeds(project):
     fee = differ(project, source("import os", "os.getpid()"), nodes=5)
     project.write("shop.py", source())
-    project.run("cluster deploy --prepare", exits=6)
+    assert "then: repeat this command" in project.run("cluster deploy --prepare", exits=6)
     for line in steps_in(project.run("cluster deploy", exits=6)):
         project.run(line)
     check_all_agree(project, fee, nodes=5)

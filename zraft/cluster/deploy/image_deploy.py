@@ -233,7 +233,8 @@ class ImageDeploy(HoldingOperation):
         self._try_migrations(checked, self._deadline.step_ms)
         is_quick = not quick.over
         leader = self._leader()
-        if leader.hold is None and self._running_builds() <= {"", self._build}:
+        has_image = leader.hold is None and self._running_builds() <= {"", self._build}
+        if has_image and not self._differing_followers():  # a corrected variable restarts them too
             return leader
         self._choose_members(leader)
         self._has_asked_for_hold = True
@@ -279,7 +280,7 @@ class ImageDeploy(HoldingOperation):
         """Repair nodes that differ, or got the image without a hold: the platform cannot."""
         if leader.hold is None:
             return leader
-        differing = differing_followers(self._cluster)
+        differing = self._differing_followers()
         if not (differing or any(map(_has_other_results, self._cluster.table().values()))):
             return leader
         try:
@@ -295,6 +296,11 @@ class ImageDeploy(HoldingOperation):
         if self._build not in self._running_builds():
             self._hold()
         return self._leader()
+
+    def _differing_followers(self) -> list[str]:
+        # A plain deploy would release the commands to the hosts' code, which is still the old one.
+        then = "repeat this command, and go on with the release"
+        return differing_followers(self._cluster, then=then)
 
     def _give_up_untouched_hold(self) -> bool:
         """Let the old code go on, unless a node may have restarted; return if nothing is held."""

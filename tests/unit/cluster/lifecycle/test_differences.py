@@ -21,7 +21,7 @@ def differing(hashes, **of_the_last):
     letters = {f"n{number}": letter for number, letter in enumerate(hashes, 1)}
     voters = [name for name, letter in letters.items() if not letter.isupper()]
     statuses = {
-        name: replace(view(name, "n1", 2), voters=voters, state_hash=letter.lower())
+        name: replace(view(name, "n1", 2), voters=voters, build="one", state_hash=letter.lower())
         for name, letter in letters.items()
     }
     last = [*letters][-1]
@@ -62,6 +62,9 @@ def test_voters_come_first_because_the_first_start_makes_all_nodes_compare():
         ("ab-", ["n3", "n2"]),
         ("abcd", ["n2"]),
         ("abcde", ["n2", "n3"]),
+        ("abbcd", ["n2", "n3"]),
+        ("acdbb", ["n2", "n3", "n4", "n5"]),
+        ("abb--", ["n4", "n5", "n2", "n3"]),
         ("abcd-", ["n5", "n2"]),
         ("aabbc", ["n3", "n4"]),
         ("aab--", ["n4", "n5"]),
@@ -71,7 +74,8 @@ def test_too_few_voters_with_the_leaders_state_are_refused(hashes, expected):
     with pytest.raises(Unavailable) as caught:
         differing(hashes)
     assert re.findall(r"demote (\w+)", caught.value.try_[0]) == expected
-    assert re.findall(r"promote (\w+)", caught.value.try_[-1]) == expected
+    assert re.findall(r"promote (\w+)", caught.value.try_[-1]) == expected[::-1]
+    assert ("copy its directory" in caught.value.why) == ("-" in hashes)
 
     def after_advice(number, letter):
         return letter.upper().strip("-") if f"n{number}" in expected else letter
@@ -79,11 +83,13 @@ def test_too_few_voters_with_the_leaders_state_are_refused(hashes, expected):
     assert differing("".join(starmap(after_advice, enumerate(hashes, 1))))
 
 
-@pytest.mark.parametrize("hashes", ["abb", "abbcd"])
-def test_none_is_found_if_the_leader_would_be_outvoted(hashes):
+@pytest.mark.parametrize("hashes", ["abb", "abbbc", "abbb-"])
+def test_none_is_found_if_a_majority_has_another_state(hashes):
     assert differing(hashes) == []
 
 
-@pytest.mark.parametrize("other", [{"applied": 4}, {"state_hash": None}, {"build": "other"}])
+@pytest.mark.parametrize(
+    "other", [{"applied": 4}, {"state_hash": None}, {"build": "other"}, {"settled_index": 0}]
+)
 def test_a_state_that_cannot_be_compared_does_not_differ(other):
     assert differing("aab", **other) == []

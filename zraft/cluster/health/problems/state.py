@@ -49,7 +49,7 @@ def _divergence(facts: Facts) -> Iterator[Finding]:
         if any(status.build for status in facts.answers):
             advice = (
                 f"look for {DIVERGENCE_CAUSES}; remove the cause, then zraft cluster deploy;"
-                " start or restart no node before that, or a majority may stop"
+                " before that, start no node, not even one that is down, or a majority may stop"
             )
             yield Finding("states-differ", [], text, advice=advice, stops=[])
         else:
