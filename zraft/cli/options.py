@@ -301,8 +301,7 @@ class ZraftCommand(typer.core.TyperCommand):
             if not code:
                 ctx.out.stdout.flush()  # a result that a full disk refuses is no success
             if not ctx.params.get("program"):  # `run` has its own document on stderr
-                for text in ctx.out.held_warnings:
-                    ctx.out.warning(text)
+                ctx.out.write_held_warnings()
             return code
         except ZraftError as error:
             held = (f"warning: {text}" for text in ctx.out.held_warnings)

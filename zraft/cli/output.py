@@ -151,6 +151,8 @@ class Output:
         if self.field is not None:
             self.value(_scalar(_lookup(document, self.field)))
         elif self.mode == "json":
+            if document.get("ok", True):  # a log with both streams ends with the document
+                self.write_held_warnings()
             self.value(to_json(document))
         elif not self.quiet:
             human()
@@ -207,12 +209,17 @@ class Output:
         """Warn before it is known whether the command succeeds.
 
         A script with `--json` parses stderr after a failure. So there, the warning is held until
-        the end, and then joins the error's `why`, or is written.
+        that is known, and then joins the error's `why`, or is written.
         """
         if self.mode == "json" and not self.interactive:
             self.held_warnings.append(text)
         else:
             self.warning(text)
+
+    def write_held_warnings(self) -> None:
+        """Write the early warnings, now that no error will take them."""
+        while self.held_warnings:
+            self.warning(self.held_warnings.pop(0))
 
     def hint(self, text: str) -> None:
         """Write a suggestion to stderr, if it is a terminal."""

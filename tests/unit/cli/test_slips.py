@@ -1,5 +1,6 @@
 """Slips in scripts: an empty name, a cluster that is gone, and the wrong stream."""
 
+import io
 import json
 import shutil
 
@@ -7,6 +8,7 @@ import pytest
 
 from tests.cluster.in_process import run_in_process
 from tests.cluster.supervised import home
+from zraft.cli.output import Output
 
 
 @pytest.fixture
@@ -42,6 +44,16 @@ def test_with_json_a_failure_has_its_warning_inside_the_document(place):
     error = json.loads(run(place, "--json kv get key -C ''", 3))["error"]
     assert error["why"].endswith('warning: -C is empty, so this uses the cluster "default"')
     assert "warning: -C is empty" in run(place, "--json cluster list -C ''", 0)
+
+
+@pytest.mark.parametrize(("ok", "before"), [(True, ["warning: early"]), (False, [])])
+def test_with_json_a_log_of_both_streams_ends_with_the_result(ok, before):
+    log = io.StringIO()
+    out = Output(stdout=log, stderr=log, environ={}, mode="json")
+    out.early_warning("early")
+    out.result({"ok": ok}, lambda: None)
+    *lines, last = log.getvalue().splitlines()
+    assert (lines, json.loads(last)) == (before, {"ok": ok})
 
 
 def test_only_a_confirmed_purge_forgets_a_cluster_that_is_gone(place):
