@@ -177,9 +177,11 @@ def keys_of(documents, lines):
 
 
 def kinds_in_ci(release, kinds):
-    """Return all kinds for the last release; for the others, those that cover store and classes."""
+    """Return all kinds for the last release, and store and classes for the last of each level."""
     if release == RELEASES[-1]:
         return kinds
+    if release != {one.level: one for one in RELEASES}[release.level]:
+        return []
     return kinds[-1:] if release.level >= WITH_OBJECTS else ["store", kinds[-1]]
 
 

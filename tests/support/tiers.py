@@ -10,8 +10,10 @@ TIERS = ("quick", "slow", "thorough")
 ROOT = Path(__file__).parents[2]
 
 VITAL = (
-    "tests/apps/test_imports.py",
-    "tests/apps/test_layouts.py",
+    "tests/apps/test_imports.py::test_a_class_lives_with[settings]",
+    "tests/apps/test_imports.py::test_a_class_lives_with[threads]",
+    "tests/apps/test_layouts.py::test_src_with_an_editable_install",
+    "tests/apps/test_layouts.py::test_the_project_of_the_guide",
     "tests/apps/test_own_tests.py::test_zraft_run_",
     "tests/apps/test_service.py",
     "tests/apps/test_upgrades.py::test_a_node_has_the_build_",
