@@ -83,13 +83,11 @@ def found() -> list[Emission]:
     return [e for path in SOURCES if path not in OWN_FILES for e in emissions(path)]
 
 
-@pytest.mark.thorough
 def test_emitters_are_called_with_literal_names() -> None:
     """A name that is computed could be outside the list; so every name stands in the call."""
     assert [e.place for e in found() if e.event is None] == []
 
 
-@pytest.mark.thorough
 def test_every_emitted_event_is_in_the_list() -> None:
     """The list is closed: nothing else may stand in a log."""
     assert [(e.place, e.event) for e in found() if e.event and e.event not in EVENTS] == []

@@ -112,12 +112,12 @@ def progress_handler(handler: Function) -> Callable[[], bool]:
     return call
 
 
-def tracer(trace: Function) -> Callable[[apsw.Cursor, str, Any], bool]:
+def tracer(callback: Function) -> Callable[[apsw.Cursor, str, Any], bool]:
     """Wrap a trace callback as an `exec_trace` of APSW. If it fails, the statement still runs."""
 
     def call(cursor: apsw.Cursor, sql: str, _bindings: object) -> bool:
         try:
-            trace(_with_values(cursor, sql))
+            callback(_with_values(cursor, sql))
         except Exception as error:  # noqa: BLE001
             _show_if_enabled(error)
         return True

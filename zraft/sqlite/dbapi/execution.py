@@ -73,7 +73,7 @@ class Execution:
         if statement.is_dml:
             begin_implicitly(self._handle)
         self._announce(statement, cursor)
-        return self._trace(cursor, prepared, used)
+        return self._call_tracer(cursor, prepared, used)
 
     def _check_rest(self, prepared: str, used: Any) -> None:
         """Refuse a text or parameters that go beyond one statement, before APSW runs that one."""
@@ -94,12 +94,12 @@ class Execution:
         statement = parse(prepared)
         transactions.admit(statement)
         self._announce(statement, cursor)
-        return self._trace(cursor, prepared, used)
+        return self._call_tracer(cursor, prepared, used)
 
-    def _trace(self, cursor: apsw.Cursor, prepared: str, used: Any) -> bool:
+    def _call_tracer(self, cursor: apsw.Cursor, prepared: str, used: Any) -> bool:
         """Call the user's trace callback, which the cursor's own `exec_trace` has displaced."""
-        trace = self._handle.db.exec_trace
-        return trace is None or trace(cursor, prepared, used)
+        tracer = self._handle.db.exec_trace
+        return tracer is None or tracer(cursor, prepared, used)
 
     def _announce(self, statement: Statement, cursor: apsw.Cursor) -> None:
         """Tell the VFS of a write. Preparing must be over, since it may read the schema."""
