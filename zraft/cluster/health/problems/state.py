@@ -51,6 +51,9 @@ def _divergence(facts: Facts) -> Iterator[Finding]:
                 f"look for {DIVERGENCE_CAUSES}; remove the cause, then zraft cluster deploy;"
                 " before that, start no node, not even one that is down, or a majority may stop"
             )
+            # The usual warning would say to bring back a missing voter first.
+            if facts.quorum.verdict == "ok" and not facts.quorum.spare:
+                advice = f"writes stop while the deploy restarts the nodes; {advice}"
             yield Finding("states-differ", [], text, advice=advice, stops=[])
         else:
             yield Finding("states-differ", [], text, stops=[])
