@@ -18,7 +18,7 @@ import os
 import re
 import stat
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -114,7 +114,7 @@ def read_lines(
     line_limit: int = LINE_LIMIT,
     error: type[ZraftError] = ControlError,
     keep_returns: bool = False,
-) -> Iterator[str]:
+) -> Generator[str, None, None]:
     """Yield every line without its end, blank ones too, holding one at a time in memory.
 
     With `keep_returns`, a CR is data, unless the first line ends in the same way.

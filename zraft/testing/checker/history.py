@@ -265,6 +265,8 @@ def read_decoded(path: Path, decode: Callable[[bytes], T]) -> list[T]:
         return [*decode_lines(enumerate(lines, 1), decode)]
     except LineError as error:
         raise error.in_file(name_of(path)) from None
+    finally:
+        lines.close()  # or the error's traceback keeps the file open
 
 
 def read_history(path: Path) -> list[Operation]:
