@@ -1,5 +1,7 @@
 """Runs Django's own tests: it knows which must fail, and checks that they use the cluster."""
 
+import os
+
 from django.test.runner import DiscoverRunner
 from django.test.utils import iter_test_cases
 from proof import must_use_the_cluster
@@ -34,6 +36,13 @@ EXPECTED_FAILURES = {
     ),
 }
 """The ids of the tests for each reason. If one of them passes, the run fails."""
+
+if os.geteuid() == 0:
+    EXPECTED_FAILURES["They need a file to be forbidden, and root may use any."] = (
+        "file_uploads.tests.DirectoryCreationTests.test_readonly_root",
+        "i18n.test_compilation.PoFileTests.test_no_write_access",
+        "template_tests.test_loaders.FileSystemLoaderTests.test_permissions_error",
+    )
 
 
 class Runner(DiscoverRunner):
