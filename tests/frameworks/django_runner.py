@@ -39,8 +39,11 @@ EXPECTED_FAILURES = {
 
 if os.geteuid() == 0:
     EXPECTED_FAILURES["They need a file to be forbidden, and root may use any."] = (
+        "admin_scripts.tests.StartApp.test_custom_app_directory_creation_error_handling",
         "file_uploads.tests.DirectoryCreationTests.test_readonly_root",
         "i18n.test_compilation.PoFileTests.test_no_write_access",
+        "mail.test_backends.FileBackendPathLibTests.test_error_if_file_path_is_not_writable",
+        "mail.test_backends.FileBackendTests.test_error_if_file_path_is_not_writable",
         "template_tests.test_loaders.FileSystemLoaderTests.test_permissions_error",
     )
 
