@@ -12,6 +12,8 @@ import tomllib
 from pathlib import Path
 from typing import NamedTuple
 
+import pytest
+
 from tests.support.archives import untar
 
 ROOT = Path(__file__).parents[2]
@@ -52,6 +54,15 @@ PREVIEWS = [Version(**one) for one in _LISTED["preview"]]
 def release(version):
     """Return the release with this number, for a test of something that only it does or lacks."""
     return next(one for one in RELEASES if one.version == version)
+
+
+def ends_in_ci(releases):
+    """Return releases as parameters of a test. Those between the first and last are thorough."""
+    ends = releases[0], releases[-1]
+    return [
+        pytest.param(one, id=str(one), marks=[] if one in ends else pytest.mark.thorough)
+        for one in releases
+    ]
 
 
 HAS_OLDEST_LIBRARIES = sys.version_info < (3, 13)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.releases.programs import RELEASES, ROOT, python, unpack
+from tests.releases.programs import RELEASES, ROOT, ends_in_ci, python, unpack
 from tests.releases.spelled import FILES, documented_paths, spelled_words
 from zraft.cluster.checks.settings import by_key
 
@@ -92,7 +92,7 @@ def lost(old, new):
 
 
 @pytest.mark.needs("history")
-@pytest.mark.parametrize("release", RELEASES, ids=str)
+@pytest.mark.parametrize("release", ends_in_ci(RELEASES))
 def test_what_a_release_offered_is_still_there(release, tmp_path):
     old = surface(unpack(release, tmp_path, *FILES))
     assert "zraft kv put --json" in old["words"]

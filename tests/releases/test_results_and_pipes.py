@@ -10,7 +10,16 @@ from typing import NamedTuple
 import pytest
 
 from tests.cluster.supervised import NAME, home
-from tests.releases.programs import RELEASES, ROOT, in_batches, python, release, run_in_turn, unpack
+from tests.releases.programs import (
+    RELEASES,
+    ROOT,
+    ends_in_ci,
+    in_batches,
+    python,
+    release,
+    run_in_turn,
+    unpack,
+)
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
 
@@ -108,7 +117,7 @@ def changes(old, new):
     return {key: (value, new.get(key)) for key, value in old.items() if new.get(key) != value}
 
 
-@pytest.mark.parametrize("version", RELEASES[RELEASES.index(release("0.8.0")) :], ids=str)
+@pytest.mark.parametrize("version", ends_in_ci(RELEASES[RELEASES.index(release("0.8.0")) :]))
 def test_results_keep_their_types_and_pipes_their_text(version, today, tmp_path):
     old = observe(unpack(version, tmp_path))
     assert old.types['kv.scan("k")[0].value'] == "bytes"

@@ -11,20 +11,16 @@ ROOT = Path(__file__).parents[2]
 
 VITAL = (
     "tests/apps/test_imports.py::test_a_class_lives_with[settings]",
-    "tests/apps/test_imports.py::test_a_class_lives_with[threads]",
-    "tests/apps/test_layouts.py::test_src_with_an_editable_install",
     "tests/apps/test_layouts.py::test_the_project_of_the_guide",
     "tests/apps/test_own_tests.py::test_zraft_run_",
     "tests/apps/test_service.py",
-    "tests/apps/test_upgrades.py::test_a_node_has_the_build_",
+    "tests/apps/test_upgrades.py::test_a_node_has_the_build_that_it_had[gevent]",
     "tests/apps/test_upgrades.py::test_an_upgrade_names_",
     (
         "tests/apps/test_web_servers.py"
         "::test_a_worker_that_is_killed_in_a_transaction_fails_no_other_request[django]"
     ),
     "tests/degraded/test_matrix.py::test_the_cluster_serves_beside_a_member_that_is[dead]",
-    "tests/degraded/test_matrix.py::test_the_cluster_serves_beside_a_member_that_is[receiving]",
-    "tests/degraded/test_matrix.py::test_the_cluster_serves_beside_a_member_that_is[unresolved]",
     "tests/cluster/storage/test_durability.py::test_no_acknowledged_write_is_lost[8]",
     "tests/cluster/storage/test_backups.py::test_a_cluster_is_restored_",
     "tests/cluster/lifecycle/test_deploy.py::test_a_deploy_repairs_the_node_",

@@ -60,7 +60,7 @@ def test_a_right_answer_passes(name, number, capsys):
     assert not [*Path().glob("*.html")]
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize(("name", "piece", "instead", "verdict", "words"), WRONG)
 def test_a_wrong_answer_is_shown_what_it_does(name, piece, instead, verdict, words, capsys):
     Path("mine.py").write_text(RIGHT[name][0].replace(piece, instead))
