@@ -17,7 +17,7 @@ from zraft.config import KIB, MIB
 from zraft.etcd.http.frames import PING, SETTINGS, frame
 from zraft.etcd.rpc.messages import pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 TIGHT = {
     "message_bytes": 8 * KIB,
@@ -150,7 +150,6 @@ def test_slow_senders_are_cut_off_but_idle_clients_are_not(url, client):
     assert len(watch.receive().events) == 1
 
 
-@pytest.mark.slow
 def test_connections_are_limited_and_their_places_come_back(url):
     def try_one(stack):
         try:
@@ -191,7 +190,6 @@ def test_a_flood_of_resets_ends_the_connection(client):
     assert goaway_of(client).error_code == 11
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "asked", [frame(PING, 0, 0, bytes(8)), frame(SETTINGS, 0, 0)], ids=["PING", "SETTINGS"]
 )

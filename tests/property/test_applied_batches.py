@@ -246,6 +246,7 @@ def check_runs_of_puts(level, bounds, puts, most=100):
     return whole.machine
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [4, 6, NEWEST.number])
 @pytest.mark.parametrize("keys", [1, 12], ids=["one-key", "new-keys"])
 @pytest.mark.parametrize(("key_bytes", "value_bytes"), [(2, 0), (1000, 0), (2, 1000)])

@@ -284,6 +284,7 @@ def test_a_name_that_continues_after_a_nul_is_an_unknown_field():
     assert json_api.parse(text, pb.RangeRequest) == pb.RangeRequest(key=b"a")
 
 
+@pytest.mark.slow
 @quick
 @given(st.text("AQYz+/-_= \n!é", max_size=9))
 def test_a_key_is_never_misread(text):

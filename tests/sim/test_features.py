@@ -35,6 +35,7 @@ def test_a_campaign_names_the_few_pairs_that_never_met():
     assert any(line.endswith("met in a world; not hosts+users") for line in totals.lines())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FEATURES)
 def test_a_named_world_has_the_feature_with_what_it_needs_and_nothing_else(name):
     for seed in range(10):

@@ -77,6 +77,7 @@ def bring_back(world, holder):
     assert holder.shadow.payloads == kept
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later", [0, 20])
 @pytest.mark.parametrize("fate", ["killed", "stopped", "power cut", "cut off"])
 def test_a_member_stops_and_keeps_the_last_copy(fate, later):
@@ -243,6 +244,7 @@ SCENES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", SCENES)
 def test_each_rule_holds_and_its_planted_bug_shows(bug):
     SCENES[bug]()

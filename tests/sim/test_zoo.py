@@ -262,6 +262,7 @@ def test_random_search_finds_the_planted_bug(bug: str) -> None:
     find_bug(bug, SEARCHED[bug], "Violation|Assertion|Diverged", time_s=TIME_S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", DIRECTED)
 def test_directed_file_finds_the_planted_bug(bug: str) -> None:
     """A file that leads to the situation shows the bug; without it, the file reads as before."""

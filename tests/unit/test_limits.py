@@ -190,6 +190,7 @@ ROWS = {  # the limit; a size far above it; what has this size; the refusal
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "far", "attempt", "refusal"), ROWS.values(), ids=ROWS)
 def test_the_limit_is_accepted_and_more_is_refused(limit, far, attempt, refusal):
     attempt(limit)

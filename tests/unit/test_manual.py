@@ -82,6 +82,7 @@ def test_each_redirect_leads_from_a_former_page_to_a_current_one() -> None:
     assert [old for old, new in REDIRECTS.items() if exists(old) or not exists(new)] == []
 
 
+@pytest.mark.slow
 def test_the_pages_that_messages_help_and_alerts_name_exist() -> None:
     named = places_named_in(ROOT)
     assert any(anchor for _, anchor in named), "the pattern no longer fits the source"

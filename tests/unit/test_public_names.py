@@ -21,6 +21,7 @@ def test_importing_zraft_imports_nothing_heavy() -> None:
     assert done.stdout == "[]\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", zraft.__all__)
 def test_every_public_name_is_there(name: str) -> None:
     """Lazy or not: it can be had, it is listed, and it is documented."""

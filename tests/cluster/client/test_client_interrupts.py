@@ -14,7 +14,7 @@ from zraft.client.net import plain
 from zraft.machine.session_ops import WriteOutcome
 from zraft.protocol.client import Consistency, Flag
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 LIBRARY = str(Path(zraft.client.__file__).parent)
 MAX_SESSIONS = 4
@@ -49,7 +49,6 @@ def is_interrupted(call, step):
     return False
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_new", [False, pytest.param(True, marks=pytest.mark.thorough)])
 def test_an_interrupt_at_any_point_costs_no_later_call(cluster, is_new):
     """A new client is interrupted while it connects and opens its session."""
@@ -121,7 +120,6 @@ def test_a_call_does_not_wait_for_results_that_were_not_collected(cluster):
         assert [finished.request_id for finished in client.wait()] == [submitted]
 
 
-@pytest.mark.slow
 @pytest.mark.needs("linux")
 def test_a_handler_may_call_the_client_in_the_middle_of_a_frame(cluster, monkeypatch):
     """After each call of the kernel, while a large value is on its way there or back."""

@@ -27,7 +27,7 @@ from zraft.testing.live.loads.load import LoadSpec
 from zraft.testing.live.loads.workloads import WORKLOADS
 from zraft.topology.paths import cluster_dir
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 PATIENCE_S = 60
 TTL_S = 120  # longer than any wait here, so no test passes because a lease has expired
@@ -103,7 +103,6 @@ def in_child(work):
 # Threads
 
 
-@pytest.mark.slow
 def test_threads_read_their_own_writes_and_share_a_session(client):
     def work(number):
         for value in range(1, 21):
@@ -116,7 +115,6 @@ def test_threads_read_their_own_writes_and_share_a_session(client):
     assert not client.once()._state.wanted
 
 
-@pytest.mark.slow
 def test_wait_returns_what_its_own_thread_submitted(client):
     def work(number):
         body = encode_incr(b"submitted/%d" % number, 1)
@@ -176,7 +174,6 @@ def test_a_signal_handler_can_wait_for_threads_that_use_the_client(client):
         signal.signal(signal.SIGUSR1, before)
 
 
-@pytest.mark.slow
 def test_an_interrupt_at_any_point_loses_no_outcome_of_another_thread(client):
     """The other thread's write is sent and received by the interrupted one."""
     session, to_do, done = client.session(), threading.Semaphore(0), threading.Semaphore(0)
@@ -224,7 +221,6 @@ def test_another_thread_can_continue_a_watch(client):
         client.kv.put("moved", str(value + 1))
 
 
-@pytest.mark.slow
 def test_the_workload_of_threads_records_a_linearizable_history(cluster, tmp_path):
     workload, path = WORKLOADS["threads"], tmp_path / "history.jsonl"
     spec = LoadSpec(
@@ -244,7 +240,6 @@ def test_the_workload_of_threads_records_a_linearizable_history(cluster, tmp_pat
     assert workload.judge(path).verdict == "linearizable"
 
 
-@pytest.mark.slow
 def test_a_dropped_watch_disturbs_no_step_and_waits_for_no_thread(client):
     """The garbage collector closes it anywhere, perhaps in a thread that another one waits for."""
 
@@ -268,7 +263,6 @@ def test_a_dropped_watch_disturbs_no_step_and_waits_for_no_thread(client):
 # Locks
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("objects", [1, 4])
 def test_threads_exclude_each_other_with_one_lock_object_or_many(client, objects):
     locks = [client.lock("adders", ttl=TTL_S) for _ in range(objects)]

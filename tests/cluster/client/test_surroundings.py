@@ -27,7 +27,7 @@ from zraft.client.net.redirection import redirect
 from zraft.client.net.threads import make_event
 from zraft.client.sync import jobs
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")
@@ -125,7 +125,7 @@ def is_handled(call, handler, step):
 
 @pytest.mark.parametrize(
     "is_new",
-    [pytest.param(False, marks=pytest.mark.slow), pytest.param(True, marks=pytest.mark.thorough)],
+    [False, pytest.param(True, marks=pytest.mark.thorough)],
 )
 def test_close_at_any_point_of_a_call_closes_all_and_raises_only_own_errors(cluster, is_new):
     def closes_at(step):
@@ -147,7 +147,6 @@ def test_close_at_any_point_of_a_call_closes_all_and_raises_only_own_errors(clus
     assert next(step for step in count() if not closes_at(step)) > 50
 
 
-@pytest.mark.slow
 def test_a_handler_can_close_a_watch_at_any_point(client):
     for step in range(200):
         watch = client.kv.watch("quiet")
@@ -158,7 +157,6 @@ def test_a_handler_can_close_a_watch_at_any_point(client):
 # Frozen clocks
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("jump_s", [None, 1e9], ids=["before the lock", "under the lock"])
 def test_a_lock_is_renewed_while_the_clock_is_frozen(either, cluster, monkeypatch, jump_s):
     client, now = either.client(cluster.name, environ=cluster.environ), time.monotonic()
@@ -197,7 +195,6 @@ def default(real, monkeypatch):
         yield made
 
 
-@pytest.mark.slow
 def test_a_lazy_client_moves_to_the_test_and_back(either, cluster, client, real, default):
     lazy, named = either.client(lazy=True), either.client(real.name, lazy=True)
     name = either.kind.__name__
@@ -220,7 +217,6 @@ def test_a_lazy_client_moves_to_the_test_and_back(either, cluster, client, real,
     until(lambda: cache["am"] == b"followed")
 
 
-@pytest.mark.slow
 def test_an_asyncio_client_gets_the_loop_of_each_test(cluster, default):
     lazy = zraft.AsyncClient(lazy=True, timeout=PATIENCE_S)
     for number in (1, 2):
@@ -228,14 +224,12 @@ def test_an_asyncio_client_gets_the_loop_of_each_test(cluster, default):
             assert asyncio.run(lazy.counter("loops").add()) == number
 
 
-@pytest.mark.slow
 def test_a_variable_that_is_set_wins(cluster, real, monkeypatch):
     monkeypatch.setenv("ZRAFT_CLUSTER", real.name)
     with zraft.Client(lazy=True, timeout=PATIENCE_S) as lazy, redirect(cluster.name):
         assert lazy._found.cluster_id == real.up().file.cluster_bytes
 
 
-@pytest.mark.slow
 def test_what_a_test_leaves_behind_does_not_reach_the_real_cluster(cluster, default):
     with zraft.Client(lazy=True, timeout=PATIENCE_S) as lazy, lazy.lock("kept", ttl=TTL_S) as kept:
         with redirect(cluster.name):
@@ -249,7 +243,6 @@ def test_what_a_test_leaves_behind_does_not_reach_the_real_cluster(cluster, defa
         assert default.lock("kept").holder().token == kept.token
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("was_connected", [False, True])
 def test_a_step_that_outlasts_its_test_does_not_write_to_the_real_cluster(
     cluster, default, monkeypatch, was_connected

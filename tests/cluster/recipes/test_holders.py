@@ -21,7 +21,7 @@ from zraft import clock
 from zraft.errors import ControlError
 
 # ruff: noqa: F811
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 LONG_TTL = 3600  # no renewal is due during a test, so none can be what tells the holder
 

@@ -10,7 +10,7 @@ import zraft
 from tests.cluster.recipe_fixtures import PATIENCE_S, client, cluster, shared  # noqa: F401
 
 # ruff: noqa: F811
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @pytest.mark.parametrize("is_write", [False, True])

@@ -19,7 +19,7 @@ from tests.cluster.recipe_fixtures import (  # noqa: F401
 from zraft import clock
 
 # ruff: noqa: F811
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 OUTAGES = (zraft.Unavailable, zraft.OutcomeUnknown)
 
@@ -81,7 +81,6 @@ async def until_waiting(client, tasks):
     await asyncio.wait_for(done.wait(), PATIENCE_S)
 
 
-@pytest.mark.slow
 def test_waits_raise_in_an_outage_unless_they_keep_waiting(cluster):
     async def run():
         async with (
@@ -107,7 +106,6 @@ def test_waits_raise_in_an_outage_unless_they_keep_waiting(cluster):
     asyncio.run(run())
 
 
-@pytest.mark.slow
 def test_deadlines_hold_in_an_outage_that_the_client_would_tolerate(cluster):
     """The client's timeout is far longer than the whole test may take."""
 
@@ -131,7 +129,6 @@ def test_deadlines_hold_in_an_outage_that_the_client_would_tolerate(cluster):
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-@pytest.mark.slow
 def test_leader_outlasts_an_outage_that_reaches_it_through_its_own_call(cluster, is_lost):
     tokens, reasons = [], []
 
@@ -169,7 +166,6 @@ def test_error_of_the_work_ends_the_run_if_the_cluster_answers(client):
         client.election("failing").run(serve)
 
 
-@pytest.mark.slow
 def test_release_in_an_outage_is_made_up_for(cluster, client):
     """The lease would last for another hour."""
     lock = client.lock("released", ttl=3600).__enter__()
@@ -199,7 +195,6 @@ def test_free_lock_whose_lease_keeps_expiring_times_out_with_its_usual_error(cli
             recipe("free", timeout=0).__enter__()
 
 
-@pytest.mark.slow
 def test_blocked_loop_is_no_outage(cluster):
     """It is blocked for longer than any request may take."""
 

@@ -161,6 +161,7 @@ def test_the_program_has_one_help(flags: list[str], capsys: pytest.CaptureFixtur
     assert run(capsys, *flags) == run(capsys, "--help")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("noun", [noun for noun in NOUNS if noun not in {"dashboard", "bench"}])
 def test_every_noun_has_help_with_examples_first(
     noun: str, capsys: pytest.CaptureFixture[str]

@@ -27,6 +27,7 @@ def test_each_guess_of_the_table_is_refused_and_leads_to_a_command_that_exists(o
     assert main([*ours.partition(" -- ")[0].split(), "--help"]) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("guess", "meant"),
     [
@@ -56,6 +57,7 @@ def test_a_guess_leads_to_its_meaning(guess, meant, hints):
     assert hints(guess) == meant
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("noun", ["node", "cluster", "snapshot", "lease", "fault", "host", "key"])
 @pytest.mark.parametrize("verb", ["stat", "stauts", "state", "info", "describe", "health", "read"])
 def test_a_guess_that_only_looks_is_never_led_to_a_change(noun, verb, hints):

@@ -241,6 +241,7 @@ def test_a_file_from_a_windows_editor_is_read(encoding, capsys):
     assert f"line {len(text.splitlines())}: return 1 / 0" in told
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", EXERCISES)
 def test_a_new_file_is_empty_and_describes_each_argument(name):
     assert main(["lab", "exercise", name]) == 0

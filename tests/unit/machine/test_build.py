@@ -122,6 +122,7 @@ def with_file(file, kind=ModuleType):
     return module
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "make", "counts"),
     [

@@ -110,6 +110,7 @@ def test_a_query_fails_alone_at_every_level(name, kind, level):
     assert sys.getrecursionlimit() == limit
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Risky, Plain])
 @pytest.mark.parametrize("name", POISON)
 def test_from_level_5_a_command_fails_alone_and_replays(name, kind):

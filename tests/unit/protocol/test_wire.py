@@ -521,6 +521,7 @@ def test_a_real_frame_with_one_changed_field_raises_protocol_errors_or_nothing(
     check_only_protocol_errors(pack(fields))
 
 
+@pytest.mark.slow
 @given(st.sampled_from(EXAMPLES), st.data())
 def test_a_real_frame_with_one_changed_byte_raises_protocol_errors_or_nothing(
     message: Message, data: st.DataObject

@@ -192,6 +192,7 @@ def test_a_crash_at_any_step_leaves_the_old_or_the_new(case: Case, seed: int) ->
     assert steps > 12, "each write, sync, rename and delete is a step"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("index", [8, 100])
 def test_a_crash_inside_recovery_is_recovered(index: int, seed: int) -> None:

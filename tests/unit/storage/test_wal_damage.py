@@ -117,6 +117,7 @@ def subsets(sectors: list[int]) -> list[tuple[int, ...]]:
     return [*some, *ones, *(tuple(set(sectors) - set(one)) for one in ones)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "payloads",
     [

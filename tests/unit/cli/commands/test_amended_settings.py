@@ -60,6 +60,7 @@ def changed(dirs):
     return {key: new for key, _, new in differences(RECORDED, now)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("variables", "files", "flags", "expected"),
     [

@@ -242,6 +242,7 @@ def test_the_story_reads_a_bounded_number_of_lines(scene, capsys, monkeypatch):
     assert "are left out: -e loop.stalled" in remark
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gap_ms", [1, 3_000, 100_000])
 @pytest.mark.parametrize(
     "routine",

@@ -171,6 +171,7 @@ def test_jobs_pause_side_by_side_and_not_one_after_the_other(bench, queue):
     assert bench.now_ms - began_ms <= 10_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("backoff", "expected"),
     [(1000, [1000, 2000, 3600, 3600]), (7200, 4 * [7200]), ([5, 0, 30], [5, 0, 30, 30])],
@@ -237,6 +238,7 @@ def test_a_job_moves_only_with_its_acknowledgement(bench, queue):
     assert leftovers(bench) == []
 
 
+@pytest.mark.slow
 def test_many_jobs_without_attempts_do_not_prolong_the_timeout(bench, queue):
     for number in range(30):
         done(queue.put(number))

@@ -153,6 +153,7 @@ def test_only_a_job_that_is_dead_or_backs_off_is_retried(bench, queue):
     assert leftovers(bench) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("dead", "asked"), [(None, "mail"), (None, "mail.dead"), ("morgue", "morgue")]
 )
@@ -426,6 +427,7 @@ def held(wrap):
     return error if wrap == "cause" else busy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrap", [None, "cause", "group", "restart"])
 def test_a_job_that_meets_a_deploy_waits_for_its_end_and_loses_no_attempt(bench, wrap):
     client = bench.client()

@@ -253,6 +253,7 @@ def test_jitter_spreads_jobs_that_fail_together_and_makes_none_early(bench, queu
     assert at(bench, 100) <= min(times) <= max(times) <= at(bench, 150)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "zone", "start", "expected"),
     [

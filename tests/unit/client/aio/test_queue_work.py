@@ -66,6 +66,7 @@ def throw(error):
     raise error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("beside", ["nothing", "a later job", "rivals", "a fence"])
 def test_a_busy_worker_needs_one_entry_and_one_request_for_each_job(bench, rig, beside):
     def note_costs(job):
@@ -86,6 +87,7 @@ def test_a_busy_worker_needs_one_entry_and_one_request_for_each_job(bench, rig, 
     assert tokens == sorted({*tokens})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_the_order_is_that_of_consume(bench, rig, seed):
     def script(queue):

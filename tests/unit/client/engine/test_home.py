@@ -40,6 +40,7 @@ class HomeBench(WitnessBench):
         self.servers[member].routing.client_confirmed.links.isolate()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 @pytest.mark.parametrize("leads", [True, False])
 def test_the_leader_answers_without_its_peers_and_home_takes_part(nodes, leads):

@@ -89,6 +89,7 @@ def content(sqlite):
     return repr([sqlite.execute(f"SELECT {select}").fetchall() for select in selects])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "pragma",
     [

@@ -204,6 +204,7 @@ def test_scripts_find_a_warning_by_the_first_word_that_it_had_in_0_9_0(code, top
     assert status["warnings"][0].startswith(start)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", CODES)
 def test_one_cause_is_one_problem_in_every_view(code):
     found = facts(**SITUATIONS[code])

@@ -57,6 +57,7 @@ def setting(unit, name):
     return next(line for line in unit.text.splitlines() if line.startswith(name)).partition("=")[2]
 
 
+@pytest.mark.slow
 @pytest.mark.needs("systemd")
 @pytest.mark.parametrize(
     "odd", ["a$b", "${HOME}", "a b", "100%h", "it's", 'q"', "b\\n", "é;#", "x\\"]

@@ -74,6 +74,7 @@ NESTED_PUT = pb.RequestOp(request_txn=pb.TxnRequest(success=[PUT]))
 PUT_NOT_TAKEN = pb.RequestOp(request_txn=pb.TxnRequest(failure=[PUT]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refusal", [errors.COMPACTED[1], "larger than max"])
 @pytest.mark.parametrize(
     ("steps", "changes"),

@@ -247,6 +247,7 @@ def test_a_compacted_feed_cancels_the_watches_that_lack_events_and_serves_the_ot
     asyncio.run(run())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_each_watch_gets_its_revisions_whole_once_and_before_their_progress(monkeypatch, seed):
     rng, keys, changes = random.Random(seed), b"ax ay bx by cx".split(), []

@@ -175,6 +175,7 @@ def test_a_start_that_fails_leaves_the_file_as_it_is(node, monkeypatch):
     assert node.proxy.count() == 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["discard", "stage", "publish", "_exists"])
 def test_a_restore_that_fails_before_or_after_the_swap_doubles_no_row(node, tmp_path, step):
     def fail(directories, *arguments):

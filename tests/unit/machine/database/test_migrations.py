@@ -77,6 +77,7 @@ def test_a_field_is_refused():
         make_machine(Mixed, "Mixed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
     [

@@ -66,6 +66,7 @@ def random_write(random):
     return encode_put(key, random.randbytes(random.choice([1, 2_000])))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 @pytest.mark.parametrize(
     "bounds",

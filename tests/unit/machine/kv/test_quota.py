@@ -75,6 +75,7 @@ def full():
     return store
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value_bytes", [10, 20_000, 600_000])
 @pytest.mark.parametrize("ttl_ms", [0, DAY_MS])
 def test_one_key_never_fills_the_store(value_bytes, ttl_ms):

@@ -128,6 +128,7 @@ def test_raises_alone_do_not_grow_the_state():
     assert len(b"".join(store.kv.snapshot())) < 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_reads_watches_and_snapshots_agree_with_a_model(seed):
     """With compactions into gaps, and with little room in the history and in the store."""

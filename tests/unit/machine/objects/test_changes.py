@@ -60,6 +60,7 @@ def filled(source=SHOP, level=5):
     return logged
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "why"),
     [

@@ -40,12 +40,14 @@ def test_it_comes_back_equal_from_every_place_and_from_a_snapshot(row):
         assert [*restored.replica.snapshot()] == [*node.replica.snapshot()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("row", rows_of(LOST), ids=str)
 def test_real_loss_is_refused_in_every_place(row):
     answers, _ = try_everywhere(row, 6)
     assert answers == dict.fromkeys(answers)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("row", rows_of(EQUAL)[::3], ids=str)
 def test_a_new_client_sends_such_arguments_to_a_cluster_at_level_5(row):
     answers, _ = try_everywhere(row, 5)
@@ -57,6 +59,7 @@ WINTER = "timezone(timedelta(hours=1))"
 ZONED = "NOON.replace(tzinfo=ZoneInfo(BERLIN))"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "given", "stored"),
     [

@@ -99,6 +99,7 @@ def value_of(source):
     return eval(source, vars(sys.modules["shop"]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "initial", "change", "question"),
     [

@@ -256,6 +256,7 @@ def replace(bench: Bench, member: MemberId) -> None:
     bench.joining[bench.leader()].join(request_of(9, replace=f"n{member}"), OWNER, bench.now_ms)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "nodes", "down", "is_taken"),
     [

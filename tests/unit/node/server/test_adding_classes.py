@@ -60,6 +60,7 @@ def ask(bench, nodes):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["lacks it", "is down", "has a namesake", "runs level 5"])
 def test_a_class_waits_for_the_last_member_while_the_store_serves(obstacle):
     bench = ServerBench(3, settings=Settings(level=5 if obstacle == "runs level 5" else 6))

@@ -24,6 +24,7 @@ def test_a_request_is_parked_for_two_grown_elections():
     assert bench.only_answer(write).code == Code.UNAVAILABLE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("patience_ms", "still_waits"), [(0, False), (2400, True)])
 def test_a_node_that_starts_waits_longer_for_watermarks(patience_ms, still_waits):
     world = make_world(guarded=True)

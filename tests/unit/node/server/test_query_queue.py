@@ -46,6 +46,7 @@ def codes(bench, requests):
     return [bench.only_answer(request).code for request in requests]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_beside_store", [True, False])
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("nodes", [1, 3])

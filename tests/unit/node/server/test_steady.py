@@ -116,6 +116,7 @@ def play(event, *, may_be_quick):
     return loops.said, loops.bench.answers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", EVENTS)
 def test_quick_turns_change_no_message_and_no_reply(event):
     assert play(event, may_be_quick=True) == play(event, may_be_quick=False)

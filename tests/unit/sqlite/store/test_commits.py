@@ -74,6 +74,7 @@ def test_rule_10_the_deciding_write_has_an_unknown_outcome(site, fault, value):
     assert (one(db), site.rows(), site.turns()) == (value, [(value,)], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [lose_reply, lose_request])
 @pytest.mark.parametrize("step", range(1, 12))
 def test_rule_10_no_other_write_of_a_large_commit_has_one(site, fault, step):

@@ -65,6 +65,7 @@ def read(value, process=9):
     return f"{process} invoke read nil | {process} ok read {value}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "knossos", "porcupine"),
     [

@@ -163,6 +163,7 @@ def test_encoding_decodes_values_and_leaves_keys():
     assert "is not base64" in refusal("put a hello!", encoding="base64")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
