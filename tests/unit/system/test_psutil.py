@@ -43,6 +43,7 @@ def test_the_reaper_finds_an_orphan_with_a_hidden_environment(monkeypatch, envir
         stack.enter_context(subprocess.Popen(["cat"], **pipes))
         command = stack.enter_context(subprocess.Popen(script, process_group=group, **pipes))
         orphan = psutil.Process(int(command.stdout.readline()))
+        stack.callback(command.communicate)  # waits for the orphan's end too: it has the pipe
         stack.callback(orphan.kill)
         family = reaper._Family("id", os.getsid(0))
         assert family.members() == []
