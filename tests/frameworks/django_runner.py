@@ -38,7 +38,7 @@ EXPECTED_FAILURES = {
 """The ids of the tests for each reason. If one of them passes, the run fails."""
 
 if os.geteuid() == 0:
-    EXPECTED_FAILURES["They need a file to be forbidden, and root may use any."] = (
+    EXPECTED_FAILURES["They expect a permission error, which root does not get."] = (
         "admin_scripts.tests.StartApp.test_custom_app_directory_creation_error_handling",
         "file_uploads.tests.DirectoryCreationTests.test_readonly_root",
         "i18n.test_compilation.PoFileTests.test_no_write_access",

@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 from zraft.errors import EXIT_DATA
@@ -122,6 +123,7 @@ def test_a_broken_rule_is_named_with_file_and_line(
     assert caught.value.what.startswith(f"{path}:2: ")
     assert rule in caught.value.why
     assert caught.value.exit_code == EXIT_DATA
+    assert str(path) not in [file.path for file in psutil.Process().open_files()]
 
 
 @pytest.mark.parametrize("text", [b"{", b"[]", b"put k v"])
