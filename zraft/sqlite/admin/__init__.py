@@ -6,6 +6,7 @@ catalog      which databases there are, and their drop
 importing    a file becomes a database
 source       checks that file, and reads its blocks
 exporting    a database becomes a file
+pinned       reads a whole snapshot, which outlasts compaction meanwhile
 statements   runs the SQL of the shell
 failures     SQLite's errors as zraft's, with advice and an exit code
 """

@@ -9,14 +9,12 @@ from zraft.cluster.backup.reporter import Reporter
 from zraft.errors import LockedError, StorageError
 from zraft.inputs.text import quoted
 from zraft.inputs.units import rounded_size
-from zraft.sqlite.admin.failures import NoSuchDatabase, explained, file_error
+from zraft.sqlite.admin.failures import explained, file_error
+from zraft.sqlite.admin.pinned import blocks_of, newest_snapshot
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import BLOCK_BYTES
-from zraft.sqlite.store.reader import Reader
 from zraft.storage.files import DiskStep
 from zraft.system.filesystem import replacing
-
-_UNCACHED = -1  # the cache keeps no block of this version, so memory stays constant
 
 
 def check_target(path: Path) -> bool:
@@ -42,18 +40,16 @@ def check_target(path: Path) -> bool:
 def export_file(database: StoredDatabase, path: Path, report: Reporter) -> int:
     """Write a file that appears only once it is whole; return its size."""
     with report.working("exporting"), explained(database.name, "nothing was exported"):
-        snapshot = database.read_snapshot()
-        head, reader = snapshot.head, Reader(database, snapshot._replace(version=_UNCACHED))
-        if not head.commit:
-            raise NoSuchDatabase(database.name)
-        total = rounded_size(head.size)
+        snapshot = newest_snapshot(database)
+        size = snapshot.head.size
+        total = rounded_size(size)
         with (
             DiskStep("write", path, file_error),
             replacing(Path(os.path.realpath(path)), temporary=".zraft-export-*") as write,
         ):
-            for number in range(head.block_count):
+            for number, block in enumerate(blocks_of(database, snapshot)):
                 done = number * BLOCK_BYTES
                 report.progress(f"exported {rounded_size(done)} of {total}")
-                write(reader.block(number)[: head.size - done])
+                write(block[: size - done])
             check_target(path)  # a program may have opened the old file meanwhile
-    return head.size
+    return size
