@@ -156,6 +156,72 @@ def test_the_options_and_their_defaults(project, cluster):
     assert printed == ["20000", "1", "3000", "77"]
 
 
+# The same answers as Django's own backend
+
+ANSWERS = """
+    import inspect
+
+    def prepare(alias, state):
+        db = django.db.connections.create_connection(alias)
+        if state != "new":
+            db.cursor().execute("CREATE TABLE IF NOT EXISTS t (v)")
+        if state == "closed":
+            db.close()
+        return db
+
+    def parts(db):
+        names = ["features", "ops", "introspection", "validation", "client"]
+        return {"connection": db} | {name: getattr(db, name) for name in names}
+
+    def answer(db, part, name):
+        try:
+            found = getattr(db.cursor().cursor if part == "cursor" else parts(db)[part], name)
+            if inspect.isroutine(found):
+                found = found()  # one that needs arguments raises TypeError in both backends
+            return found if isinstance(found, bool | int | str | None) else "an object"
+        except Exception as error:
+            return type(error).__name__
+        finally:
+            db.close()
+
+    own = prepare("own", "open")
+    differences, asked = set(), 0
+    for part, sample in (parts(own) | {"cursor": own.cursor().cursor}).items():
+        for name in dir(sample):
+            for state in () if name.startswith("_") else ("new", "open", "closed"):
+                ours, theirs = (answer(prepare(a, state), part, name) for a in ("default", "own"))
+                asked += 1
+                if ours != theirs:
+                    differences.add(f"{part}.{name}")
+    differences.discard("features.max_query_params")  # from Django 6 on, it follows SQLite's build
+    print(asked > 900, *sorted(differences))
+"""
+
+
+def test_every_public_attribute_answers_as_in_djangos_own_backend(project):
+    options = {"transaction_mode": "IMMEDIATE"}
+    engine = "django.db.backends.sqlite3"
+    project.others["own"] = {"ENGINE": engine, "NAME": "own.db", "OPTIONS": options}
+    intended = ["client.executable_name", "connection.alias", "features.can_use_chunked_reads"]
+    assert project.run(ANSWERS) == ["True", *intended]
+
+
+def test_a_health_check_can_ask_without_an_open_connection(project):
+    printed = project.run("""
+        print(connection.is_usable())
+        run_sql(NAME, "CREATE TABLE t AS SELECT 'old' AS v")
+        value("SELECT v FROM t")
+        replace_database(NAME)
+        try:
+            value("SELECT v FROM t")
+        except OperationalError:
+            print(connection.is_usable())
+        close_old_connections()
+        print(connection.is_usable(), value("SELECT v FROM t"))
+    """)
+    assert printed == ["True", "False", "True", "new"]
+
+
 # Beside other writers
 
 
