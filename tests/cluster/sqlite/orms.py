@@ -1,5 +1,6 @@
 """What the tests of Django and SQLAlchemy share."""
 
+import sqlite3
 from contextlib import closing, contextmanager
 
 import zraft.sqlite
@@ -17,6 +18,16 @@ def replace_database(name):
     """Put a database whose table `t` has the value "new" in the place of this one."""
     StoredDatabase(connecting.shared_cluster(None), name).drop()
     run_sql(name, "CREATE TABLE t AS SELECT 'new' AS v")
+
+
+def is_turn_taken(name):
+    try:
+        run_sql(name, "BEGIN IMMEDIATE")
+    except sqlite3.OperationalError as error:
+        if error.sqlite_errorname != "SQLITE_BUSY":
+            raise
+        return True
+    return False
 
 
 @contextmanager

@@ -1,0 +1,76 @@
+"""The manual's recipes that write, run from their pages. None may lose a write."""
+
+import re
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from sqlalchemy import event, text
+
+import zraft.sqlite
+from tests.cluster.sqlite.engines import DRIVERS, with_engine
+from tests.cluster.sqlite.orms import is_turn_taken, run_sql
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+PAGES = Path(__file__).parents[3] / "docs/reference"
+AUTOCOMMIT = {"isolation_level": "AUTOCOMMIT"}
+
+
+def recipe(page, words):
+    """Return the only block of Python on a page that has these words."""
+    blocks = re.findall(r"```python\n(.*?)```", (PAGES / page).read_text(), re.DOTALL)
+    (block,) = (block for block in blocks if words in block)
+    return block
+
+
+@pytest.mark.parametrize("isolation_level", ["", None])
+def test_the_pages_transactions_are_stored(name, isolation_level):
+    first = {}
+    exec(recipe("sqlite-details.md", "apple").replace('"shop"', repr(name)), first)
+    first["db"].close()
+    with closing(zraft.sqlite.connect(name, isolation_level=isolation_level)) as db:
+        exec(recipe("sqlite-details.md", "BEGIN IMMEDIATE"), {"db": db})
+    assert run_sql(name, "SELECT * FROM items") == [("apple",), ("item 2",)]
+
+
+def with_listener(driver, name, work, **options):
+    """Call `work` with a connection of an engine that has the page's listener."""
+
+    def run(engine):
+        exec(recipe("sqlite-frameworks.md", "BEGIN IMMEDIATE"), {"event": event, "engine": engine})
+        with engine.connect() as connection:
+            work(connection)
+
+    run_sql(name, "CREATE TABLE t (v)")
+    with_engine(f"sqlite+{driver}:///{name}", run, **options)
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_the_pages_listener_takes_the_turn_before_a_read(name, driver):
+    def work(connection):
+        count = connection.scalar(text("SELECT count(*) FROM t"))
+        assert is_turn_taken(name)
+        connection.execute(text("INSERT INTO t VALUES (:v)"), {"v": count})
+        connection.commit()
+
+    with_listener(driver, name, work)
+    assert run_sql(name, "SELECT v FROM t") == [(0,)]
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize(
+    ("of_engine", "of_connection"),
+    [
+        ({}, AUTOCOMMIT),
+        (AUTOCOMMIT, {}),
+        ({"execution_options": AUTOCOMMIT}, {}),
+        ({"connect_args": {"isolation_level": None}}, {}),
+    ],
+)
+def test_the_pages_listener_loses_no_write_under_autocommit(name, driver, of_engine, of_connection):
+    def work(connection):
+        connection.execution_options(**of_connection).execute(text("INSERT INTO t VALUES (1)"))
+
+    with_listener(driver, name, work, **of_engine)
+    assert run_sql(name, "SELECT v FROM t") == [(1,)]
