@@ -80,10 +80,10 @@ class StoreBench:
         is_write = consistency is Consistency.WRITE
         self.before_request(body, is_write)
         self.requests += 1
-        if wait_ms:
-            watch = self.store.watch(body)
-            self.pass_time(wait_ms, until=lambda: self.store.changes(watch))
         try:
+            if wait_ms:
+                watch = self.store.watch(body)
+                self.pass_time(wait_ms, until=lambda: self.store.changes(watch))
             result = self.apply(body) if is_write else self._query(body)
         except CommandError as refusal:
             error = Full if str(refusal).startswith(FULL) else InvalidCommand

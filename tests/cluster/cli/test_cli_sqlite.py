@@ -3,7 +3,9 @@
 import json
 import os
 import pty
+import re
 import select
+import shlex
 import signal
 import sqlite3
 import subprocess
@@ -80,6 +82,22 @@ def test_a_database_moves_out_and_in_and_nothing_is_lost_without_yes(zraft, tmp_
         assert 'no database "moved"' in zraft("sqlite", *words, "moved", expect=4)
     assert "cannot name a database" in zraft("sqlite", "import", "./a.db", "moved", expect=2)
     assert [path.name for path in tmp_path.iterdir()] == ["a.db"]
+
+
+def test_an_earlier_state_names_its_commits_and_overwrites_no_file_unasked(zraft, tmp_path):
+    zraft("sqlite", "shell", "undone", "CREATE TABLE t AS SELECT 1; DELETE FROM t")
+    zraft("sqlite", "drop", "undone", "--yes")
+    export = partial(zraft, "sqlite", "export", "undone", "a.db", "--before")
+    assert "then a drop" in export("0s")
+    advice = re.search(r"try: zraft (.* --before 2\S+ --yes.*)", export("0s", expect=2))[1]
+    deleted = zraft(*shlex.split(advice), "--field", "last_commit.time").strip()
+    assert f"left out:   {deleted} by pid {os.getpid()} on " in export(deleted, "--yes")
+    assert "in the future" in export("9000-01-01 0:00", "--yes", expect=4)
+    assert "before the oldest commit" in export("1 week ago", "--yes", expect=4)
+    for text in ("", "14.05", "\udcff"):
+        assert "as a time" in export(text, "--yes", expect=2)
+    with closing(sqlite3.connect(tmp_path / "a.db")) as db:
+        assert db.execute("SELECT * FROM t").fetchall() == [(1,)]
 
 
 @pytest.mark.parametrize(("end", "encoding"), [("\n", "utf-8"), ("\r\n", "utf-16")])
@@ -205,6 +223,7 @@ def test_a_user_who_may_read_one_database_sees_only_that(zraft, live, environ, t
     assert "8192 bytes" in ada("list", "own")
     assert ada("shell", "own", "SELECT * FROM t", "-o", "plain") == "1\n"
     ada("export", "own", "a.db")
+    ada("export", "own", "b.db", "--before", "0s")
     for words in (["shell", "own", "DELETE FROM t"], ["import", "own", "a.db"], ["drop", "own"]):
         yes = [] if "shell" in words else ["--yes"]
         assert "error[permission_denied]" in ada(*words, *yes, expect=2)

@@ -7,6 +7,7 @@ importing    a file becomes a database
 source       checks that file, and reads its blocks
 exporting    a database becomes a file
 pinned       reads a whole snapshot, which outlasts compaction meanwhile
+past         finds the state of an earlier time in the store's history
 statements   runs the SQL of the shell
 failures     SQLite's errors as zraft's, with advice and an exit code
 """

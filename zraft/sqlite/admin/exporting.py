@@ -6,11 +6,12 @@ import os
 from pathlib import Path
 
 from zraft.cluster.backup.reporter import Reporter
-from zraft.errors import LockedError, StorageError
+from zraft.errors import Conflict, LockedError, StorageError
 from zraft.inputs.text import quoted
 from zraft.inputs.units import rounded_size
 from zraft.sqlite.admin.failures import explained, file_error
-from zraft.sqlite.admin.pinned import blocks_of, newest_snapshot
+from zraft.sqlite.admin.past import Period, find_period
+from zraft.sqlite.admin.pinned import blocks_of, newest_snapshot, pinned_at
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import BLOCK_BYTES
 from zraft.storage.files import DiskStep
@@ -37,10 +38,18 @@ def check_target(path: Path) -> bool:
     return exists
 
 
-def export_file(database: StoredDatabase, path: Path, report: Reporter) -> int:
-    """Write a file that appears only once it is whole; return its size."""
+def export_file(
+    database: StoredDatabase,
+    path: Path,
+    report: Reporter,
+    *,
+    may_replace: bool,
+    before_us: int | None = None,
+) -> tuple[int, Period | None]:
+    """Write a file that appears only once it is whole; return its size, and the period found."""
     with report.working("exporting"), explained(database.name, "nothing was exported"):
-        snapshot = newest_snapshot(database)
+        period = None if before_us is None else find_period(database, before_us)
+        snapshot = pinned_at(database, period.revision) if period else newest_snapshot(database)
         size = snapshot.head.size
         total = rounded_size(size)
         with (
@@ -51,5 +60,7 @@ def export_file(database: StoredDatabase, path: Path, report: Reporter) -> int:
                 done = number * BLOCK_BYTES
                 report.progress(f"exported {rounded_size(done)} of {total}")
                 write(block[: size - done])
-            check_target(path)  # a program may have opened the old file meanwhile
-    return size
+            # A program may have made the file meanwhile, or opened the old one.
+            if check_target(path) and not may_replace:
+                raise Conflict(f"{path} exists; nothing was exported", try_="--yes overwrites it")
+    return size, period

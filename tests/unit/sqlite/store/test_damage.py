@@ -48,7 +48,7 @@ def test_rule_2_an_undecodable_block_is_refused(site, damage):
 def test_rule_3_no_write_succeeds_during_a_kv_import(site):
     db = site.connect()
     db.executescript("CREATE TABLE u (w); INSERT INTO u VALUES (0)")
-    exported = sorted(site.items().items())
+    exported = sorted(item for item in site.items().items() if item[0] <= KEYS.head)
     db.executescript("UPDATE t SET v = 1; UPDATE u SET w = 1")
     for key, value in exported[:-1]:
         site.kv.put(key, value)

@@ -1,6 +1,7 @@
 """`zraft sqlite`: the databases of `zraft.sqlite`. The operations are in `zraft.sqlite.admin`.
 
 verbs     import, export, list and drop
+before    the flag `--before` of an export, and what it prints
 shell     run SQL
 opening   finds APSW and the database
 """

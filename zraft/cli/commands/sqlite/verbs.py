@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from zraft.cli.commands.sqlite.before import Before, fields_of, lines_of, parse_before
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
@@ -16,6 +17,7 @@ from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import command_line
 from zraft.errors import ControlError, PermissionDenied
 from zraft.inputs.files import STDIN
+from zraft.inputs.times import format_time
 from zraft.inputs.units import rounded_size
 from zraft.system.interrupts import exit_on_signals
 
@@ -75,30 +77,50 @@ def import_(
     return EXIT_OK
 
 
-@command(app, "sqlite export", examples=["zraft sqlite export shop copy.sqlite3"])
+@command(
+    app,
+    "sqlite export",
+    examples=[
+        "zraft sqlite export shop copy.sqlite3",
+        "zraft sqlite export shop good.db --before 14:05",
+        "zraft sqlite export shop good.db --before 10min",
+    ],
+)
 def export(
     run: CommandContext,
     name: Name,
     file: File,
     yes: Annotated[bool, typer.Option("--yes", help="Overwrite a file without asking.")] = False,
+    before: Before = None,
 ) -> int:
-    """Write a database to an SQLite file, as it is at one moment. Writers can go on."""
+    """Write a database to an SQLite file, as it is at one moment. Writers can go on.
+
+    With --before, that is an earlier moment from the store's history, which by default lasts for
+    at most an hour.
+    """
     need_apsw()
     from zraft.sqlite.admin.catalog import exists
     from zraft.sqlite.admin.exporting import check_target, export_file
 
-    path = _path(file)
+    path, before_us = _path(file), None if before is None else parse_before(before)
     with opened(run, name) as database:
-        if check_target(path) and not yes and exists(database):
-            again = command_line("sqlite export", name, file)
+        if check_target(path) and not yes and (before or exists(database)):
+            # The exact time, because a duration means a later one when the command is repeated.
+            exact = None if before_us is None else format_time(before_us)
+            again = command_line("sqlite export", name, file, before=exact)
             confirm(run, f"Overwrite {file}", flag="--yes", again=again)
+            yes = True
         with exit_on_signals():
-            size = export_file(database, path, run.out)
+            size, period = export_file(
+                database, path, run.out, may_replace=yes, before_us=before_us
+            )
     fields = {"name": name, "file": file, "size_bytes": size}
-    run.out.result(
-        {"schema": "zraft.sqlite.export/1", "ok": True, **fields},
-        lambda: run.out.line(f'OK  exported "{name}" to {file} ({rounded_size(size)})'),
-    )
+    lines = [f'OK  exported "{name}" to {file} ({rounded_size(size)})']
+    if period:
+        fields |= fields_of(period)
+        lines += lines_of(period)
+    document = {"schema": "zraft.sqlite.export/1", "ok": True, **fields}
+    run.out.result(document, lambda: run.out.lines(lines))
     return EXIT_OK
 
 
