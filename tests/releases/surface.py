@@ -27,7 +27,7 @@ import zraft.errors
 
 PROGRAMMED_AGAINST = (
     "zraft zraft.errors zraft.clock zraft.config zraft.checked zraft.local zraft.pytest_plugin"
-    " zraft.client.control zraft.cluster.control"
+    " zraft.sqlite zraft.client.control zraft.cluster.control"
     " zraft.testing.core_cluster zraft.testing.safety zraft.testing.solo zraft.testing.sim"
     " zraft.testing.bare.core_cluster zraft.testing.bare.one_core zraft.testing.bare.safety"
 ).split()

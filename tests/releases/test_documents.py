@@ -19,7 +19,7 @@ from tests.releases.programs import (
     run_in_turn,
     unpack,
 )
-from zraft.machine.levels import NEWEST, WITH_USERS
+from zraft.machine.levels import WITH_USERS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
 
@@ -97,6 +97,14 @@ SINCE_WORKER = """
     config show --config classroom
     queue work mail tasks:send --burst
 """
+WITH_SQLITE = release("0.13.0")
+SINCE_SQLITE = """
+    sqlite shell shop "CREATE TABLE t (a); INSERT INTO t VALUES (1); SELECT a FROM t"
+    sqlite export shop shop.sqlite3
+    sqlite import copy shop.sqlite3
+    sqlite drop shop --yes
+    sqlite list
+"""
 TASKS = """
 import zraft
 
@@ -113,14 +121,21 @@ COUNTS_OF_A_SEED = re.compile(r"sim run .*\.(marks|faults|statuses)\.")
 """These keys say what happened in one run, and a seed runs differently in each version."""
 
 
+def is_since(first, version):
+    return RELEASES.index(version) >= RELEASES.index(first)
+
+
 def labels_of_metrics(url):
     text = urllib.request.urlopen(urllib.parse.urljoin(url, "/metrics"), timeout=30).read().decode()
     samples = re.findall(r"(?m)^(zraft_\w+)\{(.*)\}", text)
     return {name: set(re.findall(r'(\w+)="', labels)) for name, labels in samples}
 
 
-def output_of(source, directory, batches, level=NEWEST.number, *, has_worker=True):
-    """Return what a program can rely on in the output of the commands, and the metrics' labels."""
+def output_of(source, directory, batches, version=RELEASES[-1]):
+    """Return what a program can rely on in the output of the commands, and the metrics' labels.
+
+    The commands are those that the release `version` has.
+    """
     directory.mkdir(exist_ok=True)
     (directory / "history.edn").write_text(HISTORY)
     (directory / "my.txn").write_text(TXN)
@@ -152,10 +167,12 @@ def output_of(source, directory, batches, level=NEWEST.number, *, has_worker=Tru
         zraft("dashboard")
         labels = labels_of_metrics(known["url"])
         zraft(ON_CLUSTER)
-        if level >= WITH_USERS:
+        if version.level >= WITH_USERS:
             zraft(ON_USERS)
-        if has_worker:
+        if is_since(WITH_WORKER, version):
             zraft(SINCE_WORKER)
+        if is_since(WITH_SQLITE, version):
+            zraft(SINCE_SQLITE)
         zraft("node stop n3")
         (status,) = run_in_turn(source, [["cluster", "status", "--json"]], directory, environ)
         facts.update(key_paths(json.loads(status.stdout).get("problems"), "problems"))
@@ -180,10 +197,7 @@ def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
     version, today, tmp_path
 ):
     source = unpack(version, tmp_path / "release", "configs", "docs")
-    has_worker = RELEASES.index(version) >= RELEASES.index(WITH_WORKER)
-    old, old_labels = output_of(
-        source, tmp_path / "old", in_batches, version.level, has_worker=has_worker
-    )
+    old, old_labels = output_of(source, tmp_path / "old", in_batches, version)
     assert {line for line in old if re.search("exits with [^0]", line)} == {
         "kv nonsense exits with 2",
         "kv get a exits with 3",
@@ -191,8 +205,9 @@ def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
         "kv cas a --expect 1 --set 3 exits with 5",
     }
     assert {"kv txn my.txn.responses.total", "lab list has cap"} <= old
-    assert ("problems.advice" in old) == (RELEASES.index(version) >= RELEASES.index(WITH_PROBLEMS))
-    assert ("queue work mail tasks:send --burst.outcome" in old) == has_worker
+    assert ("problems.advice" in old) == is_since(WITH_PROBLEMS, version)
+    assert ("queue work mail tasks:send --burst.outcome" in old) == is_since(WITH_WORKER, version)
+    assert ("sqlite list.databases.turn_key" in old) == is_since(WITH_SQLITE, version)
     assert old_labels["zraft_up"] == {"cluster", "node"}
 
     new, new_labels = today

@@ -133,9 +133,12 @@ def test_the_surface_has_each_kind_of_offer_and_no_internals(today):
         "exit code 11",
         "extra web",
         "program zraft",
+        "zraft sqlite shell --csv",
+        "entry point sqlalchemy.dialects sqlite.zraft_aio",
     } - set(today["words"]) == set()
     assert {"zraft.config:Config", "zraft.errors:EXIT_DATA"} <= set(today["offered"])
-    assert "zraft.storage.base:HardState" in today["importable"]
+    assert {"zraft.storage.base:HardState", "zraft.sqlite.django"} <= set(today["importable"])
+    assert "executemany" in today["classes"][today["names"]["zraft.sqlite:connect"]["gives"][0]]
     assert [path for path in today["names"] if path.startswith(("zraft.cli.", "zraft.web."))] == []
 
 

@@ -66,7 +66,11 @@ QUEUES = """
     queue show mail -o plain
     queue work mail builtins:id --burst
 """
-"""In these three, figures and ids vary, and so the widths of the columns."""
+DATABASES = """
+    sqlite shell shop "CREATE TABLE t (a, b); INSERT INTO t VALUES ('größe', NULL); SELECT * FROM t"
+    sqlite list
+"""
+"""In these four, figures and ids vary, and so the widths of the columns."""
 EVENTS = {"election.won", "leader.changed", "role.changed", "node.started", "storage.recovered"}
 BREAKS = {"0.8.0": {'queue.put({"to": ["ada", 1.5]})', 'queue.put("once", id="one")'}}
 """0.9.0 made these, and docs/operate/older-releases.md lists them. Nothing may be added."""
@@ -92,7 +96,7 @@ def observe(source):
             for lines in in_batches(map(str.strip, script.strip().splitlines())):
                 ended = run_in_turn(source, [*map(shlex.split, lines)], source, environ)
                 for line, done in zip(lines, ended, strict=True):
-                    if done.returncode == 2 and line.startswith("queue"):  # a later command
+                    if done.returncode == 2 and line.startswith(("queue", "sqlite")):  # a later one
                         continue
                     assert done.returncode == (4 if "missing" in line else 0), done.stderr
                     printed[line] = normalize(done.stdout)
@@ -102,7 +106,7 @@ def observe(source):
         piped = zraft(WRITES, without_figures) | zraft(SAME_BYTES) | zraft(TABLES, without_figures)
         # Only now, because each version's recipes use other numbers of revisions and leases.
         types = json.loads(subprocess.check_output([*python(source), PROGRAM], env=environ))
-        piped |= zraft(QUEUES, without_figures)
+        piped |= zraft(QUEUES, without_figures) | zraft(DATABASES, without_figures)
         zraft("cluster down")
         (tail,) = zraft("logs tail -n 1000").values()
     return Observed(types, piped, EVENTS & {*tail.split()})
@@ -123,6 +127,7 @@ def test_results_keep_their_types_and_pipes_their_text(version, today, tmp_path)
     assert old.types['kv.scan("k")[0].value'] == "bytes"
     assert old.piped["kv ls p/"] == "p/a\np/b\n"
     assert " done " in today.piped["queue work mail builtins:id --burst"][0]
+    assert today.piped["sqlite list"][1].startswith("shop ok")
 
     assert {*changes(old.types, today.types)} == BREAKS.get(version.version, set())
     if version.version == "0.9.0":  # it had itself broken this one
