@@ -82,9 +82,10 @@ def temporary_warnings() -> list[str]:
 
 def new_supervisor_warnings(directory: Path, cluster: ClusterFile) -> list[str]:
     """Return a warning if a request to this host would change the variables of its classes."""
-    if not (cluster.members and has_users_code(cluster)) or find_supervisor(directory) is not None:
-        return []
-    return [_NEW_SUPERVISOR]
+    with suppress(ConfigError):  # a warning must not keep anyone from stopping a node
+        if cluster.members and find_supervisor(directory) is None and has_users_code(cluster):
+            return [_NEW_SUPERVISOR]
+    return []
 
 
 def _why_kept(hello: HelloReply) -> str:

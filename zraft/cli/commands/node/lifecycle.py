@@ -338,7 +338,8 @@ def action_lines(
             continue
         is_cut = "power_cut" in document and result.pid is not None
         how = "power cut" if is_cut else result.signal or ""
-        facts = [goal.described(result.name), f"pid {result.pid}", how]
+        process = "it had no process" if result.pid is None else f"pid {result.pid}"
+        facts = [goal.described(result.name), process, how]
         details = ", ".join(fact for fact in facts if fact)
         lasting = "" if for_ms is None else f" for {format_ms(for_ms)}"
         lines.append(f"{_DONE[action]} {result.name} ({details}){lasting}")
