@@ -18,6 +18,7 @@ from typing import Any
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.cli.held_warnings import why_with_warnings
 from zraft.cli.output import Output, printable, terminal_width, to_json, wrapped
 from zraft.errors import (
     EXIT_IO,
@@ -144,7 +145,7 @@ def render_bug(error: BaseException, arguments: Sequence[str], out: Output, dire
     where = "".join(f" at {Path(frame.filename).name}:{frame.lineno}" for frame in last)
     bug = ZraftError(
         "this is a bug in zraft",
-        why=f"{type(error).__name__}{where}: {error}",
+        why=why_with_warnings(f"{type(error).__name__}{where}: {error}", error),
         try_=f"report the bug and attach {path}",
     )
     document = error_document(bug)

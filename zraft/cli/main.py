@@ -205,9 +205,10 @@ def _prepare_streams() -> None:
 def _refused(error: OSError, arguments: Sequence[str]) -> int:
     """Report an error of the operating system, which is not a bug in zraft."""
     from zraft.cli.errors import SystemFailure, render_error
+    from zraft.cli.held_warnings import why_with_warnings
 
     what = f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror or error)
-    failure = SystemFailure(what, why="the operating system refused it")
+    failure = SystemFailure(what, why=why_with_warnings("the operating system refused it", error))
     return render_error(failure, _error_output(arguments))
 
 
@@ -223,6 +224,7 @@ def _run(arguments: list[str]) -> int:
     import typer
 
     from zraft.cli.errors import render_error
+    from zraft.cli.held_warnings import why_with_warnings
     from zraft.errors import ControlError, ZraftError
 
     program = make_program()
@@ -239,7 +241,8 @@ def _run(arguments: list[str]) -> int:
         wrong = error.object[error.start]
         if not ("\udc80" <= wrong <= "\udcff" and wrong in "".join(arguments)):
             raise
-        failure = ControlError(f'"{error.object}" is not UTF-8', why="this argument has to be text")
+        why = why_with_warnings("this argument has to be text", error)
+        failure = ControlError(f'"{error.object}" is not UTF-8', why=why)
         return render_error(failure, _error_output(arguments))
     except typer.TyperException as error:
         what = error.message.replace("Missing command.", "no command given")

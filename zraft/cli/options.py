@@ -22,6 +22,7 @@ from typer.main import get_command
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
 from zraft.cli.guesses import by_spelling, equivalent, for_flag
+from zraft.cli.held_warnings import why_with_warnings
 from zraft.cli.output import MODES, Output
 from zraft.cli.parameters import add_parsers, convert_directly
 from zraft.cli.words import flags_behind_program, switch_before, with_lists_joined
@@ -133,11 +134,11 @@ class CommandContext(typer.Context):
         self.environ: Mapping[str, str] = os.environ
         self.cluster = self._choose_cluster()
         self.out = self._output()
-        if self.given.get("cluster") == "" and not hasattr(self.command, "list_commands"):
-            self._on_empty_cluster()
         self.no_input = "no_input" in self.given or sys.stdin is None or not sys.stdin.isatty()
         timeout = self.given.get("timeout")
         self._timeout_ms = None if timeout is None else parse_duration_ms(timeout, "--timeout")
+        if self.given.get("cluster") == "" and not hasattr(self.command, "list_commands"):
+            self._on_empty_cluster()
 
     def _on_empty_cluster(self) -> None:
         """Refuse a purge with `-C ""`. Scripts may rely on its meaning for other commands."""
@@ -147,7 +148,8 @@ class CommandContext(typer.Context):
                 why="a variable of a script may be unset",
                 try_="name the cluster to delete; zraft cluster list shows all",
             )
-        self.out.early_warning(f'-C is empty, so this uses the cluster "{self.cluster}"')
+        if self.command_path != "zraft run":  # which makes a cluster of its own
+            self.out.early_warning(f'-C is empty, so this uses the cluster "{self.cluster}"')
 
     def _choose_cluster(self) -> str:
         name: str = self.given.get("cluster") or selected_cluster(self.environ)
@@ -300,12 +302,12 @@ class ZraftCommand(typer.core.TyperCommand):
             code = super().invoke(ctx)
             if not code:
                 ctx.out.stdout.flush()  # a result that a full disk refuses is no success
-            if not ctx.params.get("program"):  # `run` has its own document on stderr
-                ctx.out.write_held_warnings()
             return code
+        except (BrokenPipeError, typer.Exit):  # no report follows these
+            raise
         except ZraftError as error:
-            held = (f"warning: {text}" for text in ctx.out.held_warnings)
-            error.why = "\n".join(filter(None, [error.why, *held]))
+            ctx.out.held_warnings.attach_to(error)
+            error.why = why_with_warnings(error.why, error)
             if error.exit_code == Unavailable.exit_code and ctx.may_be_outdated:
                 from zraft.cluster.access.outdated import diagnose  # only after a failure
 
@@ -313,6 +315,11 @@ class ZraftCommand(typer.core.TyperCommand):
                     advice.add_to(error)
             ctx.advisor.complete_error(error)
             raise
+        except Exception as error:
+            ctx.out.held_warnings.attach_to(error)
+            raise
+        finally:
+            ctx.out.held_warnings.write()
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         """Write what it does, examples, then the options."""

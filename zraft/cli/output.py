@@ -26,6 +26,7 @@ from typing import Any, Literal, TextIO
 import msgspec.json
 
 from zraft import clock
+from zraft.cli.held_warnings import HeldWarnings
 from zraft.errors import ControlError
 from zraft.inputs.text import escape_controls, escape_controls_in_json
 from zraft.inputs.text import join_and as join_and  # noqa: PLC0414
@@ -110,7 +111,7 @@ class Output:
         self.color = wants_color(stdout, environ, no_color=no_color)
         self.color_err = wants_color(stderr, environ, no_color=no_color)
         self.interactive = stderr.isatty() and environ.get("TERM") != "dumb"
-        self.held_warnings: list[str] = []
+        self.held_warnings = HeldWarnings(self._write_warning)  # also if stdout is broken
         self._progress = ""
         self._progress_shown = False
         self._started_ms = 0
@@ -152,7 +153,7 @@ class Output:
             self.value(_scalar(_lookup(document, self.field)))
         elif self.mode == "json":
             if document.get("ok", True):  # a log with both streams ends with the document
-                self.write_held_warnings()
+                self.held_warnings.write()
             self.value(to_json(document))
         elif not self.quiet:
             human()
@@ -203,6 +204,9 @@ class Output:
         """Write to stderr that a result is incomplete or doubtful; `--quiet` does not hide that."""
         self.clear_progress()
         self.stdout.flush()
+        self._write_warning(text)
+
+    def _write_warning(self, text: str) -> None:
         self.write_err(f"{self.paint_err('warning:', 'bold yellow')} {text}\n")
 
     def early_warning(self, text: str) -> None:
@@ -212,14 +216,9 @@ class Output:
         that is known, and then joins the error's `why`, or is written.
         """
         if self.mode == "json" and not self.interactive:
-            self.held_warnings.append(text)
+            self.held_warnings.add(text)
         else:
             self.warning(text)
-
-    def write_held_warnings(self) -> None:
-        """Write the early warnings, now that no error will take them."""
-        while self.held_warnings:
-            self.warning(self.held_warnings.pop(0))
 
     def hint(self, text: str) -> None:
         """Write a suggestion to stderr, if it is a terminal."""

@@ -167,6 +167,8 @@ def _reporting(out: Output, pool: Pool | AsyncPool) -> Iterator[None]:
         for stream in (sys.stdout, sys.stderr):
             with suppress(OSError):
                 stream.flush()
+        with suppress(OSError):
+            out.held_warnings.write()
         # A usual exit would wait for the threads of jobs that other workers may have by now.
         code = (end.code or 0) if isinstance(end, SystemExit) else EXIT_INTERRUPTED
         os._exit(code if isinstance(code, int) else 1)

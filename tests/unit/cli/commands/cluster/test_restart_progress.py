@@ -37,4 +37,4 @@ def test_with_json_a_warning_of_a_deploy_does_not_precede_its_error():
     out = Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}, mode="json")
     event = DeployEvent(kind="warning", elapsed_ms=0, message="the import starts a thread")
     _show_event(SimpleNamespace(out=out), event, set())
-    assert (out.stderr.getvalue(), out.held_warnings) == ("", [event.message])
+    assert (out.stderr.getvalue(), out.held_warnings.texts) == ("", [event.message])
