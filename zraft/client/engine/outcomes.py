@@ -241,7 +241,9 @@ def unknown_by_time(
     why = f"{node} is paused, cut off, or waits for a majority"
     if is_large:
         why += "; if small writes work, the network is slow or drops large packets"
-    return _unknown(case, f"sent to {node}, no reply in {sent_ms_ago / 1000:.1f}s", why)
+    # Refusals or earlier attempts may have taken most of the time.
+    what = f"sent to {node}, no reply in {sent_ms_ago / 1000:.1f}s, the rest of the timeout"
+    return _unknown(case, what, why)
 
 
 def no_session(case: RequestContext, why: str) -> Unavailable:
@@ -266,7 +268,10 @@ def not_read(case: RequestContext, node: str | None, sent_ms_ago: int) -> Reques
     if case.unsure:
         lost = f"no node answered within {sent_ms_ago / 1000:.1f}s"
         return _unknown(case, "sent more than once, without a definite answer", lost)
-    why = f"no answer from {node or 'any node'} in {sent_ms_ago / 1000:.1f}s"
+    ago = f"{sent_ms_ago / 1000:.1f}s"
+    why = f"no answer from any node in {ago}"
+    if node is not None:  # earlier attempts may have taken most of the time
+        why = f"no answer before the timeout; the last attempt went to {node}, which had {ago}"
     return _unavailable(case, _NOT_READ, why)
 
 

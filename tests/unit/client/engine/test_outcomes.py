@@ -377,6 +377,17 @@ def test_a_node_is_told_a_little_less_time_than_there_is() -> None:
         assert request.deadline_ms == told_ms
 
 
+def test_a_read_that_times_out_does_not_give_its_last_attempt_as_its_timeout() -> None:
+    shell = Shell()
+    shell.submit(READ, timeout_ms=5000)
+    shell.turn()
+    while shell.core.outstanding:
+        shell.now_ms = shell.wake_ms()
+        shell.turn()
+    assert len(shell.sent) > 1
+    assert shell.result().why.startswith("no answer before the timeout; the last attempt went to n")
+
+
 def test_a_request_without_time_ends_without_being_sent() -> None:
     """Unavailable: certainly not applied."""
     shell = Shell()
