@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pkgutil
 import re
+import sqlite3
 from typing import NamedTuple
 
 import zraft
+import zraft.sqlite
 from zraft.cluster import control
 
 
@@ -115,6 +117,11 @@ LOW_LEVEL = "## Low level\n\nMost programs need nothing from here to the end of 
 CONSTRUCTED = {"zraft.Client", "zraft.AsyncClient", "zraft.CommandError"}
 """The classes whose constructors programs call. zraft makes the other objects."""
 
+SQLITE_ABOUT = (
+    "The interface of `sqlite3`, for a database in the cluster ([guide](../build/sqlite.md), "
+    "[details](../reference/sqlite-details.md))."
+)
+
 
 def public_paths() -> list[str]:
     """Return the import path of each class and function of the reference."""
@@ -149,9 +156,37 @@ def pages() -> dict[str, str]:
             f"**Everyday:** {_links(everyday)}",
             f"[Low level]({page}.md#low-level): {_links(rest)}",
         ]
+    texts["api/sqlite.md"] = _sqlite_page()
+    index += ["## [zraft.sqlite](sqlite.md)", SQLITE_ABOUT, _links(_sqlite_paths())]
     index += ["## Earlier names", "These still work."]
     index += [f"- `{path}` is [`zraft.{_name_of(path)}`][]" for path in aliases]
     return {"api/index.md": "\n\n".join(index), **texts}
+
+
+def _sqlite_paths() -> list[str]:
+    """Return what `zraft.sqlite` exports and does not take from `sqlite3`, `connect` first."""
+    own = [name for name in zraft.sqlite.__all__ if not _is_as_in_sqlite3(name)]
+    own.sort(key=lambda name: (name != "connect", not callable(getattr(zraft.sqlite, name))))
+    return [f"zraft.sqlite.{name}" for name in own]
+
+
+def _is_as_in_sqlite3(name: str) -> bool:
+    if name.isupper():  # an older `sqlite3` lacks some constants
+        return True
+    return getattr(zraft.sqlite, name) is getattr(sqlite3, name, None)
+
+
+def _sqlite_page() -> str:
+    return "\n\n".join(
+        [
+            "# zraft.sqlite",
+            SQLITE_ABOUT,
+            *(f"::: {path}" for path in _sqlite_paths()),
+            "## As in sqlite3",
+            "These names, and all that begin with `SQLITE_`, mean what they do in `sqlite3`:",
+            ", ".join(f"`{name}`" for name in zraft.sqlite.__all__ if _is_as_in_sqlite3(name)),
+        ]
+    )
 
 
 def _module_of(path: str) -> str:

@@ -10,6 +10,7 @@ import pytest
 from playwright.sync_api import expect
 
 import zraft
+import zraft.sqlite
 from scripts.website import pages
 from scripts.website.api import public_paths
 from scripts.website.dialect import from_github
@@ -42,6 +43,15 @@ def test_every_export_is_on_a_page(site):
     earlier_names = set(re.findall(r"<code>zraft\.(\w+)</code> is <a ", html))
     assert described | earlier_names == set(zraft.__all__) - {"__version__"}
     assert 'id="zraft.Client.lock"' in html, "inherited methods are described too"
+
+
+@pytest.mark.slow
+def test_every_export_of_zraft_sqlite_is_on_its_page(site):
+    described, _, shared = html_of(site, "api/sqlite.html").partition('<h2 id="as-in-sqlite3"')
+    own = set(re.findall(r'<h2 id="zraft\.sqlite\.(\w+)"', described))
+    assert own >= {"connect", "Connection", "Cursor", "sqlite_version"}
+    assert own | set(re.findall(r"<code>(\w+)</code>", shared)) >= set(zraft.sqlite.__all__)
+    assert 'id="zraft.sqlite.Connection.execute"' in described
 
 
 @pytest.mark.slow
