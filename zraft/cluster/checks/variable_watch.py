@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from types import CodeType, FrameType
 from typing import Any
 
+from zraft.machine.build import TAG_VARIABLE
 from zraft.machine.own_modules import is_given
 
 
@@ -70,8 +71,13 @@ class VariableWatch:
             os.fsencode(name): os.fsencode(value)
             for name, value in os.environ.items()
             if all(read == value for read in self._reads[name])
-            and (self._first_listing is None or self._first_listing.get(name) == value)
+            and not self._was_listed_too_early(name, value)
         }
+
+    def _was_listed_too_early(self, name: str, value: str) -> bool:
+        if self._first_listing is None or name == TAG_VARIABLE:  # zraft reads it after the import
+            return False
+        return self._first_listing.get(name) != value
 
 
 def _caller() -> FrameType:

@@ -73,12 +73,12 @@ os.environ.update(SHOP_UPDATED="7")
 """
 
 
-def set_in_time(directory, prelude):
+def set_in_time(directory, prelude, prefix=b"SHOP_"):
     (directory / "dotenv.py").write_text(DOTENV)
     (directory / "shop.py").write_text(source(prelude))
     settings = Machine(objects="shop:Shop", directory=str(directory))
     report = probe_import(settings, child_environment(os.environ))
-    return {name for name in report.variables if name.startswith(b"SHOP_")}
+    return {name for name in report.variables if name.startswith(prefix)}
 
 
 @pytest.mark.parametrize("listing", LISTINGS)
@@ -91,6 +91,14 @@ def test_nor_does_one_that_was_read_before_it_was_overwritten(tmp_path):
     (tmp_path / "environ.py").write_text(ENVIRON)
     found = set_in_time(tmp_path, OVERRIDES)
     assert found == {b"SHOP_IN_TIME", b"SHOP_LAYERED", b"SHOP_EXTENDED", b"SHOP_OF_DJANGO"}
+
+
+@pytest.mark.parametrize(
+    ("value", "is_in_time"), [('"fee=7"', True), ('os.getenv("ZRAFT_BUILD_TAG", "") + "7"', False)]
+)
+def test_the_build_tag_may_be_set_after_the_settings_were_read(tmp_path, value, is_in_time):
+    prelude = f'import os\n{LISTINGS[0]}\nos.environ["ZRAFT_BUILD_TAG"] = {value}'
+    assert bool(set_in_time(tmp_path, prelude, b"ZRAFT_BUILD_TAG")) == is_in_time
 
 
 @pytest.mark.parametrize(
