@@ -46,7 +46,9 @@ def test_a_host_with_another_setting_is_named_and_outvoted(kind):
         set_fee(c, 9)
         restart(c)
         cluster.whole()
-        assert "builds-differ" in [one["code"] for one in a.json("cluster status")["problems"]]
+        problems = {one["code"]: one["text"] for one in a.json("cluster status")["problems"]}
+        assert "(tag 'fee=7') on n1, n2" in problems["builds-differ"]
+        assert "(tag 'fee=9') on n3" in problems["builds-differ"]
         refusal = a.run(f"sh -c '{PROGRAM} cluster deploy 2>&1'", exits=78, timeout_s=WAIT_S)
         assert "ZRAFT_BUILD_TAG is 'fee=9' instead of 'fee=7'" in refusal
 

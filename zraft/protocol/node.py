@@ -635,6 +635,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     early_commands: list[EarlyCommands] = []
     snapshot_verifying: bool = False  # see `GetStatus.verify`
     snapshot_is_lost: bool | None = None  # whichever file `lost_file` names; None before 0.11.0
+    build_tag: str = ""  # the ZRAFT_BUILD_TAG in its build, in quotes; since 0.14.0
 
     @property
     def all_faults(self) -> list[FaultStatus]:

@@ -180,3 +180,35 @@ def test_the_advice_to_save_the_last_copies_leaves_out_the_nodes_that_are_down()
 def test_a_host_that_has_lost_its_directory_gets_advice_that_needs_no_supervisor():
     lost = problem("file-lost", **SITUATIONS["file-lost"], row1={"state": "unknown"})
     assert lost.advice.endswith("cluster down --here there, and join again with --replace n1")
+
+
+DIVERGED = {"every": {"build": "a"}, "n1": {"state_hash": "ab"}}
+
+
+@pytest.mark.parametrize("state", ["down", "fatal", "running", "unknown"])
+@pytest.mark.parametrize("down", [["n2"], ["n2", "n3"]])
+def test_no_advice_starts_a_node_before_different_states_are_resolved(down, state):
+    rows = {"state": state, "desired": "down" if state == "down" else "up"}
+    first, *others = judge(facts(**DIVERGED, down=down, rows=rows)).problems
+    assert (first.code, "start no node" in first.advice) == ("states-differ", True)
+    starting = [one.advice for one in others if {*one.nodes} & {*down}]
+    assert starting
+    assert all(one.startswith("resolve states-differ before you start a node;") for one in starting)
+
+
+def test_advice_to_deploy_does_not_bring_back_a_voter_while_states_differ():
+    situation = DIVERGED | {"n1": {"state_hash": "ab", "build": "b"}, "down": ["n3", "n4"]}
+    advice = problem("builds-differ", **situation).advice
+    assert advice.startswith("writes stop while the others restart; install the same code")
+
+
+def test_without_a_quorum_different_states_do_not_forbid_the_only_way_out():
+    situation = DIVERGED | {"down": ["n2", "n3", "n4"], "rows": {"desired": "down"}}
+    assert "start no node" not in text_of(**situation)
+    assert "copy the nodes' directories" in problem("states-differ", **situation).advice
+    assert problem("no-quorum", **situation).advice == "zraft node start n2 n3 n4"
+
+
+def test_builds_that_differ_are_shown_with_their_tags():
+    found = problem("builds-differ", every={"build": "a"}, n1={"build": "b", "build_tag": "'v2'"})
+    assert found.text.endswith(": b (tag 'v2') on n1; a on n2, n3, n4, n5")

@@ -46,17 +46,24 @@ def _divergence(facts: Facts) -> Iterator[Finding]:
         )
     elif not state.equal:
         text = f"the nodes' states differ at index {state.index}"
-        if any(status.build for status in facts.answers):
+        deploy = f"look for {DIVERGENCE_CAUSES}; remove the cause, then zraft cluster deploy"
+        if not any(status.build for status in facts.answers):
+            yield Finding("states-differ", [], text, stops=[])
+        elif len(facts.quorum.answering) < facts.quorum.need:
             advice = (
-                f"look for {DIVERGENCE_CAUSES}; remove the cause, then zraft cluster deploy;"
-                " before that, start no node, not even one that is down, or a majority may stop"
+                "a deploy needs a quorum, but a start may stop the nodes that differ: copy the"
+                f" nodes' directories before you bring one back; {deploy}"
+            )
+            yield Finding("states-differ", [], text, advice=advice, stops=[])
+        else:
+            advice = (
+                f"{deploy}; before that, start no node, not even one that is down, or a majority"
+                " may stop"
             )
             # The usual warning would say to bring back a missing voter first.
             if facts.quorum.verdict == "ok" and not facts.quorum.spare:
                 advice = f"writes stop while the deploy restarts the nodes; {advice}"
-            yield Finding("states-differ", [], text, advice=advice, stops=[])
-        else:
-            yield Finding("states-differ", [], text, stops=[])
+            yield Finding("states-differ", [], text, advice=advice, stops=[], forbids_starts=True)
 
 
 def _long_entries(facts: Facts) -> Iterator[Finding]:
@@ -69,7 +76,10 @@ def _long_entries(facts: Facts) -> Iterator[Finding]:
 def _deploys(facts: Facts) -> Iterator[Finding]:
     answers = facts.answers
     builds = objects.nodes_by_build(answers)
-    groups = "; ".join(f"{build[:8]} on {', '.join(names)}" for build, names in builds.items())
+    tags = {one.build: f" (tag {one.build_tag})" for one in answers if one.build_tag}
+    groups = "; ".join(
+        f"{build[:8]}{tags.get(build, '')} on {', '.join(names)}" for build, names in builds.items()
+    )
     mixed = [f"the nodes run different builds of your code: {groups}"] if len(builds) > 1 else []
     yield from (Finding("builds-differ", [], text) for text in mixed)
     if (elapsed_ms := objects.held_ms(answers)) is not None:

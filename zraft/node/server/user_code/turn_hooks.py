@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zraft.core.messages import DigestReport, Pace, TableScan
+from zraft.machine.build import TAG_VARIABLE
 from zraft.machine.replica import Replica
 from zraft.node.server.applying import Applier
 from zraft.node.server.hooks import TurnHooks
@@ -101,6 +102,7 @@ class UserCode(TurnHooks):
         return msgspec.structs.replace(
             status,
             build=f"{settler.build.fingerprint:014x}",
+            build_tag=settler.build.parts.get(TAG_VARIABLE, ""),
             awaited_voters=[*map(settler.name_of, settler.awaited_voters)],
             code_warnings=settler.warnings,
             class_version=versions.class_version,
