@@ -133,6 +133,11 @@ def test_each_shell_points_to_the_other(zraft):
     assert "zraft sql " not in zraft("sqlite", "shell", "shpo", ".tables", expect=4)
 
 
+def test_the_shell_says_how_to_get_a_dump(zraft):
+    assert "try: zraft sqlite export NAME" in zraft("sqlite", "shell", "any", ".dump t", expect=2)
+    assert "export" not in zraft("sqlite", "shell", "any", ".mode csv", expect=2)
+
+
 @contextmanager
 def prompt(environ, name):
     """Yield the process, and a function that types a line and waits for a text."""

@@ -93,7 +93,7 @@ class Source:
             raise self._refusal("damaged", str(error)) from error
         for finding in dict.fromkeys(findings):
             if finding.startswith(_OF_THE_PAGES):
-                raise self._refusal("damaged", "; ".join(finding.splitlines()[1:4]))
+                raise self._refusal_of_pages(finding.splitlines()[1:])
             report.warning(f"the check of {self._path} says: {finding}")
 
     def blocks(self) -> Iterator[bytes]:
@@ -105,6 +105,16 @@ class Source:
                 if not number:  # with equal counters, SQLite believes the number of pages
                     block = as_stored(block[:28] + self._pages.to_bytes(4) + block[32:])
                 yield block
+
+    def _refusal_of_pages(self, faults: list[str]) -> ForeignDataError:
+        why = "; ".join(faults[:3])
+        if not all(fault.endswith("never used") for fault in faults):
+            return self._refusal("damaged", why)
+        return ForeignDataError(
+            f"{self._path} has pages that belong to no table; nothing was imported",
+            why=why,
+            try_=f"sqlite3 {quoted(self._path)} \"VACUUM INTO 'new.db'\"    leaves them out",
+        )
 
     def _refusal(self, state: str, why: str) -> ForeignDataError:
         return ForeignDataError(

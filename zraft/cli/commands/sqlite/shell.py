@@ -26,6 +26,21 @@ DIALECT = Dialect(
 )
 
 
+class _Session(Session):
+    """Also tells what takes the place of the commands with which `sqlite3` saves a database."""
+
+    def _listing(self, verb: str, pattern: str) -> str:
+        try:
+            return super()._listing(verb, pattern)
+        except ControlError as error:
+            if verb in {".dump", ".backup", ".save"}:
+                error.try_ = (
+                    "zraft sqlite export NAME copy.db    writes the database to a file",
+                    "sqlite3 copy.db .dump    then prints it as SQL",
+                )
+            raise
+
+
 @command(
     app,
     "sqlite shell",
@@ -58,7 +73,7 @@ def shell(run: CommandContext, name: Name, script: Script = None, as_csv: Csv = 
             with run.out.working("running"):
                 return Selected(*statements.run(statement))
 
-        session = Session(run, DIALECT, execute, as_csv=as_csv)
+        session = _Session(run, DIALECT, execute, as_csv=as_csv)
         if script is None and not run.no_input:
             session.prompt(name)
             if statements.in_transaction:
