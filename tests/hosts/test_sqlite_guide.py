@@ -6,6 +6,7 @@ import shlex
 import sqlite3
 import sys
 from contextlib import closing
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -55,7 +56,11 @@ def test_the_guide_from_top_to_bottom_and_then_without_a_host(tmp_path):
         with (reader.directory / "project/settings.py").open("a") as settings:
             settings.write(django)
         reader.add_user("bob", "b")
-        reader.follow(from_setting)
+        to_export, undoing = from_setting.split("## 8. ")
+        reader.follow(to_export)
+        before = datetime.now(UTC).isoformat()
+        reader.type("zraft sqlite shell shop 'DELETE FROM auth_user'", "b")
+        reader.follow(undoing.replace("--before 14:05", f"--before {before}"))
 
         reader.type("zraft cluster wait --for converged --timeout 50s")
         made[0].power_off()
