@@ -6,7 +6,6 @@ import shlex
 import sqlite3
 import sys
 from contextlib import closing
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -58,7 +57,7 @@ def test_the_guide_from_top_to_bottom_and_then_without_a_host(tmp_path):
         reader.add_user("bob", "b")
         to_export, undoing = from_setting.split("## 8. ")
         reader.follow(to_export)
-        before = datetime.now(UTC).isoformat()
+        before = reader.type("date -Ins", "b").strip()
         reader.type("zraft sqlite shell shop 'DELETE FROM auth_user'", "b")
         reader.follow(undoing.replace("--before 14:05", f"--before {before}"))
 

@@ -3,15 +3,15 @@
 import re
 import sqlite3
 from contextlib import closing
-from datetime import UTC, datetime
 
 import pytest
 
 from tests.runbook.harness import recipe, section, three_hosts
+from zraft import clock
+from zraft.inputs.times import format_time
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
-UNDO = "Undo a wrong DELETE in an SQLite database"
 ORDERS = "SELECT * FROM orders"
 
 
@@ -28,14 +28,15 @@ def test_rows_come_back_after_a_mistake_and_can_be_saved_without_a_quorum():
 
         sql("CREATE TABLE orders (id INTEGER PRIMARY KEY, total)")
         sql("INSERT INTO orders VALUES (1, 10), (2, 20)")
-        before = datetime.now(UTC).isoformat()
+        before = format_time(clock.wall_time_ns() // 1000)
         sql("DELETE FROM orders; INSERT INTO orders VALUES (3, 30)")
-        export, look, copy_back, *go_back = recipe(UNDO)
+        export, look, copy_back, *go_back = recipe("Undo a wrong DELETE in an SQLite database")
         export = export._replace(command=export.command.replace("10min", before))
         assert site.run([export, look, copy_back])[1].split()[-1] == "2"
         assert sql(ORDERS) == "1\t10\n2\t20\n3\t30\n"
 
-        update = re.search(r"`(UPDATE orders .*?)`", section(UNDO))[1]
+        text = section("Undo a wrong DELETE in an SQLite database")
+        update = re.search(r"`(UPDATE orders .*?)`", text)[1]
         sql(f"UPDATE orders SET total = 0; ATTACH 'good.db' AS good; {update}")
         site.run(go_back)
         assert rows_in(site.a.files / "wrong.db") == [(1, 10), (2, 20), (3, 0)]
