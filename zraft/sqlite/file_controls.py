@@ -1,9 +1,18 @@
-"""The file control by which the DB-API layer announces a write to the VFS."""
+"""The file controls by which the DB-API layer announces a write to the VFS.
+
+SQLite leaves the numbers above 100 to applications, and a local file ignores these.
+"""
 
 WILL_WRITE = 0x7A01
-"""With the argument 1, the statement that starts now is going to write; 0 takes that back.
+"""With the argument 1, the statement that starts now is going to write; 0 ends any announcement.
 
 SQLite asks for a read lock first, also for a write. After an announcement, the VFS takes the
-writer's turn with that first lock, so the snapshot cannot be stale. SQLite leaves the numbers
-above 100 to applications, and a local file ignores this one.
+writer's turn with that first lock, so the snapshot cannot be stale.
+"""
+
+MAY_WRITE = 0x7A02
+"""The statement that starts now may write, to any database of its connection.
+
+If it does, and its snapshot is stale, SQLite starts it again. Then it counts as announced. All its
+waits for the turn share one timeout.
 """

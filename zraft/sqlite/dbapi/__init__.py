@@ -4,7 +4,8 @@ Exceptions, `Row`, adapters, converters and constants are `sqlite3`'s own object
 
 connection      `Connection`, and the `Target` that it opens
 cursor          `Cursor`
-handle          what a connection and its cursors share: APSW's connection and its lock
+handle          what a connection and its cursors share: APSW's connection, and one call at a time
+door            the way back into a connection for the program's own functions
 execution       runs a statement or a script, and announces its write to the VFS
 transactions    implicit transactions, and those that an error has ended
 statements      what the text of a statement tells

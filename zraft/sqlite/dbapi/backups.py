@@ -6,29 +6,37 @@ from contextlib import closing
 
 import apsw
 
+from zraft.sqlite.dbapi.handle import Handle
+from zraft.sqlite.file_controls import WILL_WRITE
+
 Progress = Callable[[int, int, int], object]
 """Takes SQLite's status, the number of pages that remain, and that of all pages."""
 
 
-def copy(
-    source: apsw.Connection,
-    name: str,
-    target: apsw.Connection,
-    pages: int,
-    progress: Progress | None,
-) -> None:
-    """Copy a database into another connection of APSW, in steps of so many pages."""
-    with target.backup("main", source, name) as backup:
-        is_done = False
-        while not is_done:
-            is_done = backup.step(pages or -1)
-            if progress is not None:
-                status = apsw.SQLITE_DONE if is_done else apsw.SQLITE_OK
-                progress(status, backup.remaining, backup.page_count)
+def copy(source: Handle, name: str, target: Handle, pages: int, progress: Progress | None) -> None:
+    """Copy a database into another connection of ours, in steps of so many pages."""
+
+    def report(is_done: bool, remaining: int, total: int) -> None:
+        assert progress is not None
+        progress(apsw.SQLITE_DONE if is_done else apsw.SQLITE_OK, remaining, total)
+
+    def run() -> None:
+        try:
+            target.db.file_control("main", WILL_WRITE, 1)
+            with target.db.backup("main", source.db, name) as backup:
+                while not backup.step(pages):
+                    if progress is not None:  # a statement on the target would commit half a copy
+                        source.door.run(report, False, backup.remaining, backup.page_count)
+                if progress is not None:
+                    source.door.run(target.door.run, report, True, 0, backup.page_count)
+        finally:
+            target.db.file_control("main", WILL_WRITE, 0)
+
+    source.call(lambda: target.call(run))
 
 
 def copy_to_sqlite3(
-    source: apsw.Connection,
+    source: Handle,
     name: str,
     target: sqlite3.Connection,
     pages: int,
@@ -37,7 +45,7 @@ def copy_to_sqlite3(
 ) -> None:
     """Copy a database through memory, because `sqlite3` has its own copy of the library."""
     with closing(sqlite3.connect(":memory:")) as between:
-        between.deserialize(serialize(source, name))
+        between.deserialize(source.call(serialize, source.db, name))
         between.backup(target, pages=pages, progress=progress, sleep=sleep)
 
 

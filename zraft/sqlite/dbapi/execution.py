@@ -14,7 +14,7 @@ from zraft.sqlite.dbapi.handle import Handle
 from zraft.sqlite.dbapi.parameters import Bindings
 from zraft.sqlite.dbapi.rows import Declarations
 from zraft.sqlite.dbapi.statements import Statement, is_blank, parse
-from zraft.sqlite.file_controls import WILL_WRITE
+from zraft.sqlite.file_controls import MAY_WRITE, WILL_WRITE
 
 
 class Execution:
@@ -104,13 +104,13 @@ class Execution:
     def _announce(self, statement: Statement, cursor: apsw.Cursor) -> None:
         """Tell the VFS of a write. Preparing must be over, since it may read the schema."""
         db = self._handle.db
-        if is_locked(db):
+        if is_writing(db) or (cursor.is_readonly and not statement.begins_write):
             return
-        changes_rows = statement.is_dml or (statement.starts_with_cte and not cursor.is_readonly)
+        changes_rows = statement.is_dml or statement.starts_with_cte
         # Beside a temporary or attached database, the statement may only read the main one.
-        if statement.begins_write or (changes_rows and _has_only_main(db)):
-            self._announced = True
-            db.file_control("main", WILL_WRITE, 1)
+        is_certain = statement.begins_write or (changes_rows and _has_only_main(db))
+        self._announced = True
+        db.file_control("main", WILL_WRITE if is_certain else MAY_WRITE, 1)
 
     def _withdraw(self) -> None:
         """End the announcement, or a later read would take the writer's turn."""
@@ -125,9 +125,9 @@ def begin_implicitly(handle: Handle) -> None:
         Execution(handle, begin, []).run_script()
 
 
-def is_locked(db: apsw.Connection) -> bool:
-    """Tell whether SQLite has taken its first lock, after which an announcement is too late."""
-    return db.txn_state("main") != apsw.SQLITE_TXN_NONE
+def is_writing(db: apsw.Connection) -> bool:
+    """Tell whether the transaction has the turn already, so that it needs no announcement."""
+    return db.txn_state("main") == apsw.SQLITE_TXN_WRITE
 
 
 def _has_only_main(db: apsw.Connection) -> bool:

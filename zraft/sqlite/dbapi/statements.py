@@ -41,8 +41,10 @@ class Statement:
 
 def parse(sql: object) -> Statement:
     """Return the kind of a statement. Only its first words count."""
-    if not isinstance(sql, str):
-        raise TypeError(f"the statement must be str, not {type(sql).__name__}")
+    if type(sql) is not str:
+        if not isinstance(sql, str):
+            raise TypeError(f"the statement must be str, not {type(sql).__name__}")
+        sql = str.__str__(sql)  # no method of a subclass may run inside a call
     return _parse_cached(sql) if len(sql) <= _LONGEST_CACHED else _parse(sql)
 
 

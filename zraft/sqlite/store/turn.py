@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 from zraft import clock
 from zraft.client.net.threads import Process
 from zraft.client.recipes.keepalive import OUTAGES, RETRY_S
-from zraft.client.sync.leases import KeyLease
 from zraft.client.values.key_ranges import KeyRange
 from zraft.client.values.transactions import Conditions
 from zraft.errors import (
@@ -34,6 +33,7 @@ from zraft.errors import (
 from zraft.machine.kv.results import Event, KeyValue, RangeResult
 from zraft.sqlite.store import errors
 from zraft.sqlite.store.cache import Snapshot
+from zraft.sqlite.store.cluster import SharedLease
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import ID_BYTES, State, decode_blocks, decode_head, queue_of
 
@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from zraft.client.aio.requests import AsyncBaseClient
 
 KEEP_S = 0.1
+SPARE_FRAMES = 50  # more than a request needs
 LEAVE_TIMEOUT_S = 2.0  # short, because an outage has already cost the statement one timeout
 
 
@@ -53,7 +54,7 @@ class _Place(NamedTuple):
     """A key in the queue."""
 
     key: bytes
-    lease: KeyLease
+    lease: SharedLease
 
 
 class Turn:
@@ -72,15 +73,15 @@ class Turn:
         """Our key in the queue, if we have one in use."""
         return None if self._place is None else self._place.key
 
-    @property
-    def is_kept(self) -> bool:
-        """Whether the turn is still ours after `keep`."""
-        return bool(self._kept)
-
     def take(self, timeout_s: float) -> Snapshot:
         """Wait for the turn, and return the newest snapshot."""
+        _descend(SPARE_FRAMES)  # in the clean-up, a RecursionError would leave the key for ever
         deadline_ms = clock.now_ms() + round(1000 * timeout_s)
         try:
+            if self.reclaim():  # first: between sites, a request takes longer than `KEEP_S`
+                if (newest := self._database.read_snapshot()).head == self.snapshot.head:
+                    return newest
+                self.release()  # it was taken from us meanwhile
             while True:
                 view = self._join()
                 if view.wait_for_turn(deadline_ms):
@@ -99,6 +100,8 @@ class Turn:
         key = keys.turns + os.urandom(ID_BYTES).hex().encode()
         try:
             self._place = _Place(key, database.cluster.lease())
+            while not database.cluster.enrol(*self._place):
+                self._place = _Place(key, database.cluster.lease())
             t = Conditions()
             t.then.put(
                 key, f"pid {os.getpid()} on {socket.gethostname()}", lease=self._place.lease.id
@@ -108,10 +111,10 @@ class Turn:
                 t.then.scan(keys.hints_after(known.head.commit))
             result = database.client.once().kv.transact(t.txn)
         except (PermissionDenied, Unsupported) as error:  # the second: a key with the role reader
-            self._place = None
+            self.note_released()
             raise errors.read_only(error) from error
         except (Unavailable, Busy, Full):  # the put has certainly had no effect
-            self._place = None
+            self.note_released()
             raise
         except InvalidCommand:  # the lease has ended, which its renewal has not noticed yet
             self._abandon(is_cut_off=False)
@@ -136,16 +139,18 @@ class Turn:
         except BaseException:
             self._abandon(is_cut_off=False)
             raise
-        self._place = None
+        self.note_released()
 
     def note_released(self) -> None:
-        """Take note that a commit has deleted our key."""
+        """Take note that our key is not in the store."""
+        if self._place is not None:
+            self._place.lease.keys.discard(self._place.key)
         self._place = None
 
     def _abandon(self, *, is_cut_off: bool) -> None:
-        """Revoke the lease of a key that is in doubt. Its renewals would keep that key for ever."""
+        """Get rid of a key that is in doubt. Its lease's renewals would keep it for ever."""
         if self._place is not None:
-            self._database.cluster.revoke(self._place.lease, is_cut_off=is_cut_off)
+            self._database.cluster.abandon(*self._place, is_cut_off=is_cut_off)
         self._place = None
 
     def keep(self) -> None:
@@ -164,12 +169,18 @@ class Turn:
         return True
 
 
+def _descend(frames: int) -> None:
+    if frames:
+        _descend(frames - 1)
+
+
 async def _release_later(kept: list[_Place], client: AsyncBaseClient) -> None:
     await client.sleep(KEEP_S)
     try:
         place = kept.pop()
     except IndexError:  # it was reclaimed
         return
+    place.lease.keys.discard(place.key)
     while place.lease.left:  # afterwards, the key ends with its lease
         with suppress(ZraftError):
             await client.idempotent().kv.delete(place.key)

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 
 import apsw
 
+from zraft import clock
 from zraft.sqlite.store import errors
 from zraft.sqlite.store.cluster import SharedCluster
 from zraft.sqlite.store.file import File, Owner
@@ -44,12 +45,14 @@ class Vfs(apsw.VFS):
             xDelete=counted(_delete),
             xAccess=counted(_access),
             xFullPathname=counted(_full_pathname),
+            xSleep=counted(_sleep),
         )
 
 
 def _open(owner: Owner, name: str | apsw.URIFilename | None, flags: list[int]) -> object:
     wanted = flags[0]
-    if wanted & apsw.SQLITE_OPEN_SUPER_JOURNAL:  # SQLite would then ignore a failed commit
+    # SQLite would then ignore a failed commit. It may still read one, to recover a local file.
+    if wanted & apsw.SQLITE_OPEN_SUPER_JOURNAL and wanted & apsw.SQLITE_OPEN_CREATE:
         raise errors.cannot_open("a transaction cannot write to several databases")
     path = name.filename() if isinstance(name, apsw.URIFilename) else name or ""
     if not path.startswith(PREFIX):
@@ -88,13 +91,24 @@ def _methods_of(file: File, owner: Owner) -> SimpleNamespace:
 
 
 def _delete(name: str, syncs_directory: bool) -> None:
-    if not name.startswith(PREFIX):
-        _LOCAL.xDelete(name, syncs_directory)
+    try:
+        if not name.startswith(PREFIX):
+            _LOCAL.xDelete(name, syncs_directory)
+    except apsw.IOError as error:
+        # SQLite ignores the error for a missing file, but it would count as a failed call.
+        if getattr(error, "extendedresult", 0) != apsw.SQLITE_IOERR_DELETE_NOENT:
+            raise
 
 
 def _access(name: str, flags: int) -> bool:
     """No journal outlives its connection, so there is never one to recover from."""
     return not name.startswith(PREFIX) and _LOCAL.xAccess(name, flags)
+
+
+def _sleep(microseconds: int) -> int:
+    """Wait for a busy file. APSW would keep the GIL, and so stop all threads."""
+    clock.pause(microseconds / 1000)
+    return microseconds
 
 
 def _full_pathname(name: str) -> str:

@@ -1,7 +1,9 @@
 """Which files are in the cluster, and which of SQLite's modes are refused or ignored."""
 
 import gc
+import shutil
 import sqlite3
+import time
 from contextlib import closing
 
 import apsw
@@ -155,3 +157,44 @@ def test_the_usual_pragmas_of_a_server_are_harmless(site, synchronous):
         PRAGMA incremental_vacuum; PRAGMA wal_checkpoint(TRUNCATE); PRAGMA optimize;
     """)
     assert (site.rows(), site.head().block_count, site.turns()) == ([(1,)], 3, [])
+
+
+def test_a_journal_that_is_missing_already_fails_no_transaction(site, tmp_path):
+    db = site.connect()
+    db.execute("ATTACH ? AS file", [str(local_file(tmp_path / "file", "CREATE TABLE u (w)"))])
+    db.executescript(
+        "PRAGMA file.journal_mode = truncate; BEGIN; UPDATE t SET v = 1;"
+        " PRAGMA file.journal_mode = delete; COMMIT"
+    )
+    assert site.rows() == [(1,)]
+
+
+def test_an_attached_file_recovers_from_a_crash_in_a_commit_to_two_files(site, tmp_path):
+    live, crashed = tmp_path / "live", tmp_path / "crashed"
+    live.mkdir()
+
+    class Crashing(apsw.VFS):
+        def xDelete(self, name, syncs):  # noqa: N802  # the first one would be the commit
+            if not crashed.exists():
+                shutil.copytree(live, crashed)
+            super().xDelete(name, syncs)
+
+    first, second = (str(local_file(live / name, "CREATE TABLE u (w)")) for name in "ab")
+    vfs = Crashing("crashing", "")
+    with closing(apsw.Connection(first, vfs="crashing")) as writer:
+        writer.execute("ATTACH ? AS b", [second])
+        writer.execute("BEGIN; INSERT INTO u VALUES (1); INSERT INTO b.u VALUES (1); COMMIT")
+    vfs.unregister()
+    shutil.copytree(crashed, live, dirs_exist_ok=True)
+    db = site.connect()
+    db.execute("ATTACH ? AS a", [first])
+    assert one(db, "SELECT count(*) FROM u") == 0
+
+
+def test_other_threads_run_while_a_statement_waits_for_a_busy_file(site, tmp_path, monkeypatch):
+    path, db = local_file(tmp_path / "file", "CREATE TABLE u (w)"), site.connect()
+    db.execute("ATTACH ? AS file", [str(path)])
+    with closing(apsw.Connection(str(path))) as holder:
+        holder.execute("BEGIN IMMEDIATE")
+        monkeypatch.setattr(time, "sleep", lambda _: holder.execute("COMMIT"))  # it frees the GIL
+        assert db.execute("INSERT INTO u VALUES (1)").rowcount == 1

@@ -100,6 +100,30 @@ def test_rule_8_a_delete_in_doubt_leaves_no_turn(site):
     assert site.turns() == []
 
 
+@pytest.mark.parametrize("doubt", ["put", "late put", "delete"])
+def test_rule_8_a_key_in_doubt_takes_no_turn_of_another_connection(site, doubt):
+    (process, db), late = warm(site), []
+    other = process.connect("other")
+    other.executescript("BEGIN IMMEDIATE; CREATE TABLE u (w)")
+    if doubt == "delete":
+        db.execute("BEGIN IMMEDIATE")
+        process.at(lambda request: request.leaves, lose_request)
+        db.rollback()
+    else:
+        process.at(joins, lambda request: lose_request(late.append(request)))
+        assert error_of(db.execute, INCREMENT)[0] == "SQLITE_IOERR"
+    if doubt == "put":
+        late.pop().send()
+    seen = []
+    site.later(100, lambda: late and late[0].send())  # after the first delete
+    site.later(1000, lambda: (seen.append(site.turns()), other.commit()))
+    process.run_background("revoke")
+    process.run_background("_revoke_once_unused")
+    assert (seen, other.in_transaction) == ([[]], False)
+    assert len(site.kv.leases()) == 1  # the fixture's
+    db.execute(INCREMENT)
+
+
 def test_rule_8_a_turn_without_a_lease_is_ignored(site):
     site.kv.put(KEYS.turns + b"0" * 16, "from an export")
     site.connect(timeout=0).execute(INCREMENT)
@@ -296,6 +320,74 @@ def test_speed_rule_4_a_write_that_was_not_announced_is_repeated_by_sqlite(site)
     db.execute("CREATE TABLE u AS SELECT v FROM t")
     assert site.rows("SELECT v FROM u") == [(1,)]
     assert sum(map(joins, process.requests)) == 1
+
+
+UNANNOUNCED = [
+    ("", "CREATE INDEX by_v ON t (v)"),
+    ("", "PRAGMA user_version = 7"),
+    ("", "VACUUM"),
+    ("CREATE TEMP TABLE scratch (w)", INCREMENT),
+    ("ATTACH 'zraft:other' AS other", INCREMENT),
+]
+
+
+def overtaking(site, process):
+    """Let a request take longer than a turn is kept, and another writer commit whenever it can."""
+
+    def intercept(request):
+        process.run_background("_release_later")
+        if not site.turns():
+            site.connect().execute(INCREMENT)
+        return request.send()
+
+    process.intercept = intercept
+
+
+@pytest.mark.parametrize(("before", "sql"), UNANNOUNCED)
+def test_a_write_that_was_not_announced_joins_the_queue_once_between_sites(site, before, sql):
+    process, db = warm(site, timeout=0.05)
+    db.executescript(before)
+    overtaking(site, process)
+    db.execute(sql)
+    assert (sum(map(joins, process.requests)), site.turns()) == (1, [])
+
+
+def test_a_write_to_an_attached_database_joins_the_queue_once_between_sites(site):
+    process = site.process()
+    db = process.connect("other", timeout=0.05)
+    db.execute("ATTACH 'zraft:db' AS db")
+    overtaking(site, process)
+    db.execute("UPDATE db.t SET v = 'attached'")
+    assert (sum(map(joins, process.requests)), site.rows()) == (1, [("attached",)])
+
+
+def test_a_backup_gets_its_turn_between_sites(site):
+    process, db = warm(site, timeout=0.05)
+    source = site.connect("other")
+    source.execute("CREATE TABLE t AS SELECT 'copied' AS v")
+    overtaking(site, process)
+    source.backup(db)
+    assert (sum(map(joins, process.requests)), site.rows()) == (1, [("copied",)])
+
+
+def test_all_waits_of_a_statement_share_its_timeout(site):
+    first, (process, db) = holder(site), warm_beside_holder(site)
+    began_ms = site.bench.now_ms
+    site.later(3000, first.commit)
+
+    def lose_place(request):  # at the start of the second attempt
+        site.kv.delete(site.turns()[0].key)
+        holder(site, INCREMENT + "; COMMIT; BEGIN IMMEDIATE")
+        return request.send()
+
+    process.at(lambda request: request.kind == "read" and not first.in_transaction, lose_place)
+    assert error_of(db.execute, "CREATE INDEX by_v ON t (v)")[0] == "SQLITE_BUSY"
+    assert site.bench.now_ms - began_ms == 5000
+
+
+def test_a_statement_that_turns_out_to_write_nothing_takes_no_turn(site):
+    holder(site)
+    site.connect(timeout=0).execute("CREATE TABLE IF NOT EXISTS t (v)")
 
 
 @pytest.mark.parametrize("end", ["time", "close", "same snapshot"])
