@@ -56,6 +56,7 @@ BANNED_BUT_HERE = {
     ("zraft/client/net/threads.py", "_thread"): "the same",
     ("tests/unit/sqlite/dbapi/test_threads.py", "threading"): "threads may share a connection",
     ("tests/support/intruders/intruders.py", "threading"): "the same",
+    ("tests/cluster/sqlite/test_cached_reads.py", "concurrent"): "the threads of a web server",
     ("zraft/etcd/access/logins.py", "concurrent"): "bcrypt would stall the gateway's loop",
     ("zraft/system/import_guard.py", "threading"): "whether a user's import has left threads",
     ("zraft/system/portable.py", "threading"): "in place of pidfds; never imported on Linux",

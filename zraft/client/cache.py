@@ -20,6 +20,7 @@ from zraft.client.net import alarms
 from zraft.client.net.forks import is_uwsgi_master
 from zraft.client.net.redirection import Redirection, enrol, replaced
 from zraft.client.net.threads import NO_PROCESS, Process
+from zraft.client.values.hearing import note_answer
 from zraft.client.values.key_ranges import KeyRange
 from zraft.errors import Busy, Compacted, ControlError, RequestError, Unavailable
 from zraft.machine.kv.results import ChangesResult, KeyValue
@@ -167,7 +168,9 @@ class Cache(Mapping[str, bytes]):
     def _copy(self) -> _Copy:
         if not self._follower.is_running() and not self.closed:
             self._resume()
-        return self._follower.copy
+        copy = self._follower.copy
+        note_answer()  # the background has got this one
+        return copy
 
     def _resume(self) -> None:
         """Catch up, and follow in a new thread: this is a fork, or the event loop has ended."""

@@ -116,7 +116,7 @@ def open_in(
 ) -> Connection:
     """Return a connection that uses the client of `cluster`."""
     vfs = Vfs(cluster)  # it must live until the connection has a reference of its own
-    return factory(Target(PREFIX + name, vfs.name), **options)
+    return factory(Target(PREFIX + name, vfs.name, vfs.query), **options)
 
 
 def check_name(name: object) -> str:

@@ -1,6 +1,7 @@
-"""The file controls by which the DB-API layer announces a write to the VFS.
+"""How the DB-API layer tells the VFS what a statement is going to do.
 
-SQLite leaves the numbers above 100 to applications, and a local file ignores these.
+It announces a write with a file control. SQLite leaves the numbers above 100 to applications, and
+a local file ignores these.
 """
 
 WILL_WRITE = 0x7A01
@@ -16,3 +17,14 @@ MAY_WRITE = 0x7A02
 If it does, and its snapshot is stale, SQLite starts it again. Then it counts as announced. All its
 waits for the turn share one timeout.
 """
+
+
+class Query:
+    """Says whether a query outside a transaction starts now. Only that may reuse a check.
+
+    This is no file control, whose withdrawal Ctrl-C could skip.
+
+    Internal: any release may change this class.
+    """
+
+    is_starting = False

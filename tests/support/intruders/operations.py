@@ -56,6 +56,12 @@ def read_a_part(run):
     return lambda: run.expect(run.db.execute(query).fetchone() == (1,), "wrong rows")
 
 
+def read_in_a_block(run):
+    """An intruder may check for the block, but never leaves it an old snapshot."""
+    call = read(run)
+    return zraft.sqlite.cached_reads()(lambda: (call(), call()))
+
+
 def write(run, stores="later"):
     def call():
         cursor = run.db.execute(TWO_ROWS, (10,))
@@ -127,7 +133,7 @@ def close(run):
 
 
 OPERATIONS = [
-    *(read, read_with_a_function, read_with_an_aggregate, read_a_part),
+    *(read, read_with_a_function, read_with_an_aggregate, read_a_part, read_in_a_block),
     *(write, autocommit, write_many, write_from_an_iterator, script),
     *(commit, large_commit, rollback, backup, connect, close),
 ]

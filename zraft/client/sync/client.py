@@ -25,6 +25,7 @@ from zraft.client.values.deprecated import old_timeout
 from zraft.client.net.discovery import DiscoveredCluster, finder
 from zraft.client.net.driver import Caller, Driver, client_is_closed
 from zraft.client.engine.pending import FinishedRequest, Inbox
+from zraft.client.values.hearing import note_answer
 from zraft.client.values.results import CallResult, call_result
 from zraft.client.engine.sessions import ClientSession
 from zraft.client.sync.requests import Result
@@ -374,7 +375,9 @@ class Client(Factories):
         until_ms = NEVER_MS if timeout is None else clock.now_ms() + to_timeout_ms(timeout)
         if caller.outstanding:
             driver.wait(caller, caller.inbox, until_ms)
-        return driver.take_ended(caller)
+        ended = driver.take_ended(caller)
+        note_answer()
+        return ended
 
     @property
     def outstanding(self) -> int:

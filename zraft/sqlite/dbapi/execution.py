@@ -41,6 +41,7 @@ class Execution:
         try:
             cursor.execute(self._statement.sql, self._bindings)
         finally:
+            self._handle.query.is_starting = False
             self._withdraw()
         self._handle.transactions.settle()
 
@@ -72,6 +73,8 @@ class Execution:
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
         if statement.is_dml:
             begin_implicitly(self._handle)
+        if statement.may_be_query and not self.writes:
+            self._handle.query.is_starting = not self._handle.db.in_transaction
         self._announce(statement, cursor)
         return self._call_tracer(cursor, prepared, used)
 

@@ -32,6 +32,8 @@ class Statement:
     """It starts with INSERT, UPDATE, DELETE or REPLACE. Only these begin a transaction."""
     starts_with_cte: bool
     """It starts with WITH, so the text does not tell whether it writes."""
+    may_be_query: bool
+    """It starts with SELECT, VALUES or WITH."""
     begins_write: bool
     """It is BEGIN IMMEDIATE or BEGIN EXCLUSIVE."""
     commits: bool
@@ -67,6 +69,7 @@ def _parse(sql: str) -> Statement:
         is_plain_dml=is_dml and is_single and "returning" not in sql.lower(),
         is_dml=is_dml,
         starts_with_cte=first == "WITH",
+        may_be_query=first in {"SELECT", "VALUES", "WITH"},
         begins_write=first == "BEGIN" and second in {"IMMEDIATE", "EXCLUSIVE"},
         commits=first in {"COMMIT", "END"},
         rolls_back=first == "ROLLBACK" and "TO" not in {second, third},

@@ -39,6 +39,7 @@ class Vfs(apsw.VFS):
         self.name = f"zraft-{id(self):x}"
         super().__init__(self.name, base="")
         owner = Owner(cluster)
+        self.query = owner.query
         counted = owner.calls.counted
         vars(self).update(
             xOpen=counted(partial(_open, owner)),
