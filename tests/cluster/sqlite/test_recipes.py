@@ -5,7 +5,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from sqlalchemy import event, text
+from sqlalchemy import create_engine, event, text
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import zraft.sqlite
 from tests.cluster.sqlite.engines import DRIVERS, with_engine
@@ -32,6 +33,24 @@ def test_the_pages_transactions_are_stored(name, isolation_level):
     with closing(zraft.sqlite.connect(name, isolation_level=isolation_level)) as db:
         exec(recipe("sqlite-details.md", "BEGIN IMMEDIATE"), {"db": db})
     assert run_sql(name, "SELECT * FROM items") == [("apple",), ("item 2",)]
+
+
+def test_the_pages_update_with_a_lock_is_stored(name):
+    class Base(DeclarativeBase):
+        pass
+
+    class Item(Base):
+        __tablename__ = "items"
+        id: Mapped[int] = mapped_column(primary_key=True)
+        count: Mapped[int]
+
+    had_turn = []
+    event.listen(Item, "load", lambda *_: had_turn.append(is_turn_taken(name)))
+    run_sql(name, "CREATE TABLE items AS SELECT 1 AS id, 0 AS count")
+    names = {"create_engine": create_engine, "Session": Session, "Item": Item}
+    exec(recipe("sqlite-frameworks.md", "with_for_update").replace("shop", name), names)
+    names["engine"].dispose()
+    assert (had_turn, run_sql(name, "SELECT count FROM items")) == ([True], [(1,)])
 
 
 def with_listener(driver, name, work, **options):

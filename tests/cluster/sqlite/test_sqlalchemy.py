@@ -61,6 +61,7 @@ async def async_value(engine, sql="SELECT v FROM t"):
         (":secret@/shop", "or password"),
         ("/shop?clustr=prod", 'unknown option "clustr"'),
         ("/shop?cluster=a&cluster=b", "more than once"),
+        ("/shop?for_update=ture", "must be true or false, not 'ture'"),
         ("", "names no database"),
         ("//srv/app.db", "zraft sqlite import app /srv/app.db"),
         ("/./app.db", "zraft sqlite import app ./app.db"),
