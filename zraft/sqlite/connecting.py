@@ -91,6 +91,11 @@ def connect(
         ProgrammingError: `database` is a path, or no valid name.
         OperationalError: the cluster cannot be found or reached.
     """
+    if factory is connect or isinstance(database, Target):  # `sqlite3` hands a factory to itself
+        raise sqlite3.ProgrammingError(
+            "zraft.sqlite.connect cannot be a factory. To move a library that calls"
+            " sqlite3.connect, start the program with zraft.sqlite.redirect(PATH, NAME)"
+        )
     if isinstance(factory, type) and not issubclass(factory, Connection):
         raise TypeError("factory must be a subclass of zraft.sqlite.Connection")
     options: dict[str, Any] = {
