@@ -6,7 +6,7 @@ from contextvars import Context, copy_context
 
 import pytest
 
-from tests.support.sqlite_bench import error_of, one
+from tests.support.sqlite_bench import Site, error_of, one
 from zraft.sqlite import cached_reads
 from zraft.sqlite.store.database import StoredDatabase
 
@@ -230,15 +230,17 @@ def test_rule_6_and_with_each_answer_and_as_it_ends(site, page):
         page.fall_behind()  # it serves again
 
 
-def test_rule_7_a_check_serves_only_its_own_database_and_cache(site, page):
-    Context().run(site.connect("other").execute, "CREATE TABLE t AS SELECT 0 AS v")
-    for neighbour in page.process.connect("other"), site.connect():
+@pytest.mark.parametrize("other", ["database", "cluster"])
+def test_rule_7_a_check_serves_only_its_own_database_and_cache(page, other):
+    far = Site()  # it has fewer revisions, so its check does not look newer than our cache
+    neighbour = page.process.connect("other") if other == "database" else far.connect()
+    neighbour.execute("CREATE TABLE t AS SELECT 0 AS v")
+    page.db.execute("UPDATE t SET v = v")
+    with cached_reads():
+        page.elsewhere(INCREMENT)
         one(neighbour)
-        with cached_reads():
-            page.elsewhere(INCREMENT)
-            page.value += 1
-            one(neighbour)
-            assert page.is_current()
+        assert one(page.db) == 1
+    far.close()
 
 
 def test_a_commit_of_the_same_process_is_seen_at_once(page):
@@ -248,11 +250,11 @@ def test_a_commit_of_the_same_process_is_seen_at_once(page):
         assert one(page.db) == 1
 
 
-def test_a_check_that_a_handler_has_made_without_the_cache_does_not_serve(page):
-    page.elsewhere(INCREMENT)
+def test_so_is_one_that_a_handler_has_made_on_this_connection_without_the_cache(page):
     with cached_reads():
+        one(page.db)
         with page.process.cluster.cache._mutex:
-            page.process.connect()
+            Context().run(page.db.execute, INCREMENT)
         assert one(page.db) == 1
 
 
