@@ -126,6 +126,10 @@ class Gevent:
         event: Event = import_module("gevent.event").Event()
         return event
 
+    def make_lock(self) -> Any:
+        """Return a lock for the greenlets of this thread."""
+        return import_module("gevent.lock").Semaphore()
+
 
 class Eventlet:
     """The parts of eventlet that a client needs; the methods are those of `Gevent`."""
@@ -153,6 +157,10 @@ class Eventlet:
         """Return an event for the greenlets of this thread."""
         event: Event = import_module("eventlet.green.threading").Event()
         return event
+
+    def make_lock(self) -> Any:
+        """Return a lock for the greenlets of this thread."""
+        return import_module("eventlet.semaphore").Semaphore()
 
 
 def green_library() -> Gevent | Eventlet | None:

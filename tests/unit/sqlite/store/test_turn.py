@@ -4,6 +4,7 @@ import os
 import socket
 import sqlite3
 from contextlib import suppress
+from itertools import count
 
 import greenlet
 import pytest
@@ -359,6 +360,28 @@ def test_a_write_to_an_attached_database_joins_the_queue_once_between_sites(site
     overtaking(site, process)
     db.execute("UPDATE db.t SET v = 'attached'")
     assert (sum(map(joins, process.requests)), site.rows()) == (1, [("attached",)])
+
+
+@pytest.mark.parametrize("sql", [INCREMENT, "BEGIN IMMEDIATE", "CREATE INDEX by_v ON t (v)"])
+def test_a_write_beside_a_migration_joins_the_queue_once(site, sql):
+    (process, db), numbers = warm(site), count()
+
+    def migrate(request):
+        if not site.turns():
+            site.connect().execute(f"CREATE TABLE new{next(numbers)} (v)")
+        return request.send()
+
+    process.intercept = migrate
+    db.execute(sql)
+    db.commit()
+    assert (sum(map(joins, process.requests)), site.turns()) == (1, [])
+
+
+@pytest.mark.parametrize("sql", ["DELETE FROM t WHERE 0", "UPDATE t SET v = abs(1 << 63)"])
+def test_a_write_that_commits_nothing_leaves_no_turn(site, sql):
+    with suppress(sqlite3.OperationalError):
+        site.connect().execute(sql)
+    assert site.turns() == []
 
 
 def test_a_backup_gets_its_turn_between_sites(site):
