@@ -19,7 +19,7 @@ from tests.bench import (
 )
 from tests.bench.command import run
 from tests.bench.compare import command as compare
-from tests.bench.sqlite import size, speed
+from tests.bench.sqlite import pages, size, speed
 from tests.support import newest_etcd
 
 
@@ -33,6 +33,7 @@ def main() -> int:
         ("bytecodes", bytecodes, "the bytecodes that a request costs, by process and function"),
         ("jobs", jobs, "jobs per second of a queue, beside RQ on Redis"),
         ("sqlite", speed, "reads and commits of zraft.sqlite, beside dqlite and PostgreSQL"),
+        ("sqlite-pages", pages, "pages of Django and SQLAlchemy, beside a file and PostgreSQL"),
         ("sqlite-size", size, "time and memory of zraft.sqlite with 20 MB and 200 MB"),
         ("watch", watch, "delay of events, and what watchers cost the nodes"),
         ("etcd-watches", etcd_watches, "processor time of 10,000 watches, beside etcd's"),

@@ -1,1 +1,11 @@
-"""`bench sqlite` and `bench sqlite-size`."""
+"""Benchmarks of `zraft.sqlite`.
+
+speed       `bench sqlite`: single reads and commits
+loads       what its databases have to do
+pages       `bench sqlite-pages`: whole pages of Django and SQLAlchemy
+sites       its processes, one for each contender
+shop/       the application that they run
+size        `bench sqlite-size`: time and memory, for large databases
+servers     dqlite and PostgreSQL
+timing      the time of a call, and the ratio of two contenders
+"""

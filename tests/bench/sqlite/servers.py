@@ -65,7 +65,7 @@ def postgres(place):
             stack.callback(run, "pg_ctl", "-D", name, "-m", "immediate", "stop")
 
         port = free_port()
-        run("initdb", "-D", "primary", "-U", "bench", "-A", "trust")
+        run("initdb", "-D", "primary", "-U", "bench", "-A", "trust", "-E", "UTF8")
         start("primary", port, "-c synchronous_standby_names='ANY 1 (*)'")
         for name in "ab":
             source = "-h", "127.0.0.1", "-p", port, "-U", "bench"

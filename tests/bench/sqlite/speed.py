@@ -18,6 +18,7 @@ import zraft
 from tests.bench.command import natural, positive, tell, write
 from tests.bench.place import NAME, open_cluster, open_place
 from tests.bench.sqlite import loads, servers
+from tests.bench.sqlite.timing import median_ms, ratio_of
 from zraft import clock
 
 PEERS = {"dqlite": servers.dqlite, "PostgreSQL": servers.postgres}
@@ -96,20 +97,8 @@ def line_of(title, rounds):
     ours, *peers = zip(*rounds, strict=True)
     line = f"| {title} | {median(ours):.2f} |"
     for theirs in peers:
-        ratios = [mine / other for mine, other in zip(ours, theirs, strict=True)]
-        spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
-        line += f" {median(theirs):.2f} | {median(ratios):.2f} ({spread}) |"
+        line += f" {median(theirs):.2f} | {ratio_of(ours, theirs)} |"
     return line
-
-
-def median_ms(call, seconds):
-    """Return the median time of a call. At most 300 run, so that the table stays small."""
-    times, ends_ms = [], clock.now_ms() + 1000 * seconds
-    while len(times) < 300 and clock.now_ms() < ends_ms:
-        began_ns = clock.now_ns()
-        call()
-        times.append((clock.now_ns() - began_ns) / 1e6)
-    return median(times)
 
 
 def start_worker(stack):
