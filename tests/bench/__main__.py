@@ -34,7 +34,7 @@ def main() -> int:
         ("jobs", jobs, "jobs per second of a queue, beside RQ on Redis"),
         ("sqlite", speed, "reads and commits of zraft.sqlite, beside dqlite and PostgreSQL"),
         ("sqlite-pages", pages, "pages of Django and SQLAlchemy, beside a file and PostgreSQL"),
-        ("sqlite-size", size, "time and memory of zraft.sqlite with 20 MB and 200 MB"),
+        ("sqlite-size", size, "time and memory of zraft.sqlite with 20 MB and 500 MB"),
         ("watch", watch, "delay of events, and what watchers cost the nodes"),
         ("etcd-watches", etcd_watches, "processor time of 10,000 watches, beside etcd's"),
         (

@@ -27,7 +27,7 @@ STEPS = {
 
 
 def parser(words):
-    words.add_argument("--megabytes", type=natural, nargs="+", default=[20, 200])
+    words.add_argument("--megabytes", type=natural, nargs="+", default=[20, 500])
     words.add_argument("--dir", help="a directory on the disk to measure")
 
 
