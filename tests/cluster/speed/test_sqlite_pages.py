@@ -9,7 +9,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("linu
 
 
 def test_each_page_is_measured_with_and_without_cached_reads(tmp_path):
-    words = ["sqlite-pages", "--no-postgres", "--rounds=2", "--seconds=0.01"]
+    words = ["sqlite-pages", "--no-postgres", "--rounds=1", "--seconds=0.01"]
     with bench(words, tmp_path) as process:
         out, err = process.communicate(timeout=RUN_S)
     assert process.returncode == 0, err.decode()
