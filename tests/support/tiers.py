@@ -30,6 +30,7 @@ VITAL = (
     "tests/cluster/sqlite/test_faults.py::test_a_commit_whose_replies_are_all_lost_",
     "tests/cluster/sqlite/test_faults.py::test_a_backup_under_load_",
     "tests/hosts/test_sqlite.py::test_transfers_go_on_",
+    "tests/releases/test_sqlite_stamps.py",
     "tests/releases/test_class_results.py::test_commands_have_the_same_results_",
     "tests/releases/test_replicated_bytes.py::test_the_same_entries_give_the_same_results_",
     "tests/etcd/test_same_as_etcd.py::test_answers_and_events_are_those_of_etcd[0]",
