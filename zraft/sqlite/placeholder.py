@@ -37,7 +37,7 @@ def ensure(path: Path, name: str, cluster: str | None) -> None:
         if not logs and _is_vacant(path):
             _write(path, name)
         is_vacant = _is_vacant(path)
-        found = None if is_vacant else _name_in(path)
+        found = None if is_vacant else name_in(path)
     except OSError as error:
         literal = json.dumps(str(path), ensure_ascii=False)  # double quotes read better in a shell
         call = f'import zraft.sqlite; zraft.sqlite.redirect({literal}, "{name}")'
@@ -79,7 +79,7 @@ def _write(path: Path, name: str) -> None:
             os.fsync(file.fileno())
 
 
-def _name_in(path: Path) -> str | None:
+def name_in(path: Path) -> str | None:
     """Return the name of the database if the file is a placeholder."""
     if not path.is_file() or path.stat().st_size > MOST_BYTES:
         return None

@@ -18,6 +18,7 @@ from zraft.cluster.backup.sqlite.source import committed_file
 from zraft.errors import ForeignDataError, StorageError
 from zraft.inputs.files import packing_of
 from zraft.inputs.text import quoted
+from zraft.sqlite import placeholder
 from zraft.sqlite.admin.failures import file_error
 from zraft.sqlite.store.layout import BLOCK_BYTES, as_stored, count_blocks
 from zraft.storage.files import DiskStep
@@ -47,6 +48,9 @@ def check_kind(path: Path) -> None:
     elif path.name.endswith(("-wal", "-shm", "-journal")):
         why = "it only belongs to one, and is read with it"
         try_ = f"give {quoted(str(path).rpartition('-')[0])}"
+    elif name := placeholder.name_in(path):
+        why = f'it is the placeholder of a redirect, and the data are in the database "{name}"'
+        try_ = f"zraft sqlite export {name} FILE    makes a real file"
     else:
         why = "it does not begin as one does; it may be a dump of SQL, or encrypted"
         try_ = f"sqlite3 app.db < {quoted(path)}    makes a database from a dump"
