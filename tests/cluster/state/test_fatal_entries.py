@@ -100,7 +100,7 @@ def test_each_way_to_stop_is_found_and_nothing_else_is_skipped(jobs, tmp_path):
     assert "does not stop" in command(harmless, expect=5)["error"]["message"]
     assert "not a command" in command(f"{rescue} --skip-entry 1", expect=2)["error"]["message"]
 
-    command(f"{rescue} {skips[2]} --timeout 10s")
+    command(f"{rescue} {skips[2]}")
     assert call("print(json.dumps(p.all()))", "rescued") == ["a", "b", "c"]
     command("cluster down -C rescued")
 
@@ -145,6 +145,6 @@ def test_an_endless_migration_is_named_abandoned_at_a_stop_and_skipped(jobs, tmp
     assert fatal["index"] == entry["index"]
     assert fatal["command"] == f'the migration of Jobs: schema[2] = "{ENDLESS}"'
     rescue = f"doctor {directory} --new-cluster rescued --skip-entry {entry['index']}"
-    command(f"{rescue} --timeout 10s")
+    command(f"{rescue} --timeout 1s")  # less than the start may take
     assert call("print(p.count())", "rescued") == 2000
     command("cluster down -C rescued")

@@ -29,6 +29,9 @@ def recover_cluster(
     skip: Sequence[int] = (),
 ) -> int:
     """Make the new cluster `name` from the best of the survivors' logs, and report it."""
+    start_ms = run.timeout_ms(UP_TIMEOUT_MS)
+    if skip:  # `--timeout` says when an entry counts as endless, and that may be very soon
+        start_ms = max(UP_TIMEOUT_MS, start_ms)
     spec = RecoverySpec(
         comparison=comparison,
         name=name,
@@ -36,7 +39,7 @@ def recover_cluster(
         accept_loss=accept_loss,
         skip=skip,
         replay=replay_options(run),
-        timeout_ms=run.timeout_ms(UP_TIMEOUT_MS),
+        timeout_ms=start_ms,
     )
     plan = plan_recovery(spec, run.environ, run.out)
 
