@@ -5,8 +5,10 @@ from contextlib import contextmanager
 import pytest
 from h2.settings import SettingCodes
 
+from tests.cluster.harness import STEADY
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
+from tests.support.turn_times import TurnTimes
 from zraft.config import MIB
 from zraft.etcd.rpc.messages import EventType, pb
 
@@ -21,9 +23,9 @@ def key_of(number):
 
 
 @contextmanager
-def filled(nodes, keys, value, **limits):
+def filled(nodes, keys, value, environ=None, **limits):
     """Yield a cluster with so many keys, and a client of a follower if there is one."""
-    with etcd_cluster(nodes, settings={"etcd": limits}) as (live, urls):
+    with etcd_cluster(nodes, settings={**STEADY, "etcd": limits}, environ=environ) as (live, urls):
         name = min({*urls} - {live.leader()}, default="n1")
         with GrpcClient(urls[name]) as client:
             # Or the streams that a test reads last would make it look like a stalled client.
@@ -90,15 +92,16 @@ def test_a_revision_that_never_fits_into_memory_counts_as_compacted():
 @pytest.mark.parametrize(
     ("nodes", "value", "returned"), [(1, b"v", 50_000), (3, bytes(1024), 20_000)], ids=["1B", "1kB"]
 )
-def test_200_000_keys_go_at_one_revision(nodes, value, returned):
-    keys = 200_000
-    with filled(nodes, keys + returned, value) as (live, client):
+def test_200_000_keys_go_at_one_revision(nodes, value, returned, tmp_path):
+    keys, turns = 200_000, TurnTimes(tmp_path)
+    with filled(nodes, keys + returned, value, turns.environ) as (live, client):
         with pytest.raises(StatusError, match="the items to delete and return have more than"):
             client.call(pb.DeleteRangeRequest(**ALL, prev_kv=True))
         some = client.call(pb.DeleteRangeRequest(key=key_of(keys), range_end=b"k0", prev_kv=True))
         expected = [(key_of(keys + number), value) for number in range(returned)]
         assert [(item.key, item.value) for item in some.prev_kvs] == expected
 
+        turns.reset()
         plain, with_previous = watch(client), watch(client, prev_kv=True, fragment=True)
         done = client.call(pb.DeleteRangeRequest(**ALL))
         revision = some.header.revision + 1
@@ -110,3 +113,5 @@ def test_200_000_keys_go_at_one_revision(nodes, value, returned):
             check_compacted(with_previous, revision)
         assert client.call(pb.RangeRequest(**ALL)).count == 0
         assert live.status(live.leader()).term == some.header.raft_term
+        if nodes > 1:  # a lone node keeps its term however long it takes
+            turns.check()

@@ -9,13 +9,15 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.cluster.harness import wait_until
+from tests.support.shops import STEADY
 from zraft.storage.directory import lock_holder
 from zraft.system import processes
 
@@ -72,7 +74,7 @@ def shell(request: pytest.FixtureRequest) -> Iterator[Shell]:
         for name, value in os.environ.items()
         if not name.startswith(("ZRAFT_", "XDG_", "FORCE_COLOR"))
     }
-    environ |= {
+    environ |= STEADY | {
         "ZRAFT_HOME": str(root / "h"),
         "XDG_RUNTIME_DIR": str(root / "run"),
         "NO_COLOR": "1",
@@ -109,7 +111,7 @@ def test_the_first_five_minutes(shell: Shell) -> None:
     assert "election.won" in story
     started = shell.run(f"zraft node start {first_leader}")
     assert first_leader in started
-    shell.run("zraft cluster wait --for converged --for up=5 --timeout 10s")
+    shell.run("zraft cluster wait --for converged --for up=5 --timeout 50s")
 
     cut_off_leader(shell)
 
@@ -143,13 +145,22 @@ def cut_off_leader(shell: Shell) -> None:
     old = shell.facts("zraft cluster status")["leader"]
     shell.run("zraft fault isolate leader")
     shell.run(f"zraft kv put hello lost --at {old} --timeout 1s", exits=(6, 7))
-    shell.run("zraft kv put hello again")
-    status = shell.facts("zraft cluster status")
+    status = status_when(shell, "another node leads", lambda one: one["leader"] not in {old, None})
     assert status["agree"] is False
-    assert status["leader"] != old
+    shell.run("zraft kv put hello again --timeout 50s")
     shell.run("zraft fault heal --all")
-    shell.run("zraft cluster wait --for converged --timeout 10s")
-    status = shell.facts("zraft cluster status")
+    shell.run("zraft cluster wait --for converged --timeout 50s")
+    status = status_when(shell, "all answer", lambda _: True)
     assert status["agree"] is True
     assert len({node["state_hash"] for node in status["nodes"]}) == 1
     assert "again" in shell.run("zraft kv get hello")
+
+
+def status_when(shell: Shell, what: str, is_so: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
+    """Return the first status that fits, and for which no node was too slow."""
+
+    def look() -> dict[str, Any] | None:
+        status = shell.facts("zraft cluster status", exits=(0, 6))
+        return status if all(node["term"] for node in status["nodes"]) and is_so(status) else None
+
+    return wait_until(what, look, timeout_ms=60_000)

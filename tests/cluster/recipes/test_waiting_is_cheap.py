@@ -1,7 +1,7 @@
 """Many clients wait for a queue or a semaphore, and few of them are woken or write."""
 
 import asyncio
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -33,18 +33,15 @@ class Watchful(zraft.AsyncClient):
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("timeout", [None, 2])
-def test_a_job_costs_at_most_ten_entries_with_sixteen_idle_workers(
-    cluster, timeout, record_property
-):
-    name, jobs = f"idle-{timeout}", 40
+def test_a_job_costs_at_most_ten_entries_with_sixteen_idle_workers(cluster, record_property):
+    """These stand in line. tests/unit/client/aio/test_queue_polling.py has workers that poll."""
+    name, jobs = "idle", 40
 
     async def work(client, finished):
         while True:
-            with suppress(zraft.TimedOut):
-                async with client.queue(name).consume(visibility=LONG_S, timeout=timeout) as job:
-                    client.waits.clear()
-                finished.put_nowait(job.value)
+            async with client.queue(name).consume(visibility=LONG_S) as job:
+                client.waits.clear()
+            finished.put_nowait(job.value)
 
     async def run():
         async with AsyncExitStack() as stack, asyncio.timeout(2 * PATIENCE_S):

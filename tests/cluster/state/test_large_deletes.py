@@ -3,7 +3,8 @@
 import pytest
 
 import zraft
-from tests.cluster.harness import STEADY
+from tests.cluster.harness import STEADY, live_cluster
+from tests.support.turn_times import TurnTimes
 from zraft.machine.kv import refusals
 from zraft.machine.kv.commands import DeleteAll, Set, Txn
 
@@ -23,11 +24,16 @@ def fill(client, value, lease):
 @pytest.mark.parametrize(
     ("value", "by_lease"), [(b"v", True), (bytes(1000), False)], ids=["lease", "1kB"]
 )
-def test_a_large_delete_is_one_revision_and_causes_no_election(value, by_lease):
-    with zraft.start(nodes=3) as cluster, cluster.client(timeout=60) as client:
+def test_a_large_delete_is_one_revision_and_causes_no_election(value, by_lease, tmp_path):
+    turns = TurnTimes(tmp_path)
+    with (
+        live_cluster(3, settings=STEADY, environ=turns.environ) as live,
+        zraft.Client(live.cluster.name, environ=live.environ, timeout=60) as client,
+    ):
         lease = client.kv.grant(3600).lease
         fill(client, value, lease)
         before = client.kv.put("other", "")
+        turns.reset()
         if by_lease:
             result = client.kv.revoke(lease)
         else:  # four times the history's bound
@@ -46,6 +52,7 @@ def test_a_large_delete_is_one_revision_and_causes_no_election(value, by_lease):
         assert {(event.type, event.revision) for event in events} == {("delete", result.revision)}
         client.kv.compact(result.revision)
         assert client.kv.put("other", "").term == before.term
+        turns.check()
 
 
 def test_a_value_of_one_and_a_half_mebibytes_goes_through_every_node():
