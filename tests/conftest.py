@@ -38,6 +38,8 @@ RUN_VARIABLE = "ZRAFT_TEST_RUN"
 RUN = secrets.token_hex(8)
 os.environ[RUN_VARIABLE] = RUN
 os.environ[FAKE_PROC_VARIABLE] = os.devnull  # or a small container adds warnings to all output
+# Or every child would compile the earlier releases, and whatever was edited, anew.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 newest_etcd.prefer()
 
 collect_ignore = ["newest"] if is_missing("python-3.14") else []

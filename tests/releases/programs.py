@@ -1,11 +1,9 @@
 """The real programs of earlier versions, taken from the repository's history (RELEASES.toml)."""
 
-import compileall
 import fcntl
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tomllib
@@ -84,18 +82,21 @@ def has_history():
 def unpack(version, directory, *more):
     """Put the source of a version, and `more` of its files, into `directory`, and return that.
 
-    The program uses today's libraries.
+    The program uses today's libraries. All tests share its files, so none may change them.
     """
-    shutil.copytree(_compiled(version), directory, dirs_exist_ok=True)
+    _link_program(_extracted(version), directory)
     extract(version, directory, "examples", *more)
     return directory
 
 
-def _compiled(version):
-    """Return a directory with the version's program and its bytecode, made once for all tests.
+def _link_program(source, directory):
+    directory.mkdir(parents=True, exist_ok=True)
+    for name in ("zraft", "supervisor"):
+        (directory / name).symlink_to(source / name)
 
-    Otherwise every node of every test would compile it while it starts.
-    """
+
+def _extracted(version):
+    """Return a directory with the version's program. Its bytecode stays there for later tests."""
     done = ROOT / "build/releases" / f"{version.commit}-{sys.implementation.cache_tag}"
     done.parent.mkdir(parents=True, exist_ok=True)
     with done.with_suffix(".lock").open("w") as lock:
@@ -105,7 +106,6 @@ def _compiled(version):
             extract(version, unfinished, "zraft", "supervisor")
             if version.version == "0.7.0" and sys.version_info >= (3, 14):
                 _mend_commands(unfinished)
-            assert compileall.compile_dir(unfinished, quiet=1)
             unfinished.rename(done)
     return done
 
@@ -128,9 +128,7 @@ def with_oldest_libraries(source, version=None):
 
 def todays_source(directory):
     """Make `directory` one like those of `unpack`, with today's program; return it."""
-    directory.mkdir(exist_ok=True)
-    for name in ("zraft", "supervisor"):
-        (directory / name).symlink_to(ROOT / name)
+    _link_program(ROOT, directory)
     return directory
 
 

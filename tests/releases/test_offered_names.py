@@ -4,6 +4,7 @@ import copy
 import json
 import subprocess
 import tomllib
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -35,6 +36,18 @@ def surface(source, earlier=None):
 @pytest.fixture(scope="module")
 def today():
     return surface(ROOT)
+
+
+@pytest.fixture(scope="module")
+def surfaces(tmp_path_factory):
+    """Give a function that returns a release's surface, and today's for the same paths."""
+
+    @cache
+    def of(release):
+        old = surface(unpack(release, tmp_path_factory.mktemp("release"), *FILES))
+        return old, surface(ROOT, old)
+
+    return of
 
 
 def lost_parameters(old, new):
@@ -93,19 +106,19 @@ def lost(old, new):
 
 @pytest.mark.needs("history")
 @pytest.mark.parametrize("release", ends_in_ci(RELEASES))
-def test_what_a_release_offered_is_still_there(release, tmp_path):
-    old = surface(unpack(release, tmp_path, *FILES))
+def test_what_a_release_offered_is_still_there(release, surfaces):
+    old, new = surfaces(release)
     assert "zraft kv put --json" in old["words"]
     assert ("exit code 2" in old["words"]) == (release.level >= 5), "0.5.0 added their page"
-    gone = lost(old, surface(ROOT, old))
+    gone = lost(old, new)
     assert [path for path in gone if not path.endswith(CANNOT_BE_UNDONE)] == []
 
 
 @pytest.mark.needs("history")
-def test_a_new_type_is_exported_or_declared_internal_and_a_released_one_stays(today, tmp_path):
+def test_a_new_type_is_exported_or_declared_internal_and_a_released_one_stays(today, surfaces):
     """See "Keep new types internal" in docs/internals/hacking.md."""
-    old = surface(unpack(RELEASES[-1], tmp_path, *FILES))
-    names = surface(ROOT, old)["names"]
+    old, new = surfaces(RELEASES[-1])
+    names = new["names"]
     released = {path: names[path]["gives"] for path in old["classes"]}  # also if they have moved
     assert [path for path, classes in released.items() if not classes] == []
     # Examples import from modules of these packages, which offers all their names by accident.

@@ -2,6 +2,7 @@
 
 import random
 import subprocess
+from functools import cache
 
 import msgspec
 import pytest
@@ -190,6 +191,11 @@ def reports_of(source, level, logs):
     return msgspec.msgpack.decode(subprocess.check_output(words, input=pack([level, logs])))
 
 
+@cache  # several releases have the same level
+def todays_report(machine, level, first):
+    return replay.replay(machine, level, logs_at(level)[machine], first)
+
+
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 @pytest.mark.parametrize(
     "libraries", [pytest.param(name, marks=marks) for name, marks in LIBRARIES.items()]
@@ -208,7 +214,7 @@ def test_the_same_entries_give_the_same_results_digests_and_snapshots(release, l
         assert reports_of(today, release.level, shop)[1] == {one: reports.pop(one) for one in shop}
     for machine, old in reports.items():
         first = old["level"] if (version, machine) in GROWN else None
-        assert replay.replay(machine, release.level, logs[machine], first) == old, machine
+        assert todays_report(machine, release.level, first) == old, machine
 
 
 def test_the_logs_raise_each_exception_and_evict_a_session():
