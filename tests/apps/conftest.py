@@ -5,6 +5,7 @@ import subprocess
 import sys
 import venv
 from hashlib import sha256
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,15 @@ from tests.releases.programs import ROOT
 from tests.support.shops import ShopProject
 
 REQUIREMENTS = Path(__file__).with_name("requirements.txt")
+
+
+def install(python, *wanted):
+    """Install packages without compiling them, because most of their modules are never used."""
+    if find_spec("uv"):  # scripts/make_venv.py has added it, unless pip has an index of its own
+        words = ["uv", "pip", "install", "--python", python]
+    else:
+        words = ["pip", "--python", python, "install", "--no-compile"]
+    subprocess.run([sys.executable, "-m", *words, "--quiet", *wanted], check=True)
 
 
 @pytest.fixture(scope="session")
@@ -26,9 +36,8 @@ def python():
     with path.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not stamp.exists():
-            venv.create(path, symlinks=True, with_pip=True)
-            wanted = "--no-compile", "-r", REQUIREMENTS, "-e", ROOT  # most modules are never used
-            subprocess.run([path / "bin/pip", "install", "--quiet", *wanted], check=True)
+            venv.create(path, symlinks=True)
+            install(path / "bin/python", "-r", REQUIREMENTS, "-e", ROOT)
             stamp.touch()
     return str(path / "bin/python")
 
