@@ -73,11 +73,15 @@ def test_a_campaign_counts_the_seeds_that_were_excused() -> None:
     assert summary(ended)[-1].startswith("  ended early: an edit that the build missed")
 
 
+CHEAPER_SEEDS = {"worker": 5417, "members": 1742, "turn-stalls": 1594}
+"""For the features whose usual seed draws a world that takes several times as long as others."""
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("feature", FEATURES)
 def test_a_world_with_the_feature_holds(feature: str) -> None:
     """The quick form of the search below. The seed draws the other features."""
-    seed = int.from_bytes(feature.encode()) % 9973
+    seed = CHEAPER_SEEDS.get(feature) or int.from_bytes(feature.encode()) % 9973
     outcome = run_seed(seed, time_s=TIME_S, world=f"+{feature}")
     assert outcome.violations == [], outcome.replay
     assert outcome.marks
