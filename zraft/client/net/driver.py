@@ -12,6 +12,9 @@ diverted while it waits, so these poll for themselves: the main thread, which ru
 threads with greenlets, and a finalizer that calls the client in the middle of another call. So does
 any thread for as long as it is the only one, which is faster.
 
+A signal handler or a finalizer can also call the client in the middle of a step under the mutex,
+when the core is half changed. Such a call goes to a *spare* driver, with sockets of its own.
+
 A signal handler can raise between any two calls. Each step under the mutex therefore ends in
 `_repair` if it fails, before another thread sees what it left behind.
 """
@@ -65,8 +68,12 @@ class Caller:
 class Driver:
     """The connections and pending requests of a blocking client in one process."""
 
-    def __init__(self, found: DiscoveredCluster) -> None:
+    def __init__(self, found: DiscoveredCluster, *, is_spare: bool = False) -> None:
         self.process = Process.current
+        # The interrupted step may be changing the caller's session too.
+        self._own_session = ClientSession(is_managed=True) if is_spare else None
+        self._is_spare = is_spare
+        self._spare: Driver | None = None
         self.identity = object()
         """By this, a session notices that it is in another process or cluster."""
         self.mutex = original("_thread", "RLock")()  # greenlets never switch while they hold it
@@ -109,6 +116,18 @@ class Driver:
             self.callers += 1
         return caller
 
+    def caller(self) -> Caller:
+        """Return the record of the current thread."""
+        return getattr(self.local, "caller", None) or self.add_caller()
+
+    def spare(self) -> Driver:
+        """Return a driver for a call that has interrupted a step of this one."""
+        if self.is_closed:
+            raise client_is_closed()
+        if self._spare is None:
+            self._spare = Driver(self.sockets.discovery.found, is_spare=True)
+        return self._spare.spare() if self._spare.mutex._is_owned() else self._spare
+
     def is_frozen(self) -> bool:
         """Return whether Python is exiting, and has stopped a thread that holds the mutex."""
         if not sys.is_finalizing():
@@ -120,6 +139,8 @@ class Driver:
 
     def close(self) -> None:
         """End all requests, which wakes their callers, and close the connections."""
+        if self._spare is not None:
+            self._spare.close()
         if not self.mutex._is_owned():
             self._shut()
         elif not self.is_closed:
@@ -166,6 +187,7 @@ class Driver:
                     if at is not None:
                         self.sockets.look_for(at)
                     if session is not None and session.process is not self.identity:
+                        session = self._own_session or session
                         session.move_to(self.identity)
                     request_id = self.core.submit(
                         body,
@@ -350,7 +372,8 @@ class Driver:
 
     def _poller_of(self, thread: int) -> Poller:
         if thread not in self._pollers:
-            poller = Poller()
+            # A spare's caller has another driver's mutex, which would not keep other greenlets out.
+            poller = Poller(may_switch=not self._is_spare)
             for descriptor in self._by_descriptor:
                 poller.register(descriptor)
             self._pollers[thread] = poller

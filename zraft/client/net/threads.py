@@ -106,6 +106,8 @@ class Gevent:
 
     def can_switch(self) -> bool:
         """Return whether the caller may yield. The hub, which runs signal handlers, may not."""
+        if sys.is_finalizing():
+            return False
         gevent = import_module("gevent")
         return gevent.getcurrent() is not gevent.get_hub()
 
@@ -140,6 +142,8 @@ class Eventlet:
 
     def can_switch(self) -> bool:
         """Return whether the caller may yield."""
+        if sys.is_finalizing():
+            return False
         hub = import_module("eventlet.hubs").get_hub()
         return import_module("greenlet").getcurrent() is not hub.greenlet
 

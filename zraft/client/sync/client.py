@@ -255,6 +255,9 @@ class Client(Factories):
         if timeout_s is not None:
             timeout = old_timeout(timeout_s)
         driver, caller = self._enter()
+        if driver.mutex._is_owned():  # a signal handler or a finalizer has interrupted a step
+            driver = driver.spare()
+            caller = driver.caller()
         timeout_ms = to_timeout_ms(self.timeout if timeout is None else timeout)
         inbox: Inbox[FinishedRequest] = Inbox()
         if self._is_once and session is None:
@@ -295,6 +298,9 @@ class Client(Factories):
     ) -> Iterator[CallResult]:
         """Yield the replies to a watch request; see `BaseClient.subscribe`."""
         driver, caller = self._enter()
+        if driver.mutex._is_owned():  # as in `call`
+            driver = driver.spare()
+            caller = driver.caller()
         timeout_ms = to_timeout_ms(self.timeout if timeout is None else timeout)
         inbox: Inbox[None] = Inbox()
         subscription = driver.subscribe(
@@ -312,7 +318,8 @@ class Client(Factories):
                     raise client_is_closed()
                 if not driver.process.is_current[0]:
                     return  # a fork subscribes again
-                _, caller = self._enter()  # another thread may continue the iteration
+                self._enter()  # another thread may continue the iteration
+                caller = driver.caller()
         finally:
             driver.unsubscribe(subscription)
 
