@@ -101,6 +101,7 @@ def work(
     if "cluster" in run.given:
         os.environ["ZRAFT_CLUSTER"] = run.cluster  # for the handler's own clients
     _collect_as_usual()
+    run.out.held_warnings.leave_signals()  # the module's own handler may call the one before it
     heed_sigterm_as_pid_1()  # the import may take long
     handler = import_handler(function, run.out)
     try:
@@ -160,6 +161,7 @@ def _run_worker(
 def _reporting(out: Output, pool: Pool | AsyncPool) -> Iterator[None]:
     """Print a line for each job of a worker, and end the process after a second signal."""
     out.message(f"working on {pool.title}; Ctrl-C stops")
+    out.held_warnings.leave_signals()  # the worker would call them as the program's own, and die
     pool.on_attempt = partial(_print_attempt, out, pool)
     try:
         yield
