@@ -51,8 +51,9 @@ def ensure(path: Path, name: str, cluster: str | None) -> None:
     if logs:
         raise sqlite3.ProgrammingError(
             f"cannot redirect {path}, because {path}{logs[0]} may have commits of the database that"
-            " was there. Move it to that database's file, and name it after that. If you have"
-            " imported the file without it, the cluster lacks those commits"
+            " was there. If you have imported the file without it, the cluster lacks those commits."
+            " Move it after the file, for example:"
+            f"\n    {shlex.join(['mv', '-i', f'{path}{logs[0]}', f'{path}.imported{logs[0]}'])}"
         )
     if found != name:
         raise sqlite3.ProgrammingError(

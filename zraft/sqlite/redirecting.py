@@ -66,21 +66,26 @@ def redirect(
         cluster: as for `connect`.
 
     Raises:
-        ProgrammingError: the name is invalid, the path has other content, or a `-wal` or a
-            `-journal` is beside it.
+        ProgrammingError: the name or the path is invalid, the path has other content, or a `-wal`
+            or a `-journal` is beside it.
         OperationalError: the text cannot be written or read.
     """
     connecting.check_name(name)
     file, _ = _parse(path)
     if file is None:
         raise sqlite3.ProgrammingError(f"cannot redirect {path!r}, because it names no file")
+    if file.startswith("~") or "://" in file:  # the library would open another path, locally
+        raise sqlite3.ProgrammingError(
+            f"cannot redirect {path!r}, because SQLite takes neither a URL nor ~. Give the path of"
+            " the file itself; os.path.expanduser replaces a ~"
+        )
     new = _Redirect(Path(file).absolute(), name, cluster)
     new.ensure_placeholder()
     # The first, for a link that a deploy moves. The last is what `PRAGMA database_list` shows.
     for spelling in (str(new.path), os.path.realpath(file), PREFIX + name):
         _redirects[spelling] = new
     for module in (sqlite3, sqlite3.dbapi2):
-        if not hasattr(module.connect, "zraft_redirects"):  # a tracer's wrapper passes this on
+        if not hasattr(module.connect, "_zraft_redirects"):  # a tracer's wrapper passes this on
             vars(module)["connect"] = _Connect(module.connect)
 
 
@@ -90,7 +95,7 @@ class _Connect:
     def __init__(self, local: Callable[..., Any]) -> None:
         functools.update_wrapper(self, local)
         self._local = local
-        self.zraft_redirects = True
+        self._zraft_redirects = True
 
     def __call__(self, *arguments: Any, **options: Any) -> Any:
         try:

@@ -92,6 +92,8 @@ def test_an_earlier_state_names_its_commits_and_overwrites_no_file_unasked(zraft
     advice = re.search(r"try: zraft (.* --before 2\S+ --yes.*)", export("0s", expect=2))[1]
     deleted = zraft(*shlex.split(advice), "--field", "last_commit.time").strip()
     assert f"left out:   {deleted} by pid {os.getpid()} on " in export(deleted, "--yes")
+    zraft("sqlite", "shell", "kept", "CREATE TABLE t (v)")
+    assert "the present state" in zraft("sqlite", "export", "kept", "b.db", "--before", "0s")
     assert "in the future" in export("9000-01-01 0:00", "--yes", expect=4)
     assert "before the oldest commit" in export("1 week ago", "--yes", expect=4)
     for text in ("", "14.05", "\udcff"):

@@ -287,6 +287,13 @@ def test_wrong_arguments_leave_nothing(arguments):
     assert files() == {}
 
 
+@pytest.mark.parametrize("spelling", ["~/app.db", "sqlite:///app.db"])
+def test_a_spelling_that_only_a_library_understands_is_refused(spelling):
+    with pytest.raises(sqlite3.ProgrammingError, match="path of the file itself"):
+        redirect(spelling, "shop")
+    assert os.listdir() == []
+
+
 def shell(commands):
     search = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     subprocess.run(["sh", "-ec", commands], env=os.environ | {"PATH": search}, check=True)

@@ -55,8 +55,10 @@ def lines_of(period: Period) -> list[str]:
         return f"{format_time(stamp.time_us)} by {stamp.writer}" if stamp else "none"
 
     drop = "then a drop, whose time is unknown: the file has the last state before it"
+    hint = "so this is the present state; to undo its last commit, give that commit's time"
     return [
         f"last commit in the file: {commit(period.last_commit)}",
         *([drop] if period.is_dropped else []),
         f"first commit left out:   {commit(period.next_commit)}",
+        *([] if period.next_commit or period.is_dropped else [hint]),
     ]
