@@ -38,10 +38,11 @@ class Host:
 @pytest.fixture
 def host(monkeypatch):
     host = Host()
+    # Outside the block: a test that patches it again would otherwise restore ours for all time.
+    monkeypatch.setattr(clock, "pause", host.pass_time)
     with monkeypatch.context() as patch:
         patch.setattr(time, "clock_gettime_ns", lambda _: host.now_ms * 1_000_000)
         patch.setattr(time, "time_ns", lambda: host.now_ms * 1_000_000)
-        patch.setattr(clock, "pause", host.pass_time)
         yield host
 
 
