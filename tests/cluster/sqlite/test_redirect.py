@@ -27,7 +27,7 @@ It has no data, so a copy of it is no backup.
 A program must call zraft.sqlite.redirect before it opens this path.
 To get a real file, run: zraft sqlite export shop FILE
 """
-"""What 0.14.0 writes. It must be accepted for good."""
+"""The stored format of the placeholder. Every later release must accept it."""
 
 
 @pytest.fixture(autouse=True)
