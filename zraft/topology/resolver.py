@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import socket
 from collections.abc import Collection, Iterable, Iterator
@@ -72,7 +73,8 @@ def fresh_ips(directory: Path, names: Collection[str]) -> dict[str, str]:
 def begin_lookup(directory: Path, names: Collection[str]) -> None:
     """Refresh a stale cache in the background."""
     if not _is_fresh(directory):
-        Thread(target=fresh_ips, args=(directory, names), daemon=True).start()
+        # `Thread.start` waits, and so would let other greenlets into the client that has asked.
+        _thread.start_new_thread(fresh_ips, (directory, names))
 
 
 def _is_fresh(directory: Path) -> bool:

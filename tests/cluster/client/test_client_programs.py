@@ -7,6 +7,7 @@ import textwrap
 import pytest
 
 import zraft
+from tests.cluster.machines import machines
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -60,13 +61,13 @@ def cluster():
 def run(cluster):
     """Return what runs a program; it must end with 0 and say nothing on stderr."""
 
-    def run_program(program, patch="threads"):
+    def run_program(program, patch="threads", environ=None):
         with cluster.client() as client, client.kv.txn() as t:
             for item in client.kv.scan():
                 t.then.delete(item.key)
         done = subprocess.run(
             [sys.executable, "-c", PATCHES[patch] + PRELUDE + textwrap.dedent(program)],
-            env={**cluster.environ, "ZRAFT_CLUSTER": cluster.name},
+            env=environ or {**cluster.environ, "ZRAFT_CLUSTER": cluster.name},
             capture_output=True,
             text=True,
             timeout=100,
@@ -348,6 +349,68 @@ def test_a_greenlet_that_is_killed_does_not_disturb_the_others(run):
             client.kv.put("k", "1")
             assert [one.get(timeout=20).value for one in watchers[1:]] == [b"1", b"1"]
             assert client.outstanding == 0
+    """
+    run(program, "gevent")
+
+
+@anyhow
+def test_the_lookup_of_host_names_lets_no_greenlet_into_a_step(run, patch, tmp_path):
+    """Each one that found the client in a step would get connections of its own."""
+    program = """
+        import greenlet
+        with zraft.Client(timeout=30) as client:
+            names, in_step = client._found.directory / "names.json", []
+            os.utime(names, (0, 0))
+            greenlet.settrace(lambda *_: in_step.append(client._holds_up_threads()))
+            together(*[client.noop] * 20)
+            until(lambda: names.stat().st_mtime)
+            assert not any(in_step) and client._driver._spare is None
+    """
+    with machines(2, in_process=True) as (host, laptop):
+        host.zraft("cluster", "up", "-n", "1", "--host", "localhost", "--http", "off")
+        (file := tmp_path / "access").write_text(host.zraft("key", "add", "app"))
+        run(program, patch, {**laptop.environ, "ZRAFT_ACCESS_FILE": str(file)})
+
+
+@green
+@pytest.mark.parametrize("finalize", ["other.noop()", "time.sleep(0.01)"])
+def test_a_watch_that_begins_during_a_finalizer_within_a_step_blocks_no_greenlet(
+    run, patch, finalize
+):
+    program = f"""
+        import faulthandler; faulthandler.dump_traceback_later(30, exit=True)
+        with zraft.Client() as client, zraft.Client() as other:
+            first, seen, in_step = client.kv.put("k", "0").revision + 1, [], threading.Event()
+            def watch():
+                in_step.wait()
+                seen.append(next(client.kv.watch("k", from_revision=first)).value)
+            def finalizer(frame, event, _):
+                if frame.f_code.co_name == "outgoing":
+                    sys.setprofile(None)
+                    in_step.set()
+                    {finalize}
+            def put():
+                sys.setprofile(finalizer)
+                client.kv.put("k", "1")
+            together(watch, put)
+            assert seen == [b"1"]
+    """
+    run(program, patch)
+
+
+def test_greenlets_that_share_their_context_let_each_other_run(run):
+    program = """
+        import contextvars, faulthandler, gevent; faulthandler.dump_traceback_later(30, exit=True)
+        with zraft.Client() as client:
+            first, shared = client.kv.put("k", "0").revision + 1, contextvars.copy_context()
+            def watch():
+                return next(client.kv.watch("k", from_revision=first))
+            watchers = [gevent.spawn(watch) for _ in range(2)]
+            for one in watchers:
+                one.gr_context = shared
+            until(lambda: client.outstanding == 2)
+            client.kv.put("k", "1")
+            assert [one.get().value for one in watchers] == [b"1", b"1"]
     """
     run(program, "gevent")
 

@@ -27,6 +27,7 @@ import sys
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
+from types import FrameType
 from typing import Any
 from weakref import WeakSet
 
@@ -72,7 +73,6 @@ class Driver:
         self.process = Process.current
         # The interrupted step may be changing the caller's session too.
         self._own_session = ClientSession(is_managed=True) if is_spare else None
-        self._is_spare = is_spare
         self._spare: Driver | None = None
         self.identity = object()
         """By this, a session notices that it is in another process or cluster."""
@@ -372,8 +372,7 @@ class Driver:
 
     def _poller_of(self, thread: int) -> Poller:
         if thread not in self._pollers:
-            # A spare's caller has another driver's mutex, which would not keep other greenlets out.
-            poller = Poller(may_switch=not self._is_spare)
+            poller = Poller(may_switch=_is_outermost_call)
             for descriptor in self._by_descriptor:
                 poller.register(descriptor)
             self._pollers[thread] = poller
@@ -420,6 +419,22 @@ class Driver:
                 for poller in self._pollers.values():
                     poller.unregister(descriptor)
                 del self._by_descriptor[descriptor]
+
+
+def _is_outermost_call() -> bool:
+    """Return whether the greenlet that waits is inside no other call, of any client.
+
+    If it is, it must not yield. That call may hold a mutex, which keeps no greenlet out, or be on
+    its way to the hub already. Only the stack tells: the greenlets of a thread share the rest.
+    """
+    frame: FrameType | None = sys._getframe()
+    while frame is not None and frame.f_code is not Driver.wait.__code__:
+        frame = frame.f_back
+    ours = globals()
+    while frame is not None and (frame := frame.f_back) is not None:
+        if frame.f_globals is ours:
+            return False
+    return True
 
 
 def _signal(inbox: Inbox[None]) -> None:

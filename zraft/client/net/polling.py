@@ -13,8 +13,7 @@ import errno
 import select
 import sys
 import weakref
-from collections.abc import Collection
-from contextvars import ContextVar
+from collections.abc import Callable, Collection
 
 from zraft.client.net.threads import Event, Eventlet, Gevent, Process, green_library, original
 from zraft.system import wakeups
@@ -23,14 +22,11 @@ from zraft.system.interrupts import raise_if_interrupt
 MAX_EVENTS = 32  # of one wait; the others stay readable
 MAX_WAIT_MS = 3_600_000  # epoll takes no more than 24 days
 
-_is_in_hub: ContextVar[bool] = ContextVar("zraft_is_in_hub", default=False)
-"""Whether this greenlet is on its way to or from the hub. A finalizer must not go there again."""
-
 
 class Poller:
-    """An epoll object that can be woken, and that lets other greenlets run."""
+    """An epoll object that can be woken, and that lets other greenlets run if `may_switch()`."""
 
-    def __init__(self, *, may_switch: bool = True) -> None:
+    def __init__(self, may_switch: Callable[[], bool] = lambda: True) -> None:
         self._may_switch = may_switch
         ends = wakeups.open_wakeup()
         self._wakeup, self._waker = ends[0], ends[-1]
@@ -63,15 +59,11 @@ class Poller:
             return dict(self._epoll.poll(0, MAX_EVENTS))
         timeout_s = min(timeout_ms, MAX_WAIT_MS) / 1000
         green = green_library()
-        if green is not None and self._may_switch and not _is_in_hub.get() and green.can_switch():
-            try:
-                _is_in_hub.set(True)
-                if (returned := self._first_returned) is not None:
-                    returned.wait(timeout_s)
-                    return []
-                self._watch_as_first(green, timeout_s)
-            finally:
-                _is_in_hub.set(False)
+        if green is not None and green.can_switch() and self._may_switch():
+            if (returned := self._first_returned) is not None:
+                returned.wait(timeout_s)
+                return []
+            self._watch_as_first(green, timeout_s)
             timeout_s = 0
         ready = dict(self._epoll.poll(timeout_s, MAX_EVENTS))
         if self._wakeup in ready and self._process.is_current[0]:  # a fork shares the counter
