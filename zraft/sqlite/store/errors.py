@@ -87,7 +87,9 @@ def may_be_applied(error: ZraftError) -> bool:
 def from_client(error: ZraftError) -> apsw.Error:
     """Return the error for any request that has failed, except the write that commits."""
     if may_be_applied(error):  # its text would say "unknown", but this write decides nothing
-        return io_error(f"the cluster did not answer in time; {NOT_COMMITTED}")
+        what = f"the cluster did not answer in time; {NOT_COMMITTED}"
+        status = [line for line in error.try_ if line.startswith("zraft cluster status")]
+        return io_error(str(ZraftError(what, try_=(*status,))))
     if isinstance(error, Full):
         # Not the store's own advice, which is to delete keys: that would damage the database.
         text = (

@@ -8,7 +8,7 @@ import sqlite3
 import pytest
 
 from tests.support.sqlite_bench import KEYS, LARGE, error_of, lose_reply, lose_request, one
-from zraft.errors import PermissionDenied
+from zraft.errors import OutcomeUnknown, PermissionDenied
 from zraft.sqlite.store import file
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import KEPT_HINTS, State
@@ -144,6 +144,23 @@ def test_a_commit_that_certainly_failed_says_so(site):
     )
     process.heal()
     assert one(db) == 0
+
+
+def test_an_unanswered_request_for_the_turn_advises_only_a_look_at_the_cluster(site):
+    process = site.process()
+    db = process.connect()
+
+    def lose(_request):
+        raise OutcomeUnknown("sent", try_=("zraft kv resolve 7.1", "zraft cluster status -C shop"))
+
+    process.at(lambda request: request.joins, lose)
+    assert error_of(db.execute, "UPDATE t SET v = 1") == (
+        "SQLITE_IOERR",
+        (
+            "the cluster did not answer in time; nothing was committed\n"
+            "try: zraft cluster status -C shop"
+        ),
+    )
 
 
 def test_a_failed_first_commit_leaves_no_key(site):
