@@ -207,9 +207,11 @@ class Deploy(HoldingOperation):
 
     def _find_members(self, *, hold_only: bool) -> NodeStatus:
         """Find those that take part, and refuse if they cannot. Return the leader."""
-        leader = self._cluster.wait_for_leader(self._deadline)
-        statuses, rows = self._cluster.overview()
-        leader = leader_status(statuses) or leader
+        leader = None
+        while leader is None:  # if an election has just begun, every member would seem absent
+            self._cluster.wait_for_leader(self._deadline)
+            statuses, rows = self._cluster.overview()
+            leader = leader_status(statuses)
         _check_supported(leader, statuses)
         names = [name for name in statuses if name in members(leader, statuses)]
         self._present = [

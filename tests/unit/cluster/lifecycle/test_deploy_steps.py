@@ -402,3 +402,23 @@ def test_a_deploy_names_the_commands_that_have_run_before_its_migration():
     cluster.change("n1", early_commands=[EarlyCommands(name="Till", count=2, first=4, last=6)])
     (warning,) = cluster.run().warnings
     assert "entries 4 to 6 ran new methods of Till" in warning
+
+
+@pytest.mark.parametrize("hold_only", [False, True])
+def test_an_election_during_the_checks_makes_no_member_count_as_down(hold_only):
+    cluster = Deployed(3)
+    overview, looks = cluster.overview, []
+
+    def overview_with_one_election():
+        statuses, rows = overview()
+        looks.append(statuses)
+        if len(looks) == 2:  # the first one looks for nodes to start
+            statuses = {
+                name: msgspec.structs.replace(status, role="candidate", leader=None, term=3)
+                for name, status in statuses.items()
+            }
+        return statuses, rows
+
+    cluster.overview = overview_with_one_election
+    result = cluster.run(hold_only=hold_only)
+    assert (result.absent, result.restarted) == ([], [] if hold_only else ["n1", "n2", "n3"])
