@@ -21,6 +21,7 @@ from zraft.cli.output import Output
 def result(*_):
     {}
 
+signal.signal(signal.SIGHUP, signal.SIG_DFL)  # under nohup, it would be ignored
 Output.result = result
 sys.exit(main())
 """
