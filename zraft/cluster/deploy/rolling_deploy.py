@@ -108,6 +108,7 @@ class Deploy(HoldingOperation):
         self._replace = replace
         self._trial = trial
         self._checked = Build({})
+        self._grace = Deadline(GRACE_MS)  # it begins again when there is a leader
         self._absent: list[str] = []
         self._stopped: set[str] = set()  # those that may run the new code by now
         self._restarted: list[str] = []
@@ -173,8 +174,8 @@ class Deploy(HoldingOperation):
         # A restart would begin the migration of an earlier deploy again. Also, the code has to
         # fit the version that the migration puts in force.
         self._watch(self._none_migrates, self._deadline, "an earlier deploy has not ended")
-        with contextlib.suppress(Unavailable):  # then those members count as down
-            self._cluster.watch(self._all_have_started, Deadline(GRACE_MS), "not all have started")
+        self._grace = Deadline(GRACE_MS)
+        self._wait_for_late_members()
         differing_followers(self._cluster)  # it may refuse, and a start would then be bad advice
         leader = self._find_members(hold_only=hold_only)
         installed, warnings = check_deploy(
@@ -205,13 +206,20 @@ class Deploy(HoldingOperation):
             ),
         ]
 
+    def _wait_for_late_members(self) -> None:
+        with contextlib.suppress(Unavailable):  # then those members count as down
+            self._cluster.watch(self._all_have_started, self._grace, "not all have started")
+
     def _find_members(self, *, hold_only: bool) -> NodeStatus:
         """Find those that take part, and refuse if they cannot. Return the leader."""
-        leader = None
-        while leader is None:  # if an election has just begun, every member would seem absent
+        while True:
             self._cluster.wait_for_leader(self._deadline)
             statuses, rows = self._cluster.overview()
             leader = leader_status(statuses)
+            none_is_late = self._grace.over or self._all_have_started(statuses) is None
+            if leader is not None and none_is_late:
+                break
+            self._wait_for_late_members()  # after a new election, they would seem absent
         _check_supported(leader, statuses)
         names = [name for name in statuses if name in members(leader, statuses)]
         self._present = [

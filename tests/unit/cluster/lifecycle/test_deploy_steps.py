@@ -405,7 +405,8 @@ def test_a_deploy_names_the_commands_that_have_run_before_its_migration():
 
 
 @pytest.mark.parametrize("hold_only", [False, True])
-def test_an_election_during_the_checks_makes_no_member_count_as_down(hold_only):
+@pytest.mark.parametrize("candidates", [["n1"], ["n1", "n2", "n3"]], ids=["one", "all"])
+def test_an_election_during_the_checks_makes_no_member_count_as_down(candidates, hold_only):
     cluster = Deployed(3)
     overview, looks = cluster.overview, []
 
@@ -413,10 +414,10 @@ def test_an_election_during_the_checks_makes_no_member_count_as_down(hold_only):
         statuses, rows = overview()
         looks.append(statuses)
         if len(looks) == 2:  # the first one looks for nodes to start
-            statuses = {
-                name: msgspec.structs.replace(status, role="candidate", leader=None, term=3)
-                for name, status in statuses.items()
-            }
+            for name in candidates:
+                statuses[name] = msgspec.structs.replace(
+                    statuses[name], role="candidate", leader=None, term=3
+                )
         return statuses, rows
 
     cluster.overview = overview_with_one_election
