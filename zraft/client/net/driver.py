@@ -424,8 +424,8 @@ class Driver:
 def _is_outermost_call() -> bool:
     """Return whether the greenlet that waits is inside no other call, of any client.
 
-    If it is, it must not yield. That call may hold a mutex, which keeps no greenlet out, or be on
-    its way to the hub already. Only the stack tells: the greenlets of a thread share the rest.
+    An inner call must not yield. The outer one may hold a mutex, which keeps no greenlet out, or be
+    on its way to the hub already. Only the stack tells, because a mutex knows only its thread.
     """
     frame: FrameType | None = sys._getframe()
     while frame is not None and frame.f_code is not Driver.wait.__code__:
