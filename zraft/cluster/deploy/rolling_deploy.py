@@ -219,7 +219,13 @@ class Deploy(HoldingOperation):
             none_is_late = self._grace.over or self._all_have_started(statuses) is None
             if leader is not None and none_is_late:
                 break
-            self._wait_for_late_members()  # after a new election, they would seem absent
+            if leader is None and self._deadline.over:
+                raise Unavailable(
+                    "the leader keeps changing; nothing was changed",
+                    try_=f"zraft cluster status -C {self._cluster.name}",
+                )
+            with self._deadline.paused():  # one that was cut off just now takes the whole grace
+                self._wait_for_late_members()  # after a new election, they would seem absent
         _check_supported(leader, statuses)
         names = [name for name in statuses if name in members(leader, statuses)]
         self._present = [

@@ -423,3 +423,50 @@ def test_an_election_during_the_checks_makes_no_member_count_as_down(candidates,
     cluster.overview = overview_with_one_election
     result = cluster.run(hold_only=hold_only)
     assert (result.absent, result.restarted) == ([], [] if hold_only else ["n1", "n2", "n3"])
+
+
+class Clocked(Deployed):
+    """Each look takes 10 ms of a clock of its own. `on_overview` may change what a look shows."""
+
+    def __init__(self, monkeypatch, count):
+        super().__init__(count)
+        self.now_ms = 0
+        self.overviews = 0
+        monkeypatch.setattr(clock, "now_ms", lambda: self.now_ms)
+        monkeypatch.setattr(clock, "pause", self.pause)
+
+    def pause(self, ms):
+        self.now_ms += ms
+        assert self.now_ms < 60_000, "the deploy waits without end"
+
+    def statuses(self, **options):
+        self.pause(10)
+        return super().statuses(**options)
+
+    def overview(self):
+        self.overviews += 1
+        return self.on_overview(), self.table()
+
+
+def test_the_wait_for_a_member_that_is_cut_off_during_the_checks_leaves_the_timeout(monkeypatch):
+    cluster = Clocked(monkeypatch, 5)
+
+    def cut_off():
+        if cluster.overviews == 3:  # after the checks
+            cluster.change("n1", leader=None)
+        return cluster.statuses()
+
+    cluster.on_overview = cut_off
+    result = cluster.run(timeout_ms=8_000)
+    assert (result.absent, result.restarted) == (["n1"], ["n2", "n3", "n4", "n5"])
+
+
+def test_a_deploy_ends_at_its_timeout_if_no_leader_lasts_through_a_look(monkeypatch):
+    cluster = Clocked(monkeypatch, 3)
+    cluster.on_overview = lambda: {
+        name: msgspec.structs.replace(status, role="candidate", leader=None)
+        for name, status in cluster.statuses().items()
+    }
+    with pytest.raises(Unavailable, match="the leader keeps changing; nothing was changed"):
+        cluster.run()
+    assert cluster.steps == []
