@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import apsw
 
 from zraft.errors import Full, PermissionDenied, ZraftError
@@ -88,7 +90,7 @@ def from_client(error: ZraftError) -> apsw.Error:
     """Return the error for any request that has failed, except the write that commits."""
     if may_be_applied(error):  # its text would say "unknown", but this write decides nothing
         what = f"the cluster did not answer in time; {NOT_COMMITTED}"
-        status = [line for line in error.try_ if line.startswith("zraft cluster status")]
+        status = [line for line in error.try_ if _advises("cluster status", line)]
         return io_error(str(ZraftError(what, try_=(*status,))))
     if isinstance(error, Full):
         # Not the store's own advice, which is to delete keys: that would damage the database.
@@ -104,4 +106,9 @@ def from_client(error: ZraftError) -> apsw.Error:
 
 def advice_of(error: ZraftError) -> tuple[str, ...]:
     """Return an error's advice, without that about keys, such as a stale read of one."""
-    return tuple(line for line in error.try_ if not line.startswith("zraft kv "))
+    return tuple(line for line in error.try_ if not _advises("kv", line))
+
+
+def _advises(command: str, line: str) -> bool:
+    """Return whether a line of advice is this command, for whichever cluster."""
+    return re.match(rf"zraft (?:-C \S+ )?{command}\b", line) is not None

@@ -8,12 +8,13 @@ import sqlite3
 import pytest
 
 from tests.support.sqlite_bench import KEYS, LARGE, error_of, lose_reply, lose_request, one
-from zraft.errors import OutcomeUnknown, PermissionDenied
+from zraft.errors import OutcomeUnknown, PermissionDenied, Unavailable
 from zraft.sqlite.store import file
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import KEPT_HINTS, State
 from zraft.sqlite.store.turn import Turn
 from zraft.sqlite.store.writer import Writer
+from zraft.topology.advice import Advisor
 
 UNKNOWN = "SQLITE_IOERR_COMMIT_ATOMIC"
 
@@ -146,20 +147,29 @@ def test_a_commit_that_certainly_failed_says_so(site):
     assert one(db) == 0
 
 
-def test_an_unanswered_request_for_the_turn_advises_only_a_look_at_the_cluster(site):
+@pytest.mark.parametrize("cluster", ["default", "shop"])
+@pytest.mark.parametrize(
+    ("error", "text"),
+    [
+        (OutcomeUnknown, "the cluster did not answer in time; nothing was committed"),
+        (Unavailable, "no leader"),
+    ],
+)
+def test_a_failed_request_for_the_turn_advises_only_a_look_at_the_cluster(
+    site, cluster, error, text
+):
     process = site.process()
     db = process.connect()
+    advisor = Advisor(cluster, is_selected=cluster == "default")
+    advice = tuple(map(advisor.complete, ("zraft kv get a --stale", "zraft cluster status")))
 
     def lose(_request):
-        raise OutcomeUnknown("sent", try_=("zraft kv resolve 7.1", "zraft cluster status -C shop"))
+        raise error("no leader", try_=advice)
 
     process.at(lambda request: request.joins, lose)
     assert error_of(db.execute, "UPDATE t SET v = 1") == (
         "SQLITE_IOERR",
-        (
-            "the cluster did not answer in time; nothing was committed\n"
-            "try: zraft cluster status -C shop"
-        ),
+        f"{text}\ntry: {advice[1]}",
     )
 
 
