@@ -64,7 +64,6 @@ BANNED_BUT_HERE = {
         "zraft/topology/resolver.py",
         "threading",
     ): "nothing else ends a lookup early; nodes never begin one",
-    ("zraft/topology/resolver.py", "_thread"): "the same",
     ("tests/unit/machine/objects/test_explanations.py", "pickle"): "pools pickle exceptions",
     ("zraft/client/values/pickling.py", "pickle"): "only its exception class, to refuse pickling",
     (

@@ -28,7 +28,7 @@ import json
 import os
 import re
 import tomllib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -551,13 +551,15 @@ def read_cluster(directory: Path, *, look_up: bool = False) -> ClusterFile:
     return msgspec.structs.replace(cluster, elsewhere=elsewhere, numbers=numbers)
 
 
-def refresh_cached_ips(directory: Path, cluster: ClusterFile) -> None:
-    """Resolve the host names in the background, unless the cache is fresh."""
+def refresh_cached_ips(
+    directory: Path, cluster: ClusterFile, start: Callable[..., object] | None = None
+) -> None:
+    """Resolve the host names in threads that `start` begins, unless the cache is fresh."""
     names = _names_in(cluster.elsewhere)
     if names:
         from zraft.topology.resolver import begin_lookup  # few programs need it
 
-        begin_lookup(directory, names)
+        begin_lookup(directory, names, start)
 
 
 def _names_in(members: Iterable[KnownMember]) -> set[str]:

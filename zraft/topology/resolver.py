@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-import _thread
+import _queue
+import _socket
 import contextlib
 import socket
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from threading import Thread
+from typing import Any
 
 from zraft import clock
 from zraft.topology.hostnames import NAMES_FILE, is_ip_address, read_cached_ips, update_cached_ips
@@ -21,6 +24,12 @@ FIRST_MS = 6_000
 RENEW_MS = 1_000
 """The timeout for refreshing cached names."""
 
+StartThread = Callable[[Callable[[], object]], object]
+
+
+def _start_daemon(run: Callable[[], object]) -> None:
+    Thread(target=run, daemon=True).start()
+
 
 class ThreadedResolver:
     """Concurrent DNS lookups, one thread each.
@@ -30,11 +39,13 @@ class ThreadedResolver:
 
     def __init__(self) -> None:
         self._answers: SimpleQueue[tuple[str, list[str]]] = SimpleQueue()
+        self._getaddrinfo: Callable[..., list[Any]] = socket.getaddrinfo
+        self._start: StartThread = _start_daemon
 
     def begin(self, names: Iterable[str]) -> None:
         """Start a lookup for each name, even if one is already running."""
         for name in names:
-            Thread(target=self._look_up, args=(name,), daemon=True).start()
+            self._start(partial(self._look_up, name))
 
     def finish(self, until_ms: int) -> Iterator[tuple[str, list[str]]]:
         """Yield each name with its IP addresses as its lookup finishes, until `until_ms`."""
@@ -44,37 +55,53 @@ class ThreadedResolver:
 
     def _look_up(self, name: str) -> None:
         try:
-            found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+            found = self._getaddrinfo(name, None, type=socket.SOCK_STREAM)
         except (OSError, UnicodeError):
             found = []
         self._answers.put((name, [*dict.fromkeys(str(address[0]) for *_, address in found)]))
 
 
-def look_up(hosts: Iterable[str], timeout_ms: int) -> dict[str, list[str]]:
+class _UnpatchedResolver(ThreadedResolver):
+    """Uses nothing that gevent or eventlet replace: each thread would get a hub, and leak it."""
+
+    def __init__(self, start: StartThread) -> None:
+        self._answers = _queue.SimpleQueue()
+        self._getaddrinfo = _socket.getaddrinfo
+        self._start = start
+
+
+def look_up(
+    hosts: Iterable[str], timeout_ms: int, lookups: ThreadedResolver | None = None
+) -> dict[str, list[str]]:
     """Return the IP addresses of each host; an empty list if its lookup fails or times out."""
     found = {host: [host] if is_ip_address(host) else [] for host in hosts}
     names = [host for host, ips in found.items() if not ips]
-    lookups = ThreadedResolver()
+    lookups = lookups or ThreadedResolver()
     lookups.begin(names)
     answers = lookups.finish(clock.now_ms() + timeout_ms)
     return found | dict(islice(answers, len(names)))
 
 
-def fresh_ips(directory: Path, names: Collection[str]) -> dict[str, str]:
+def fresh_ips(
+    directory: Path, names: Collection[str], lookups: ThreadedResolver | None = None
+) -> dict[str, str]:
     """Return the IP address of every name, refreshing the cache if it is stale."""
     is_fresh = _is_fresh(directory)  # first: another process may fill the cache after our read
     ips = read_cached_ips(directory)
     if not names or is_fresh:
         return ips
     timeout_ms = RENEW_MS if ips.keys() >= {*names} else FIRST_MS
-    return update_cached_ips(directory, look_up(names, timeout_ms))
+    return update_cached_ips(directory, look_up(names, timeout_ms, lookups))
 
 
-def begin_lookup(directory: Path, names: Collection[str]) -> None:
-    """Refresh a stale cache in the background."""
-    if not _is_fresh(directory):
-        # `Thread.start` waits, and so would let other greenlets into the client that has asked.
-        _thread.start_new_thread(fresh_ips, (directory, names))
+def begin_lookup(directory: Path, names: Collection[str], start: StartThread | None = None) -> None:
+    """Refresh a stale cache in the background; under greenlets, in real threads from `start`."""
+    if _is_fresh(directory):
+        return
+    if start is None:
+        _start_daemon(partial(fresh_ips, directory, names))
+    else:
+        start(partial(fresh_ips, directory, names, _UnpatchedResolver(start)))
 
 
 def _is_fresh(directory: Path) -> bool:

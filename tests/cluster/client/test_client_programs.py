@@ -57,6 +57,16 @@ def cluster():
         yield started
 
 
+@pytest.fixture(scope="module")
+def by_name(tmp_path_factory):
+    """The environment of a machine without nodes, which knows a cluster by its host's name."""
+    with machines(2, in_process=True) as (host, laptop):
+        host.zraft("cluster", "up", "-n", "1", "--host", "localhost", "--http", "off")
+        file = tmp_path_factory.mktemp("by_name") / "access"
+        file.write_text(host.zraft("key", "add", "app"))
+        yield {**laptop.environ, "ZRAFT_ACCESS_FILE": str(file)}
+
+
 @pytest.fixture
 def run(cluster):
     """Return what runs a program; it must end with 0 and say nothing on stderr."""
@@ -354,7 +364,7 @@ def test_a_greenlet_that_is_killed_does_not_disturb_the_others(run):
 
 
 @anyhow
-def test_the_lookup_of_host_names_lets_no_greenlet_into_a_step(run, patch, tmp_path):
+def test_the_lookup_of_host_names_lets_no_greenlet_into_a_step(run, patch, by_name):
     """Each one that found the client in a step would get connections of its own."""
     program = """
         import greenlet
@@ -366,10 +376,24 @@ def test_the_lookup_of_host_names_lets_no_greenlet_into_a_step(run, patch, tmp_p
             until(lambda: names.stat().st_mtime)
             assert not any(in_step) and client._driver._spare is None
     """
-    with machines(2, in_process=True) as (host, laptop):
-        host.zraft("cluster", "up", "-n", "1", "--host", "localhost", "--http", "off")
-        (file := tmp_path / "access").write_text(host.zraft("key", "add", "app"))
-        run(program, patch, {**laptop.environ, "ZRAFT_ACCESS_FILE": str(file)})
+    run(program, patch, by_name)
+
+
+@anyhow
+def test_the_background_thread_looks_up_host_names_and_leaves_nothing_behind(run, patch, by_name):
+    """No hub runs in that thread, and one that a lookup made would never be closed."""
+    program = """
+        from zraft.client.net.threads import start_thread
+        with zraft.Client(timeout=30) as client:
+            client.noop()
+            names, before = client._found.directory / "names.json", descriptors()
+            for _ in range(10):
+                os.utime(names, (0, 0))
+                start_thread("background", client._driver.sockets.discovery.renew_addresses)(20)
+                until(lambda: names.stat().st_mtime)
+            until(lambda: descriptors() < before + 10)  # other connections may have come
+    """
+    run(program, patch, by_name)
 
 
 @green

@@ -11,12 +11,14 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from zraft.client.engine.core import ANY_CLUSTER
 from zraft.client.engine.nodes import Member
+from zraft.client.net.threads import green_library, start_thread
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable, ZraftError
 from zraft.system.interrupts import raise_if_read_interrupted
 from zraft.topology.addresses import KNOWN_FILE
@@ -111,11 +113,22 @@ class Discovery:
     def renew_addresses(self) -> None:
         """Start resolving the host names, for a later `refresh`."""
         if self.found.directory is not None and self.found.file is not None:
-            refresh_cached_ips(self.found.directory, self.found.file)
+            start = _start_real_thread if green_library() else None
+            refresh_cached_ips(self.found.directory, self.found.file, start)
 
     def close(self) -> None:
         """Stop polling other hosts."""
         self._tracker = None
+
+
+def _start_real_thread(run: Callable[[], object]) -> None:
+    """Start a thread of a lookup under gevent or eventlet.
+
+    To wait for a greenlet's start would let other greenlets into the step of the client that asks.
+    Without that wait, one that the background thread has begun would never run.
+    """
+    with suppress(ControlError):  # no thread can start at exit: use the cached addresses
+        start_thread("zraft-lookup", run)
 
 
 def _stamp(path: str) -> tuple[int, int, int] | None:

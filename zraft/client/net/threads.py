@@ -184,7 +184,7 @@ def original(module: str, name: str) -> Any:
     return getattr(_MODULES[module], name) if green is None else green.original(module, name)
 
 
-def start_thread(name: str, run: Callable[[], None]) -> Callable[[float], None]:
+def start_thread(name: str, run: Callable[[], object]) -> Callable[[float], None]:
     """Start a daemon thread with all signals blocked; return a join that takes a timeout.
 
     Raises:
