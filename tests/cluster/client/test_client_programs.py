@@ -234,6 +234,27 @@ def test_a_fork_that_exits_or_drops_its_client_leaves_the_parent_alone(run, patc
     assert run(program, patch) == "stopped at exit: True\n"
 
 
+def test_a_fork_beside_a_thread_prints_nothing_in_a_program_without_logging(cluster):
+    program = """
+        import os, threading, warnings, zraft
+        warnings.simplefilter("ignore", DeprecationWarning)  # Python's own, about such a fork
+        zraft.Client().noop()
+        threading.Thread(target=threading.Event().wait, daemon=True).start()
+        if not os.fork():
+            os._exit(0)
+        os.wait()
+    """
+    done = subprocess.run(
+        [sys.executable, "-c", textwrap.dedent(program)],
+        env={**cluster.environ, "ZRAFT_CLUSTER": cluster.name},
+        capture_output=True,
+        text=True,
+        timeout=100,
+        check=False,
+    )
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 def test_a_fork_waits_for_the_modules_that_another_thread_imports(run):
     run("""
         import warnings; warnings.simplefilter("ignore", DeprecationWarning)

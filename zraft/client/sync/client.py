@@ -9,6 +9,7 @@ its parent's, whose mutex may have been copied while another thread held it.
 
 from __future__ import annotations
 
+import logging  # noqa: F401  # if `_finish_imports` loaded it, its hooks would miss half a fork
 import os
 import threading
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
