@@ -5,6 +5,7 @@ from __future__ import annotations
 import _queue
 import _socket
 import contextlib
+import encodings.idna  # noqa: F401  # under gevent, lookups that race to import it can hang
 import socket
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import socket
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import cast
@@ -139,6 +141,20 @@ def test_a_cache_that_another_process_fills_meanwhile_hides_no_name(
 
     monkeypatch.setattr(lookups, "read_cached_ips", read_too_early)
     assert fresh_ips(tmp_path, ["a.test"]) == {"a.test": "10.0.0.1"}
+
+
+def test_the_real_threads_of_a_lookup_import_nothing(tmp_path):
+    """Under gevent, threads that meet at a module's lock can hang the program."""
+    program = """if True:
+        import pathlib, sys
+        import zraft.client.net.tracking  # as does each client that knows other hosts
+        from zraft.topology.resolver import begin_lookup
+        before = {*sys.modules}
+        begin_lookup(pathlib.Path(sys.argv[1]), ["localhost"], lambda run: run())
+        print(sorted({*sys.modules} - before))
+    """
+    printed = subprocess.check_output([sys.executable, "-c", program, tmp_path], text=True)
+    assert (printed, [*read_cached_ips(tmp_path)]) == ("[]\n", ["localhost"])
 
 
 def test_endpoints_without_a_number_are_told_apart() -> None:
