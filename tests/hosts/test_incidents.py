@@ -473,11 +473,13 @@ def test_a_supervisor_is_dead(drill):
 
 def test_the_descriptors_are_exhausted(drill):
     drill.restart_c(f"prlimit --nofile=256 {PROGRAM}")
+    # It keeps asking: if a probe frees its place just after a refusal, the node keeps the client.
     hog = program(
-        "clients = []",
-        "try:",
-        "    while not clients.append(zraft.Client(timeout=10)): clients[-1].kv.get('a', at='n3')",
-        "except zraft.Unavailable: time.sleep(900)",
+        "clients = [zraft.Client(timeout=10)]",
+        "while True:",
+        "    try: clients[-1].kv.get('a', at='n3')",
+        "    except zraft.Unavailable: time.sleep(1)",
+        "    else: clients.append(zraft.Client(timeout=10))",
     )
     with drill.a.running(hog):
         problem = drill.expect("too-many-clients", "n3")
