@@ -68,7 +68,7 @@ from zraft.storage.files import OS_FILES, Files, is_gone
 from zraft.storage.log_files import SLICE_BYTES, WalFiles
 from zraft.storage.mark import EndMarkFile, LogEnd, check_segment
 from zraft.storage.replay import Replay, may_follow, split_at_gap, successor_of
-from zraft.storage.sectors import SECTOR_BYTES, escape
+from zraft.storage.sectors import MAGIC_PREFIX, SECTOR_BYTES, escape
 from zraft.storage.segment import (
     SEAL_BODY,
     SEAL_BYTES,
@@ -590,14 +590,17 @@ class Wal:
         return next((self._steps.directory / segment_name(number) for number in numbers), None)
 
     def check_segments(self, locate: Callable[[Path], Path]) -> None:
-        """Notice that a segment was cut short, or the open one replaced, without reading them."""
+        """Notice that a segment was cut short, or that the open one was replaced or emptied."""
         assert self._open is not None, "load first"
         for number, _ in self._segments:
             with contextlib.suppress(OSError):
-                found = locate(self._steps.directory / segment_name(number)).stat()
+                path = locate(self._steps.directory / segment_name(number))
+                found = path.stat()
                 is_open = number == self._open.number
                 is_replaced = is_open and not os.path.samestat(found, os.fstat(self._open.fd))
-                if is_replaced or found.st_size < self._sealed_ends.get(number, self._tail_offset):
+                is_short = found.st_size < self._sealed_ends.get(number, self._tail_offset)
+                # The next write gives an emptied file its size back, with zeros for the header.
+                if is_replaced or is_short or (is_open and not _has_magic(path)):
                     self._reader.damaged.add(number)
 
     def lost_through(self, is_gone: Callable[[Path], bool]) -> int:
@@ -643,3 +646,8 @@ class Wal:
         if self._open is not None:
             self._steps.close_file(self._open.fd)
             self._open = None
+
+
+def _has_magic(path: Path) -> bool:
+    with path.open("rb", buffering=0) as file:
+        return file.read(len(MAGIC_PREFIX)) == MAGIC_PREFIX

@@ -3,12 +3,24 @@
 from __future__ import annotations
 
 import errno
+import os
+from contextlib import closing
 
 import pytest
 
-from tests.support.wal_logs import DIRECTORY, PAYLOAD, new_disk, open_log, put
+from tests.support.wal_logs import (
+    CONFIGURATION,
+    DIRECTORY,
+    IDENTITY,
+    PAYLOAD,
+    fill,
+    new_disk,
+    open_log,
+    put,
+)
 from zraft.core.model import HardState
 from zraft.errors import CorruptLogError, StorageError
+from zraft.storage.wal import Wal
 from zraft.testing.zoo.catalog import planted
 
 FIRST = DIRECTORY / "00000001.wal"
@@ -60,3 +72,21 @@ def test_only_an_error_of_the_disk_counts_as_damage(monkeypatch, number, damaged
     with pytest.raises(StorageError):
         wal.read_entries(1, 1)
     assert wal.damaged_segment() == damaged
+
+
+@pytest.mark.parametrize("write", [fill, lambda wal: put(wal, 2, PAYLOAD)], ids=["zeros", "batch"])
+def test_a_later_write_does_not_hide_that_the_open_segment_was_emptied(tmp_path, write):
+    directory = tmp_path / "wal"
+    segment = directory / FIRST.name
+    Wal.create(directory, IDENTITY, CONFIGURATION)
+    with closing(Wal(directory, IDENTITY, segment_bytes=1 << 16)) as wal:
+        wal.load()
+        wal.save(HardState(1, 0), None)
+        put(wal, 1, PAYLOAD)
+        wal.check_segments(lambda path: path)
+        assert wal.damaged_segment() is None
+        os.truncate(segment, 0)
+        write(wal)
+        assert segment.stat().st_size >= wal.end.offset
+        wal.check_segments(lambda path: path)
+        assert wal.damaged_segment() == segment
