@@ -144,6 +144,7 @@ class Wal:
         self._segments: list[tuple[int, int]] = []  # number, first index; the last one is open
         self._strays: list[Path] = []  # `load` deletes none, because the start may yet be refused
         self._sealed_ends: dict[int, int] = {}  # the offset after the seal, by segment
+        self._last_checked = 0  # the segment that was open at the last `check_segments`
         self._open: _Open | None = None
         self._tail_offset = 0
         self._filled_bytes = 0  # of the open segment; the tail may have passed it
@@ -590,7 +591,7 @@ class Wal:
         return next((self._steps.directory / segment_name(number) for number in numbers), None)
 
     def check_segments(self, locate: Callable[[Path], Path]) -> None:
-        """Notice that a segment was cut short, or that the open one was replaced or emptied."""
+        """Notice that a segment was emptied or cut short, or that the open one was replaced."""
         assert self._open is not None, "load first"
         for number, _ in self._segments:
             with contextlib.suppress(OSError):
@@ -600,8 +601,10 @@ class Wal:
                 is_replaced = is_open and not os.path.samestat(found, os.fstat(self._open.fd))
                 is_short = found.st_size < self._sealed_ends.get(number, self._tail_offset)
                 # The next write gives an emptied file its size back, with zeros for the header.
-                if is_replaced or is_short or (is_open and not _has_magic(path)):
+                may_have_grown = number >= self._last_checked
+                if is_replaced or is_short or (may_have_grown and not _has_magic(path)):
                     self._reader.damaged.add(number)
+        self._last_checked = self._open.number
 
     def lost_through(self, is_gone: Callable[[Path], bool]) -> int:
         """Return the entry through which a compaction would delete all lost and damaged segments.

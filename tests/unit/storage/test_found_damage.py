@@ -74,7 +74,17 @@ def test_only_an_error_of_the_disk_counts_as_damage(monkeypatch, number, damaged
     assert wal.damaged_segment() == damaged
 
 
-@pytest.mark.parametrize("write", [fill, lambda wal: put(wal, 2, PAYLOAD)], ids=["zeros", "batch"])
+def add_a_batch(wal):
+    put(wal, 2, PAYLOAD)
+
+
+def rotate_twice(wal):
+    for index in range(2, 5):
+        put(wal, index, PAYLOAD * 50)
+    assert wal.end.segment == 3
+
+
+@pytest.mark.parametrize("write", [fill, add_a_batch, rotate_twice])
 def test_a_later_write_does_not_hide_that_the_open_segment_was_emptied(tmp_path, write):
     directory = tmp_path / "wal"
     segment = directory / FIRST.name
@@ -85,8 +95,9 @@ def test_a_later_write_does_not_hide_that_the_open_segment_was_emptied(tmp_path,
         put(wal, 1, PAYLOAD)
         wal.check_segments(lambda path: path)
         assert wal.damaged_segment() is None
+        used_bytes = wal.end.offset
         os.truncate(segment, 0)
         write(wal)
-        assert segment.stat().st_size >= wal.end.offset
+        assert segment.stat().st_size >= used_bytes
         wal.check_segments(lambda path: path)
         assert wal.damaged_segment() == segment
