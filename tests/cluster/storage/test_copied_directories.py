@@ -4,6 +4,7 @@ take part again, whatever its boot counter says."""
 from __future__ import annotations
 
 import shutil
+import signal
 
 import pytest
 
@@ -45,7 +46,12 @@ def test_a_restored_directory_with_the_same_boot_count_ends_permanently() -> Non
         )
         nodes.runs[name].kill()
         restore(nodes, name)
+        # Only the leader has recorded that process. The other follower would send its watermarks,
+        # which end the copy with 65 if they come first.
+        (follower,) = {*others} - {leader}
+        nodes.runs[follower].send(signal.SIGSTOP)
         assert nodes.start(name).end() == 75
+        nodes.runs[follower].send(signal.SIGCONT)
         assert "another process" in nodes.err(name)
         for _ in range(2):
             assert nodes.start(name).end() == 65
