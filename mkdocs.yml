@@ -56,7 +56,7 @@ plugins:
             extensions: [scripts/website/docstrings.py]
             filters:  # without what only connects a client with its recipes
               - "!^_"
-              - "!^(core|note_revision|run_in_background|run_until|make_event|key_suffix)$"
+              - "!^(core|run_in_background|run_until|make_event|key_suffix)$"
             inherited_members: true
             members_order: source
             show_if_no_docstring: true

@@ -6,7 +6,6 @@ Importing this module is cheap: anything that needs ZeroMQ or MessagePack is imp
 
 from typing import TYPE_CHECKING
 
-from zraft._compat import PackagePath
 from zraft._version import __version__
 from zraft.errors import (
     Busy,
@@ -68,9 +67,9 @@ if TYPE_CHECKING:
     from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
     from zraft.client.aio.workers import AsyncQueueWorker
     from zraft.client.cache import Cache
-    from zraft.client.engine.pending import Finished, FinishedRequest
+    from zraft.client.engine.pending import FinishedRequest
     from zraft.client.recipes.periodic import Schedule
-    from zraft.client.recipes.wait_queue import Participant, Place
+    from zraft.client.recipes.wait_queue import Participant
     from zraft.client.sync.barriers import Barrier, DoubleBarrier
     from zraft.client.sync.client import Client
     from zraft.client.sync.counters import Counter
@@ -84,11 +83,10 @@ if TYPE_CHECKING:
     from zraft.client.sync.requests import Repeat, Session
     from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
     from zraft.client.sync.workers import QueueWorker
-    from zraft.client.values.deprecated import AnswerOrigin, Info
     from zraft.client.values.job_info import JobId, JobInfo, QueueCounts
     from zraft.client.values.key_ranges import KeyRange
     from zraft.client.values.results import CallResult, ResolveResult
-    from zraft.client.values.transactions import Branch, Conditions, KeyAttribute, Side
+    from zraft.client.values.transactions import Branch, Conditions, KeyAttribute
     from zraft.cluster.control import Cluster
     from zraft.cluster.injection.faults import Faults
     from zraft.cluster.injection.views import FaultView
@@ -118,14 +116,13 @@ if TYPE_CHECKING:
         TxnResult,
     )
     from zraft.machine.objects.classes import AsyncProxy, Replicated, command, query
-    from zraft.machine.session_ops import Fate, WriteOutcome
+    from zraft.machine.session_ops import WriteOutcome
     from zraft.protocol.client import Answer, Reply
     from zraft.protocol.node import CallSelector, PowerLoss
-    from zraft.protocol.supervisor import FlippedBit, RotReply, ShortenedLog
+    from zraft.protocol.supervisor import FlippedBit, ShortenedLog
 
 __all__ = [
     "Answer",
-    "AnswerOrigin",
     "AsyncBarrier",
     "AsyncClient",
     "AsyncCounter",
@@ -180,17 +177,14 @@ __all__ = [
     "DurableMachine",
     "Election",
     "Event",
-    "Fate",
     "FaultView",
     "Faults",
-    "Finished",
     "FinishedRequest",
     "FlippedBit",
     "ForeignDataError",
     "Full",
     "GetResult",
     "IncrResult",
-    "Info",
     "InvalidCommand",
     "JobId",
     "JobInfo",
@@ -223,7 +217,6 @@ __all__ = [
     "Participant",
     "Party",
     "PermissionDenied",
-    "Place",
     "PowerLoss",
     "ProtocolError",
     "PutResult",
@@ -239,13 +232,11 @@ __all__ = [
     "RequestError",
     "ResolveResult",
     "RevokeResult",
-    "RotReply",
     "Schedule",
     "Semaphore",
     "Session",
     "SessionExpired",
     "ShortenedLog",
-    "Side",
     "StateFilesError",
     "StateMachine",
     "StorageError",
@@ -284,10 +275,9 @@ _NAMES = {
     "zraft.client.aio.requests": "AsyncRepeat AsyncSession",
     "zraft.client.aio.shared_locks": "AsyncReadWriteLock AsyncSemaphore",
     "zraft.client.cache": "Cache",
-    "zraft.client.values.deprecated": "AnswerOrigin Info",
     "zraft.client.recipes.periodic": "Schedule",
-    "zraft.client.recipes.wait_queue": "Participant Place",
-    "zraft.client.engine.pending": "FinishedRequest Finished",
+    "zraft.client.recipes.wait_queue": "Participant",
+    "zraft.client.engine.pending": "FinishedRequest",
     "zraft.client.values.job_info": "JobId JobInfo QueueCounts",
     "zraft.client.values.key_ranges": "KeyRange",
     "zraft.client.values.results": "CallResult ResolveResult",
@@ -304,14 +294,14 @@ _NAMES = {
     "zraft.client.sync.workers": "QueueWorker",
     "zraft.client.sync.requests": "Repeat Session",
     "zraft.client.sync.shared_locks": "ReadWriteLock Semaphore",
-    "zraft.client.values.transactions": "Branch Conditions KeyAttribute Side",
+    "zraft.client.values.transactions": "Branch Conditions KeyAttribute",
     "zraft.cluster.control": "Cluster",
     "zraft.cluster.injection.faults": "Faults",
     "zraft.cluster.injection.views": "FaultView",
     "zraft.cluster.lifecycle.up": "UpFailed",
     "zraft.local": "LocalCluster start",
     "zraft.protocol.node": "CallSelector PowerLoss",
-    "zraft.protocol.supervisor": "FlippedBit RotReply ShortenedLog",
+    "zraft.protocol.supervisor": "FlippedBit ShortenedLog",
     "zraft.machine.base": "CommandError Ctx StateMachine",
     "zraft.machine.database.base": "Database",
     "zraft.machine.database.connection": "DatabaseConnection DatabaseCursor",
@@ -322,11 +312,10 @@ _NAMES = {
         " RevokeResult TxnResult"
     ),
     "zraft.machine.objects.classes": "AsyncProxy Replicated command query",
-    "zraft.machine.session_ops": "WriteOutcome Fate",
+    "zraft.machine.session_ops": "WriteOutcome",
 }
 _LAZY = {name: module for module, names in _NAMES.items() for name in names.split()}
 
-__path__ = PackagePath(__path__)  # serves the import paths of earlier releases
 
 if not TYPE_CHECKING:  # otherwise type checkers would accept any name
 

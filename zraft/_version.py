@@ -1,3 +1,3 @@
 """The version of zraft: the only place that defines it; the build and `zraft version` read it."""
 
-__version__ = "0.14.0"
+__version__ = "0.15.0"

@@ -9,7 +9,6 @@ api         the reference of the Python API
 docstrings  what that reference takes from the source, besides docstrings
 commands    the reference of the command line
 settings    the reference of the settings
-redirects   the addresses of earlier releases
 search      the order of search results
 """
 

@@ -25,7 +25,7 @@ TOPICS = {
     "client": Topic(
         "Client",
         "Connect to a cluster, and send requests ([guide](../build/python.md)).",
-        r"client\.(sync\.(client|requests)|values\.(results|deprecated)|engine)|protocol\.client"
+        r"client\.(sync\.(client|requests)|values\.results|engine)|protocol\.client"
         r"|machine\.session_ops",
         "Client",
     ),
@@ -98,7 +98,7 @@ _CLIENT = Members(
     "semaphore rwlock counter "
     "barrier double_barrier party close",
     "once session repeat resolve idempotent command query watch_query noop call subscribe sleep "
-    "info timeout_s outstanding",
+    "outstanding",
 )
 _STORE = Members(
     "get put delete incr cas txn scan count watch",
@@ -138,7 +138,6 @@ def public_paths() -> list[str]:
 def pages() -> dict[str, str]:
     """Return the index and the page of each topic, by their paths in the site."""
     paths = public_paths()
-    aliases = [path for path in paths if not path.endswith(f".{_name_of(path)}")]
     index = [
         "# Python API",
         f"The public names of version {zraft.__version__}, by topic.",
@@ -147,7 +146,7 @@ def pages() -> dict[str, str]:
     texts = {}
     for page, topic in TOPICS.items():
         everyday = [f"zraft.{name}" for name in topic.everyday.split()]
-        own = [path for path in paths if _page_of(path) == page and path not in aliases]
+        own = [path for path in paths if _page_of(path) == page]
         rest = [path for path in own if path not in everyday]
         blocks = [*map(_block, everyday), LOW_LEVEL, *_low_members(everyday), *map(_block, rest)]
         texts[f"api/{page}.md"] = "\n\n".join([f"# {topic.title}", topic.about, *blocks])
@@ -158,8 +157,6 @@ def pages() -> dict[str, str]:
         ]
     texts["api/sqlite.md"] = _sqlite_page()
     index += ["## [zraft.sqlite](sqlite.md)", SQLITE_ABOUT, _links(_sqlite_paths())]
-    index += ["## Earlier names", "These still work."]
-    index += [f"- `{path}` is [`zraft.{_name_of(path)}`][]" for path in aliases]
     return {"api/index.md": "\n\n".join(index), **texts}
 
 

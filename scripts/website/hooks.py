@@ -8,7 +8,7 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
-from scripts.website import api, commands, definitions, pages, redirects, search, settings
+from scripts.website import api, commands, definitions, pages, search, settings
 
 PLAYGROUND = "playground/index.md"
 
@@ -49,6 +49,5 @@ def on_page_content(html: str, page: Page, **_: object) -> str:
 
 
 def on_post_build(config: MkDocsConfig) -> None:
-    """Add the redirects, and rank the search index, which the theme's plugin has just written."""
-    redirects.write(Path(config.site_dir))
+    """Rank the search index, which the theme's plugin has just written."""
     search.rank(Path(config.site_dir))

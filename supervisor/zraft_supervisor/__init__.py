@@ -36,7 +36,3 @@ It also injects faults and serves the control requests of `zraft.protocol.superv
     helpers           auxiliary processes: the web server and the resolver
     naming            the resolver process for hostnames
 """
-
-from zraft._compat import PackagePath
-
-__path__ = PackagePath(__path__)  # serves the import paths of earlier releases

@@ -60,10 +60,6 @@ class StillRecovering(NamedTuple):
     text: str
 
 
-class Closed(NamedTuple):
-    """Unused. The names of 0.4.3 stay importable."""
-
-
 StartEvent = Serving | StillRecovering
 
 

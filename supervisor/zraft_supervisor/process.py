@@ -42,7 +42,6 @@ BUSY_STOP_TIMEOUTS = 20
 """For how many stop timeouts a node may compute without taking a step: it may never end."""
 HOUR_MS = 3_600_000
 FOREIGN_POLL_MS = 1_000
-CLOSED_EARLY_MS = 1_000  # unused; the names of 0.4.3 stay importable
 
 
 class RandomSource(Protocol):

@@ -18,7 +18,6 @@ import random
 import select
 import subprocess
 import sys
-import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -26,11 +25,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from zraft import Client, clock
 from zraft.errors import OutcomeUnknown, ZraftError
-
-with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-    # Releases run this file too, so it uses their import paths.
-    from zraft.api import Consistency
-    from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
+from zraft.protocol.client import Consistency
 
 if TYPE_CHECKING:  # as a program this file is not in a package
     from tests.cluster.harness import LiveCluster

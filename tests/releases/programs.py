@@ -10,8 +10,6 @@ import tomllib
 from pathlib import Path
 from typing import NamedTuple
 
-import pytest
-
 from tests.support.archives import untar
 
 ROOT = Path(__file__).parents[2]
@@ -46,21 +44,12 @@ class Version(NamedTuple):
 
 _LISTED = tomllib.loads((ROOT / "RELEASES.toml").read_text())
 RELEASES = [Version(**one) for one in _LISTED["release"]]
-PREVIEWS = [Version(**one) for one in _LISTED["preview"]]
+LAST = RELEASES[-1]
 
 
 def release(version):
     """Return the release with this number, for a test of something that only it does or lacks."""
     return next(one for one in RELEASES if one.version == version)
-
-
-def ends_in_ci(releases):
-    """Return releases as parameters of a test. Those between the first and last are thorough."""
-    ends = releases[0], releases[-1]
-    return [
-        pytest.param(one, id=str(one), marks=[] if one in ends else pytest.mark.thorough)
-        for one in releases
-    ]
 
 
 HAS_OLDEST_LIBRARIES = sys.version_info < (3, 13)
@@ -69,7 +58,7 @@ HAS_OLDEST_LIBRARIES = sys.version_info < (3, 13)
 
 def has_history():
     """Tell whether this is a clone that holds every listed commit."""
-    commits = [f"{one.commit}^{{tree}}" for one in (*RELEASES, *PREVIEWS)]
+    commits = [f"{one.commit}^{{tree}}" for one in RELEASES]
     try:
         done = subprocess.run(
             ["git", "rev-parse", *commits], cwd=ROOT, capture_output=True, check=False

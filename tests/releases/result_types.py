@@ -1,4 +1,4 @@
-"""Prints the exact type of each common result and of its parts. It runs with any recent release."""
+"""Prints the exact type of each common result and of its parts. The last release runs it too."""
 
 import json
 import sys
@@ -37,16 +37,11 @@ CALLS = """
     queue.put("once", id="one")
     queue.size()
     consume()
-"""
-SINCE_0_9 = """
     queue.counts()
     list(queue.jobs())
     client.queues()
     queue.cancel(queue.put("later", delay=3600))
     queue.purge()
-"""
-
-SINCE_0_12 = """
     queue.work(id, burst=True)
     work_in_background()
 """
@@ -79,9 +74,7 @@ def work_in_background():
 if __name__ == "__main__":
     with zraft.Client(timeout=60) as client:
         kv, lock, queue = client.kv, client.lock("report"), client.queue("mail")
-        calls = CALLS + (SINCE_0_9 if hasattr(queue, "counts") else "")
-        calls += SINCE_0_12 if hasattr(queue, "work") else ""
-        lines = filter(None, map(str.strip, calls.splitlines()))
+        lines = filter(None, map(str.strip, CALLS.splitlines()))
         found = dict(pair for line in lines for pair in types_in(eval(line), line))
         queue.put("for the commands")
     json.dump(found, sys.stdout)

@@ -1,11 +1,10 @@
 """Prints what a version of zraft offers, as JSON. It runs with that version on PYTHONPATH.
 
-Offered is what `zraft` and the other public modules define or export, what the manual and the
-examples name, and whatever these return, hold or raise, however deep, and the enums that they take.
-Any other module promises only that the names of its `__all__` can be imported.
+Offered is what the reference of the Python API has, and what the user docs name by its path, with
+the public members of those classes.
 
-Standard input has two lists: what looks like an import path in the manual, and more names to
-describe, as `module:name`.
+Standard input has two lists: what looks like an import path in the user docs, and the words of
+those docs. Of a class outside the reference, only the members among those words are offered.
 """
 
 import ast
@@ -17,7 +16,6 @@ import pkgutil
 import re
 import sys
 import textwrap
-import warnings
 from functools import cache
 from pathlib import Path
 from typing import get_args
@@ -25,21 +23,11 @@ from typing import get_args
 import zraft
 import zraft.errors
 
-PROGRAMMED_AGAINST = (
-    "zraft zraft.errors zraft.clock zraft.config zraft.checked zraft.local zraft.pytest_plugin"
-    " zraft.sqlite zraft.client.control zraft.cluster.control"
-    " zraft.testing.core_cluster zraft.testing.safety zraft.testing.solo zraft.testing.sim"
-    " zraft.testing.bare.core_cluster zraft.testing.bare.one_core zraft.testing.bare.safety"
-).split()
-"""The modules that a manual has presented for use, and not to explain the design."""
+REFERENCE = ("zraft", "zraft.sqlite", "zraft.cluster.control")
+"""The modules whose exports the reference shows."""
 
-PACKAGE = Path(zraft.__file__).parent
-
-INTERNAL = {"zraft.core.state"}
-"""Bare cores let tests look at this, but its layout is the core's own."""
-
-DECLARED_INTERNAL = re.compile(r"^ *Internal:", re.MULTILINE)
-"""A line in the docstring of a single class. So each release keeps its own declarations."""
+PLUMBING = {"core", "note_revision", "run_in_background", "run_until", "make_event", "key_suffix"}
+"""The members that it leaves out; see mkdocs.yml."""
 
 MANY = 5  # arguments of a command that takes any number
 
@@ -49,15 +37,8 @@ PROTOCOLS = set(
 )
 
 
-def is_declared_internal(value):
-    return inspect.isclass(value) and bool(DECLARED_INTERNAL.search(str(value.__doc__)))
-
-
 def is_ours(value):
-    module = getattr(value, "__module__", "")
-    if is_declared_internal(value):
-        return False
-    return module.partition(".")[0] == "zraft" and module not in INTERNAL
+    return getattr(value, "__module__", "").partition(".")[0] == "zraft"
 
 
 def path_of(value):
@@ -89,6 +70,10 @@ def classes_in(annotation, module):
     return found
 
 
+def paths_in(annotation, module):
+    return [path_of(cls) for cls in classes_in(annotation, module)]
+
+
 def attributes_of(cls):
     """Yield the name and type of each attribute that a class declares, or that __init__ sets."""
     yield from inspect.get_annotations(cls).items()
@@ -103,78 +88,40 @@ def attributes_of(cls):
                     yield target.attr, ast.unparse(made) if made else ""
 
 
-class Api:
-    def __init__(self):
-        self.classes, self.enums = {}, {}
-
-    def add_enums(self, classes):
-        for cls in classes:
-            if issubclass(cls, enum.Enum):
-                members = cls.__members__.items()  # with the aliases
-                self.enums[path_of(cls)] = [
-                    # A value that is a message may get other words.
-                    name if " " in str(one.value) else f"{name} = {one.value!r}"
-                    for name, one in members
-                ]
-
-    def describe(self, value):
-        """Return the parameters of a value, and the classes that it is or gives."""
-        if inspect.isclass(value):
-            return {"gives": self.add([value] if is_ours(value) else [])}
-        function = getattr(value, "fget", None) or getattr(value, "func", value)
-        function = inspect.unwrap(getattr(function, "__func__", function))
-        if not inspect.isfunction(function) or not is_ours(function):
-            return {"gives": []}
-        signature = inspect.signature(function)
-        for parameter in signature.parameters.values():
-            self.add_enums(classes_in(parameter.annotation, function.__module__))
-        told = {"gives": self.add(classes_in(signature.return_annotation, function.__module__))}
-        raises = (function.__doc__ or "").partition("Raises:")[2]
-        self.add(classes_in(re.findall(r"([\w, ]+):", raises), function.__module__))
-        if callable(value) or isinstance(value, classmethod):
-            told["parameters"] = [
-                [one.name, one.kind.name, one.default is one.empty]
-                for one in signature.parameters.values()
-            ]
-        return told
-
-    def add(self, classes):
-        self.add_enums(classes)
-        for cls in classes:
-            if path_of(cls) not in self.classes:
-                self.classes[path_of(cls)] = members = {}
-                for base in filter(is_ours, reversed(cls.__mro__)):
-                    members.update(self.members(base))
-                if issubclass(cls, tuple):
-                    members.update({name: {"gives": []} for name in ("__iter__", "__getitem__")})
-        return [path_of(cls) for cls in classes]
-
-    def members(self, cls):
-        for name, value in vars(cls).items():
-            if not name.startswith("_") or (name in PROTOCOLS and is_ours(value)):
-                yield name, self.describe(value)
-        for name, annotation in attributes_of(cls):
-            if not name.startswith("_"):
-                yield name, {"gives": self.add(classes_in(annotation, cls.__module__))}
+def describe(value):
+    """Return the parameters of a value, and the classes that it is or gives."""
+    if inspect.isclass(value):
+        return {"gives": [path_of(value)] if is_ours(value) else []}
+    function = getattr(value, "fget", None) or getattr(value, "func", value)
+    function = inspect.unwrap(getattr(function, "__func__", function))
+    if not inspect.isfunction(function) or not is_ours(function):
+        return {"gives": []}
+    signature = inspect.signature(function)
+    told = {"gives": paths_in(signature.return_annotation, function.__module__)}
+    if callable(value) or isinstance(value, classmethod):
+        told["parameters"] = [
+            [one.name, one.kind.name, one.default is one.empty]
+            for one in signature.parameters.values()
+        ]
+    return told
 
 
-def constants_of(module):
-    for node in ast.parse(Path(module.__file__).read_text()).body:
-        if isinstance(node, ast.Assign | ast.AnnAssign):
-            targets = getattr(node, "targets", None) or [node.target]
-            yield from (one.id for one in targets if isinstance(one, ast.Name))
+def own_members(cls):
+    for name, value in vars(cls).items():
+        if not name.startswith("_") or (name in PROTOCOLS and is_ours(value)):
+            yield name, describe(value)
+    for name, annotation in attributes_of(cls):
+        if not name.startswith("_"):
+            yield name, {"gives": paths_in(annotation, cls.__module__)}
 
 
-def names_of(module):
-    constants = set(constants_of(module))
-    defined = [
-        name
-        for name, value in vars(module).items()
-        if not name.startswith("_")
-        and not is_declared_internal(value)
-        and (name in constants or getattr(value, "__module__", None) == module.__name__)
-    ]
-    return getattr(module, "__all__", defined)
+def members(cls):
+    found = {}
+    for base in filter(is_ours, reversed(cls.__mro__)):
+        found.update(own_members(base))
+    if issubclass(cls, tuple):
+        found.update({name: {"gives": []} for name in ("__iter__", "__getitem__")})
+    return {name: member for name, member in found.items() if name not in PLUMBING}
 
 
 def resolve(path):
@@ -185,51 +132,32 @@ def resolve(path):
         return None
 
 
-def documented(paths):
-    """Yield, as `module:name`, what the paths of a manual offer."""
-    for path in paths:
-        value = resolve(path)
-        module, _, name = path.rpartition(".")
-        if inspect.ismodule(value):
-            yield from (f"{path}:{name}" for name in names_of(value))
-        elif value is not None and ":" not in path and inspect.ismodule(resolve(module)):
+def offered(paths):
+    """Yield, as `module:name`, the names of the reference, and those that `paths` lead to."""
+    for module in REFERENCE:
+        yield from (f"{module}:{name}" for name in importlib.import_module(module).__all__)
+    for path in ["zraft.checked.CheckedCluster", *paths]:
+        module, _, name = path.replace(":", ".").rpartition(".")
+        if inspect.ismodule(resolve(module)) and resolve(path) is not None:
             yield f"{module}:{name}"
 
 
-def importable(paths):
-    """Return the paths that only have to be found: of the manual, and of every `__all__`."""
-    found = [path for path in paths if resolve(path) is not None]
-    for file in PACKAGE.rglob("*.py"):
-        if "\n__all__" in file.read_text():
-            parts = file.relative_to(PACKAGE.parent).with_suffix("").parts
-            module = ".".join(parts).removesuffix(".__init__")
-            found += [f"{module}:{name}" for name in importlib.import_module(module).__all__]
-    return found
-
-
-def python_api(paths, wanted):
-    """Describe the offered names, and those in `wanted` that exist, as `module:name`."""
-    api, names = Api(), {}
-    offered = list(dict.fromkeys(documented([*PROGRAMMED_AGAINST, *paths])))
-    for path in [*offered, *wanted]:
-        module, name = path.split(":")
-        if (found := resolve(module)) and hasattr(found, name):
-            names[path] = api.describe(getattr(found, name))
-    for path in api.classes:
-        names.setdefault(path, {"gives": [path]})
-    tuples = {path: value._fields for path in names if hasattr(value := resolve(path), "_fields")}
-    enums = api.enums | {
-        path: api.enums[path_of(value)]
-        for path in names
-        if isinstance(value := resolve(path), enum.EnumType) and is_ours(value)
-    }
-    return {
-        "offered": offered,
-        "names": names,
-        "classes": api.classes,
-        "tuples": tuples,
-        "enums": enums,
-    }
+def python_api(paths, doc_words):
+    """Describe each offered name. Without `doc_words`, a class has all of its public members."""
+    names = {}
+    for path in offered(paths):
+        value = resolve(path.replace(":", "."))
+        names[path] = told = describe(value)
+        if not inspect.isclass(value) or not is_ours(value):
+            continue
+        told["members"] = members(value)
+        if doc_words and not path.startswith((*map("{}:".format, REFERENCE), "zraft.checked:")):
+            shown = told["members"].keys() & {*doc_words, *PROTOCOLS}
+            told["members"] = {name: told["members"][name] for name in shown}
+        told["fields"] = getattr(value, "_fields", None)
+        if issubclass(value, enum.Enum):
+            told["members"] |= {name: {"gives": []} for name in value.__members__}
+    return names
 
 
 def commands(command, path):
@@ -257,7 +185,7 @@ def words(names):
     """Return the commands, settings and events, and the codes of the errors among `names`."""
     from zraft.cli.main import make_program
     from zraft.config import KEYS
-    from zraft.events import EVENTS
+    from zraft.events.catalog import EVENTS
 
     errors = {one for one in map(resolve, names) if inspect.isclass(one)}
     errors = [one for one in errors if issubclass(one, zraft.errors.ZraftError)]
@@ -276,7 +204,5 @@ def words(names):
 
 
 if __name__ == "__main__":
-    warnings.simplefilter("ignore", DeprecationWarning)
-    paths, wanted = json.load(sys.stdin)
-    api = python_api(paths, wanted)
-    json.dump(api | {"importable": importable(paths), "words": words(api["names"])}, sys.stdout)
+    names = python_api(*json.load(sys.stdin))
+    json.dump({"names": names, "words": words(names)}, sys.stdout)

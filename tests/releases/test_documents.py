@@ -10,20 +10,19 @@ from itertools import filterfalse
 import pytest
 
 from tests.cluster.supervised import NAME, home
+from tests.releases.breaks import unlisted
 from tests.releases.programs import (
-    RELEASES,
+    LAST,
     ROOT,
     in_batches,
     key_paths,
-    release,
     run_in_turn,
     unpack,
 )
-from zraft.machine.levels import WITH_USERS
+from tests.releases.spelled import FILES, shown_in, user_docs
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
 
-FIRST = release("0.5.0")  # that has all these commands; test_stored_data.py covers earlier ones
 HISTORY = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :ok :f :write :value 1}"
 TXN = "if\nversion a > 0\nthen\nput t 1\nget a\nscan a\nif\nthen\ndelete b\nend"
 WITHOUT_CLUSTER = """
@@ -92,13 +91,11 @@ ON_USERS = """
     user delete app
     role delete shop
 """
-WITH_WORKER = release("0.12.0")
-SINCE_WORKER = """
+ON_WORKER = """
     config show --config classroom
     queue work mail tasks:send --burst
 """
-WITH_SQLITE = release("0.13.0")
-SINCE_SQLITE = """
+ON_SQLITE = """
     sqlite shell shop "CREATE TABLE t (a); INSERT INTO t VALUES (1); SELECT a FROM t"
     sqlite export shop shop.sqlite3
     sqlite import copy shop.sqlite3
@@ -114,15 +111,10 @@ with zraft.Client() as client:
 def send(job):
     pass
 """
-WITH_PROBLEMS = release("0.10.0")
 LISTS_OF_NAMES = ("fault crash-points", "lab list")
 """What these commands list, programs pass to others."""
 COUNTS_OF_A_SEED = re.compile(r"sim run .*\.(marks|faults|statuses)\.")
 """These keys say what happened in one run, and a seed runs differently in each version."""
-
-
-def is_since(first, version):
-    return RELEASES.index(version) >= RELEASES.index(first)
 
 
 def labels_of_metrics(url):
@@ -131,11 +123,8 @@ def labels_of_metrics(url):
     return {name: set(re.findall(r'(\w+)="', labels)) for name, labels in samples}
 
 
-def output_of(source, directory, batches, version=RELEASES[-1]):
-    """Return what a program can rely on in the output of the commands, and the metrics' labels.
-
-    The commands are those that the release `version` has.
-    """
+def output_of(source, directory, batches):
+    """Return what a program can rely on in the output of the commands, and the metrics' labels."""
     directory.mkdir(exist_ok=True)
     (directory / "history.edn").write_text(HISTORY)
     (directory / "my.txn").write_text(TXN)
@@ -167,12 +156,9 @@ def output_of(source, directory, batches, version=RELEASES[-1]):
         zraft("dashboard")
         labels = labels_of_metrics(known["url"])
         zraft(ON_CLUSTER)
-        if version.level >= WITH_USERS:
-            zraft(ON_USERS)
-        if is_since(WITH_WORKER, version):
-            zraft(SINCE_WORKER)
-        if is_since(WITH_SQLITE, version):
-            zraft(SINCE_SQLITE)
+        zraft(ON_USERS)
+        zraft(ON_WORKER)
+        zraft(ON_SQLITE)
         zraft("node stop n3")
         (status,) = run_in_turn(source, [["cluster", "status", "--json"]], directory, environ)
         facts.update(key_paths(json.loads(status.stdout).get("problems"), "problems"))
@@ -186,18 +172,9 @@ def today(tmp_path_factory):
     return output_of(ROOT, tmp_path_factory.mktemp("new"), lambda lines: [[one] for one in lines])
 
 
-def versions():
-    """Each release has passed this test, so the last one's output has all that the others had."""
-    *earlier, last = RELEASES[RELEASES.index(FIRST) :]
-    return [*(pytest.param(one, marks=pytest.mark.thorough) for one in earlier), last]
-
-
-@pytest.mark.parametrize("version", versions(), ids=str)
-def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
-    version, today, tmp_path
-):
-    source = unpack(version, tmp_path / "release", "configs", "docs")
-    old, old_labels = output_of(source, tmp_path / "old", in_batches, version)
+def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(today, tmp_path):
+    source = unpack(LAST, tmp_path / "release", "configs", *FILES)
+    old, old_labels = output_of(source, tmp_path / "old", in_batches)
     assert {line for line in old if re.search("exits with [^0]", line)} == {
         "kv nonsense exits with 2",
         "kv get a exits with 3",
@@ -205,12 +182,12 @@ def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
         "kv cas a --expect 1 --set 3 exits with 5",
     }
     assert {"kv txn my.txn.responses.total", "lab list has cap"} <= old
-    assert ("problems.advice" in old) == is_since(WITH_PROBLEMS, version)
-    assert ("queue work mail tasks:send --burst.outcome" in old) == is_since(WITH_WORKER, version)
-    assert ("sqlite list.databases.turn_key" in old) == is_since(WITH_SQLITE, version)
+    assert "problems.advice" in old
+    assert "queue work mail tasks:send --burst.outcome" in old
+    assert "sqlite list.databases.turn_key" in old
     assert old_labels["zraft_up"] == {"cluster", "node"}
 
     new, new_labels = today
-    assert old - new == set()
+    assert unlisted(shown_in(user_docs(source), old - new)) == []
     # Some metrics have samples only after an incident; test_offered_names.py checks all names.
     assert [name for name, kept in new_labels.items() if old_labels.get(name, kept) - kept] == []

@@ -6,17 +6,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.releases.programs import COMMAND, RELEASES, python, release, unpack
-from tests.unit.protocol.test_wire import EXAMPLES, encode
+from tests.releases.programs import COMMAND, LAST, python, release, unpack
 from tests.unit.topology.test_cluster_file_format import KEYS_OF_FORMAT
 from zraft.cluster.access.credentials import parse_access_file
 from zraft.cluster.provision.hosts_file import read_hosts_file
-from zraft.core.messages import DigestReport, DigestsAndTail, ReportTail
 from zraft.node.open_tables import NodeDirectories
 from zraft.storage.base import Identity
 from zraft.storage.files import OS_FILES
+from zraft.storage.restore_proofs import HeldToken, TokenRecord, read_tokens
 from zraft.storage.settled import VerifiedDigestFile
-from zraft.storage.tokens import HeldToken, TokenRecord, read_tokens
 from zraft.topology.paths import read_cluster_file
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
@@ -24,7 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
 TOKENS = TokenRecord(series="a" * 64, made_for=("n2",), held=(HeldToken("n2", "b" * 64, "c" * 64),))
 WRITE_TOKENS = f"""
 import pathlib
-from zraft.storage.tokens import HeldToken, TokenRecord, write_tokens
+from zraft.storage.restore_proofs import HeldToken, TokenRecord, write_tokens
 write_tokens(pathlib.Path(), {TOKENS!r})
 """
 MEMBER = Identity(cluster_id=1, member_id=2)
@@ -67,7 +65,7 @@ print(json.dumps([paths.NEWEST_FORMAT, keys]))
 
 @pytest.fixture(scope="module")
 def last_release(tmp_path_factory):
-    return python(unpack(RELEASES[-1], tmp_path_factory.mktemp("release")))
+    return python(unpack(LAST, tmp_path_factory.mktemp("release")))
 
 
 def test_no_key_was_added_to_a_released_format_of_the_cluster_file(last_release):
@@ -97,18 +95,6 @@ def test_the_verified_digest_of_0_8_0_is_read(tmp_path):
     subprocess.run([*old, "-c", WRITE_SETTLED], cwd=tmp_path, check=True)
     file = VerifiedDigestFile(tmp_path, MEMBER)
     assert (file.verified, file.build, file.unchecked_index) == ((9, 2, 2**64 - 1), BUILD, 5)
-
-
-def test_0_10_0_reads_the_report_of_a_node_that_is_ahead(tmp_path):
-    old = python(unpack(release("0.10.0"), tmp_path))
-    (report,) = (message for message in EXAMPLES if type(message) is DigestReport)
-    digests = DigestsAndTail(report.digests, ReportTail(start_term=7), (("Till", 2),))
-    frame = encode(report._replace(digests=digests))
-    program = f"""
-from zraft.protocol import wire
-print(wire.decode_message(*wire.decode_header({frame!r})).tail.start_term)
-"""
-    assert subprocess.check_output([*old, "-c", program]) == b"7\n"
 
 
 def test_the_hosts_file_and_the_access_files_of_0_11_0_are_read(tmp_path):

@@ -10,13 +10,12 @@ from typing import NamedTuple
 import pytest
 
 from tests.cluster.supervised import NAME, home
+from tests.releases.breaks import unlisted
 from tests.releases.programs import (
-    RELEASES,
+    LAST,
     ROOT,
-    ends_in_ci,
     in_batches,
     python,
-    release,
     run_in_turn,
     unpack,
 )
@@ -72,8 +71,6 @@ DATABASES = """
 """
 """In these four, figures and ids vary, and so the widths of the columns."""
 EVENTS = {"election.won", "leader.changed", "role.changed", "node.started", "storage.recovered"}
-BREAKS = {"0.8.0": {'queue.put({"to": ["ada", 1.5]})', 'queue.put("once", id="one")'}}
-"""0.9.0 made these, and docs/operate/older-releases.md lists them. Nothing may be added."""
 
 
 class Observed(NamedTuple):
@@ -96,8 +93,6 @@ def observe(source):
             for lines in in_batches(map(str.strip, script.strip().splitlines())):
                 ended = run_in_turn(source, [*map(shlex.split, lines)], source, environ)
                 for line, done in zip(lines, ended, strict=True):
-                    if done.returncode == 2 and line.startswith(("queue", "sqlite")):  # a later one
-                        continue
                     assert done.returncode == (4 if "missing" in line else 0), done.stderr
                     printed[line] = normalize(done.stdout)
             return printed
@@ -121,16 +116,13 @@ def changes(old, new):
     return {key: (value, new.get(key)) for key, value in old.items() if new.get(key) != value}
 
 
-@pytest.mark.parametrize("version", ends_in_ci(RELEASES[RELEASES.index(release("0.8.0")) :]))
-def test_results_keep_their_types_and_pipes_their_text(version, today, tmp_path):
-    old = observe(unpack(version, tmp_path))
+def test_results_keep_their_types_and_pipes_their_text(today, tmp_path):
+    old = observe(unpack(LAST, tmp_path))
     assert old.types['kv.scan("k")[0].value'] == "bytes"
     assert old.piped["kv ls p/"] == "p/a\np/b\n"
     assert " done " in today.piped["queue work mail builtins:id --burst"][0]
     assert today.piped["sqlite list"][1].startswith("shop ok")
 
-    assert {*changes(old.types, today.types)} == BREAKS.get(version.version, set())
-    if version.version == "0.9.0":  # it had itself broken this one
-        del old.piped[next(line for line in old.piped if NOTE in line)]
-    assert changes(old.piped, today.piped) == {}
+    changed = changes(old.types, today.types) | changes(old.piped, today.piped)
+    assert {key: changed[key] for key in unlisted(changed)} == {}
     assert set() < old.logged <= today.logged

@@ -14,8 +14,10 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.cluster.in_process import call_as_process, run_in_process
 from tests.cluster.supervised import NAME, home
+from tests.releases.breaks import unlisted
 from tests.releases.programs import (
     HAS_OLDEST_LIBRARIES,
+    LAST,
     RELEASES,
     ROOT,
     in_batches,
@@ -25,6 +27,7 @@ from tests.releases.programs import (
     unpack,
     with_oldest_libraries,
 )
+from tests.releases.spelled import FILES, shown_in, user_docs
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_HOLDS, WITH_OBJECTS, WITH_USERS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
@@ -73,13 +76,13 @@ DOCUMENTS = (
     "config show",
     "version",
 )
-"""The JSON of these commands has to keep its keys and its schema."""
+"""The JSON of these commands has to keep the last release's keys and schema."""
 ON_CLASSES = (
     "call Orders",
     "call Orders.in_stock sku=größe",
     "sql Orders VALUES(1,'a')",
 )
-"""The same, from level 8 on, for a cluster with a database."""
+"""The same for a cluster with a database."""
 BY_CHANCE = re.compile(r"\.(dropped|problems|unchecked)\.")
 """Keys that a sound cluster has only on a busy machine. test_documents.py causes a problem."""
 
@@ -178,7 +181,7 @@ def keys_of(documents, lines):
 
 def kinds_in_ci(release, kinds):
     """Return all kinds for the last release, and store and classes for the last of each level."""
-    if release == RELEASES[-1]:
+    if release == LAST:
         return kinds
     if release != {one.level: one for one in RELEASES}[release.level]:
         return []
@@ -197,12 +200,12 @@ def cases():
 
 @pytest.mark.parametrize(("release", "kind", "libraries"), [*cases()])
 def test_what_a_release_stored_opens_whole(release, kind, libraries, tmp_path):
-    source, work = unpack(release, tmp_path / "release"), tmp_path / "work"
+    source, work = unpack(release, tmp_path / "release", *FILES), tmp_path / "work"
     shutil.copytree(source / "examples", work / "examples")
     if libraries == "oldest":
         with_oldest_libraries(source, release)
     has_history = kind in STORES and release.level >= WITH_HISTORY
-    has_shell = kind == "all" and release.level >= WITH_HOLDS
+    has_shell = kind == "all" and release == LAST
     is_held = kind == "inventory" and release.level >= WITH_HOLDS
     # From level 8 on, only a crash leaves commands to replay, and to compare with `settled`.
     crashes = kind in {"bank", "all"} and release.level >= WITH_HOLDS
@@ -214,8 +217,8 @@ def test_what_a_release_stored_opens_whole(release, kind, libraries, tmp_path):
         old.zraft("node add n4")
         old.fill(kind, 2)  # this half is only in the log
         saved = old.zraft("backup save saved.zbak")
-        keys = json_keys(old) if kind in STORES else set()
-        answers = has_shell and keys_of(old.documents(ON_CLASSES), ON_CLASSES)
+        keys = json_keys(old) if kind in STORES and release == LAST else set()
+        answers = keys_of(old.documents(ON_CLASSES), ON_CLASSES) if has_shell else set()
         data = old.read(kind)
         history = has_history and old.program("store history")
         held = is_held and old.zraft("cluster deploy --hold")
@@ -225,7 +228,8 @@ def test_what_a_release_stored_opens_whole(release, kind, libraries, tmp_path):
         with contextlib.closing(place.cluster()) as cluster:
             if held:
                 assert any(status and status.hold for status in cluster.statuses().values())
-                assert {*key_paths(held)} <= {*key_paths(new.zraft("cluster deploy"))}
+                ended = new.zraft("cluster deploy")
+                assert release != LAST or {*key_paths(held)} <= {*key_paths(ended)}
 
             def levels():
                 return {name: one and one.level for name, one in cluster.statuses().items()}
@@ -234,8 +238,9 @@ def test_what_a_release_stored_opens_whole(release, kind, libraries, tmp_path):
             wait_until("the level rises", lambda: levels() == risen or None, timeout_ms=30_000)
         assert new.read(kind) == data
         assert (has_history and new.program("store history")) == history
-        assert not keys or keys - json_keys(new) == set()
-        assert not answers or answers <= keys_of(new.documents(ON_CLASSES), ON_CLASSES)
+        lost = keys and keys - json_keys(new)
+        lost |= answers and answers - keys_of(new.documents(ON_CLASSES), ON_CLASSES)
+        assert not lost or unlisted(shown_in(user_docs(source), lost)) == []
         new.fill(kind, 3)
         more = new.read(kind)
         assert more != data

@@ -8,7 +8,7 @@ import shlex
 import pytest
 
 from tests.cluster.harness import wait_until
-from tests.releases.programs import COMMAND, RELEASES, python, unpack
+from tests.releases.programs import COMMAND, LAST, python, unpack
 from tests.runbook.harness import PATIENT, empty_hosts, recipe
 from zraft._version import __version__
 from zraft.cluster.access.view import ClusterView
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("hist
 
 def test_no_old_process_is_left_on_any_host_and_there_is_a_way_back(tmp_path):
     """Each version has its own directory, as on a server, so old supervisors start old nodes."""
-    old = shlex.join([*python(unpack(RELEASES[-1], tmp_path)), "-c", COMMAND])
+    old = shlex.join([*python(unpack(LAST, tmp_path)), "-c", COMMAND])
     backup, *steps = recipe("Do a rolling upgrade, without downtime", "upgrading.md")
     with empty_hosts() as site, contextlib.ExitStack() as stack:
         site.a.sh(f"{PATIENT} {old} cluster up --host 10.77.0.1 --http off")
@@ -50,5 +50,5 @@ def test_no_old_process_is_left_on_any_host_and_there_is_a_way_back(tmp_path):
             for step in steps:
                 host.sh(step.command.replace("zraft", old, 1))
         nodes = site.a.json("cluster", "status")["nodes"]
-        assert {node["version"] for node in nodes} == {RELEASES[-1].version}
+        assert {node["version"] for node in nodes} == {LAST.version}
         assert site.c.sh(f"{old} kv get hello && {old} kv get later") == "again\ntoo\n"

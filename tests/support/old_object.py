@@ -5,7 +5,6 @@ Run by zraft 0.4.3, this writes the log, the digests and a snapshot to stdout.
 
 import re
 import sys
-import warnings
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
@@ -22,8 +21,10 @@ from zraft.machine.objects.calls import encode_call
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.replica import Replica
 
-with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-    from zraft.wire_entry import EntryCodec, pack  # releases run this file too
+try:
+    from zraft.protocol.entries import EntryCodec, pack
+except ImportError:  # 0.4.3 runs this file too
+    from zraft.wire_entry import EntryCodec, pack
 
 
 class Mode(StrEnum):

@@ -17,7 +17,9 @@ from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.replica import Replica
 
-with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+try:
+    from zraft.protocol.entries import EntryCodec, pack
+except ImportError:  # 0.4.3 runs this file too
     from zraft.wire_entry import EntryCodec, pack
 
 DEFINITIONS = """

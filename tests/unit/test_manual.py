@@ -5,19 +5,16 @@ from __future__ import annotations
 import re
 import runpy
 import textwrap
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.releases.programs import RELEASES, extract
 from zraft import errors
 from zraft.cli.errors import OTHER_EXIT_CODES
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
-REDIRECTS = tomllib.loads((DOCS / "redirects.toml").read_text("utf-8"))
 SHIPPED = ("zraft", "supervisor", "configs")
 PAGES = sorted(
     path for place in ("", "docs/**/", "examples/", "tests/") for path in ROOT.glob(f"{place}*.md")
@@ -62,24 +59,6 @@ def places_named_in(source: Path) -> set[tuple[str, str]]:
 
 def exists(page: str, anchor: str = "") -> bool:
     return (DOCS / page).is_file() and (not anchor or anchor in anchors(DOCS / page))
-
-
-@pytest.mark.slow
-@pytest.mark.needs("history")
-@pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_what_a_release_had_or_named_is_a_page_or_a_redirect(release, tmp_path) -> None:
-    extract(release, tmp_path, "docs", *SHIPPED)
-    docs = tmp_path / "docs"
-    pages = {(str(page.relative_to(docs)), "") for page in docs.rglob("*.md")}
-    named = places_named_in(tmp_path)
-    assert ("ARCHITECTURE.md", "") in pages
-    assert named
-    places = [(REDIRECTS.get(page, page), anchor) for page, anchor in pages | named]
-    assert [place for place in places if not exists(*place)] == []
-
-
-def test_each_redirect_leads_from_a_former_page_to_a_current_one() -> None:
-    assert [old for old, new in REDIRECTS.items() if exists(old) or not exists(new)] == []
 
 
 @pytest.mark.slow

@@ -44,12 +44,3 @@ def test_the_lazy_names_are_the_real_classes() -> None:
 
     assert zraft.Client is Client
     assert zraft.KeyValue is KeyValue
-
-
-def test_the_earlier_name_of_a_type_gives_the_same_class() -> None:
-    assert zraft.Place is zraft.Participant
-    assert zraft.Side is zraft.KeyAttribute
-    assert zraft.Fate is zraft.WriteOutcome
-    assert zraft.RotReply is zraft.FlippedBit
-    assert zraft.Info is zraft.AnswerOrigin
-    assert zraft.Finished is zraft.FinishedRequest

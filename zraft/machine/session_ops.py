@@ -47,9 +47,6 @@ class WriteOutcome(IntEnum):
     FORGOTTEN = 2  # the client had acknowledged the result
 
 
-Fate = WriteOutcome  # its name up to 0.5.0
-
-
 class Resolution(NamedTuple):
     """The result of a resolve. Unless the command was applied, only `fate` has a meaning."""
 

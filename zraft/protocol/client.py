@@ -50,7 +50,6 @@ class Flag(IntFlag):
     WAIT = 16  # a watch: answered when something changes, or at the deadline
     SUBSCRIBE = 32  # with WAIT: answered by a stream of `Part`s
     CLIENT_CONFIRMED = 64  # of a read; its `sequence` is the `index` of the client's `Voters`
-    WITNESSED = CLIENT_CONFIRMED  # its name up to 0.8.0
     KEEP_ALIVE = 128  # with WAIT: the body is a `KeepAlive`, and that of the reply a `KeptAlive`
     QUERY = 256  # with WAIT: the body is a `WatchedQuery`, and that of the reply a `QueryNews`
     USERS = 512  # a change or query of the table of users (zraft.machine.rights.messages)

@@ -573,9 +573,6 @@ class FlippedBit(msgspec.Struct, tag="rot-reply", frozen=True, kw_only=True):
     seed: int
 
 
-RotReply = FlippedBit  # its name up to 0.5.0
-
-
 class ShortenedLog(msgspec.Struct, tag="shorten-reply", frozen=True, kw_only=True):
     """Where the log ends now, and the index of its last entry before and now."""
 

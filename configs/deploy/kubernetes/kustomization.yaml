@@ -10,4 +10,4 @@ resources:
 images:
   - name: zraft
     newName: zraft  # registry.example/zraft
-    newTag: 0.14.0
+    newTag: 0.15.0

@@ -24,8 +24,8 @@ ASYNC = [getattr(zraft, f"Async{name}") for name in RECIPES]
 CLIENTS = [zraft.Client, zraft.AsyncClient]
 TRANSACTIONS = [zraft.Conditions, zraft.Branch]
 OTHERS = [zraft.LocalCluster, CheckedCluster, zraft.Ctx, zraft.DatabaseConnection]
-LOW_LEVEL = """call subscribe submit wait run_until run_in_background make_event sleep
-    note_revision""".split()  # of the clients
+LOW_LEVEL = """call subscribe submit wait run_until run_in_background make_event
+    sleep""".split()  # of the clients
 NEED_A_STATE_MACHINE = {"command", "query", "watch_query"}
 SHOWN_ELSEWHERE = {"LeaderJob.stop", "AsyncLeaderJob.stop", "Queue.size", "AsyncQueue.size"}
 EXAMPLE = re.compile(r"\A.*\n\n((?:    .*(?:\n|\Z)|\n)+)")

@@ -22,7 +22,7 @@ from tests.bench.compare.rounds import Result
 from tests.bench.compare.servers import revision, start_zraft
 from tests.bench.place import open_cluster, open_place
 from tests.cluster.harness import wait_until
-from tests.releases.programs import RELEASES, python, unpack
+from tests.releases.programs import LAST, python, unpack
 from zraft.bench import generator
 from zraft.bench.cluster_load import ClusterLoad
 from zraft.errors import Unavailable
@@ -164,11 +164,10 @@ def test_a_former_bar_still_runs(tmp_path: Path) -> None:
 
 
 @pytest.mark.needs("history")
-@pytest.mark.parametrize("version", RELEASES[2:], ids=str)
-def test_the_generator_imports_only_what_the_releases_have(version, tmp_path):
-    """`scripts/compare` runs it with their clients."""
+def test_the_generator_imports_only_what_the_last_release_has(tmp_path):
+    """`scripts/compare` runs it with that client."""
     program = f"import runpy; runpy.run_path({generator.__file__!r})"
-    subprocess.run([*python(unpack(version, tmp_path)), "-c", program], check=True)
+    subprocess.run([*python(unpack(LAST, tmp_path)), "-c", program], check=True)
 
 
 def test_put_measures_the_load_that_its_flags_name(tmp_path: Path) -> None:

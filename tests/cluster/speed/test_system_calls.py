@@ -48,7 +48,7 @@ asyncio.run(main())
 }
 PRELUDE = """
 import asyncio, sys, zraft
-from zraft.protocol.node import Code, Consistency
+from zraft.protocol.client import Code, Consistency
 from zraft.machine.kv.commands import encode_put
 endpoint, count, body = sys.argv[1], int(sys.argv[2]), encode_put(b"key", b"value")
 def rounds():

@@ -13,7 +13,7 @@ import pytest
 from tests.cluster.harness import LiveCluster, wait_until
 from tests.cluster.supervised import NAME, home
 from tests.cluster.writers import writers_on
-from tests.releases.programs import COMMAND, RELEASES, ROOT, unpack
+from tests.releases.programs import COMMAND, LAST, ROOT, unpack
 from tests.support import careless
 from tests.support.accounts import Project
 from tests.support.shops import STEADY
@@ -28,7 +28,7 @@ ALARMS = "apply.failed", "digest.", "node.failed", "process.", "repair.", "repla
 
 def test_a_rolling_upgrade_from_the_last_release_fails_no_write(tmp_path: Path) -> None:
     """Its supervisor and nodes run while their files change; clients notice nothing."""
-    last = RELEASES[-1]
+    last = LAST
     before, installed = tmp_path / "before", tmp_path / "installed"
     unpack(last, before)
     installed.symlink_to(before)
@@ -67,7 +67,7 @@ def test_a_rolling_upgrade_from_the_last_release_fails_no_write(tmp_path: Path) 
 def test_a_rolling_upgrade_with_a_class_and_a_database_raises_no_alarm(tmp_path):
     """The user's code is the same, so no node may doubt a result, or ask for a deploy."""
     before, installed = tmp_path / "before", tmp_path / "installed"
-    unpack(RELEASES[-1], before)
+    unpack(LAST, before)
     installed.symlink_to(before)
     with home() as place:
         project = Project(place)
@@ -112,7 +112,7 @@ def test_a_rolling_upgrade_with_a_class_and_a_database_raises_no_alarm(tmp_path)
 @pytest.mark.thorough
 def test_up_says_once_that_it_has_replaced_an_older_supervisor(tmp_path: Path) -> None:
     """The nodes run already, so nothing else in the output shows that this step did its work."""
-    last = RELEASES[-1]
+    last = LAST
     unpack(last, tmp_path)
     with home() as place:
 

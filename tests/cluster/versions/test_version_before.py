@@ -1,4 +1,4 @@
-"""A version before and this one in one cluster: real processes, one log, then the upgrade."""
+"""The last release and this version in one cluster: real processes, one log, then the upgrade."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import STEADY, wait_until
-from tests.releases.programs import PREVIEWS, RELEASES, Version, python, release, unpack
+from tests.releases.programs import LAST, python, unpack
 from zraft import clock
 from zraft._version import __version__
 from zraft.machine.kv.commands import (
@@ -22,10 +22,9 @@ from zraft.machine.kv.commands import (
     encode_delete,
     encode_incr,
     encode_put,
-    encode_raise,
 )
 from zraft.machine.kv.results import decode_incr_result
-from zraft.machine.levels import NEWEST, WITH_RAISE
+from zraft.machine.levels import NEWEST
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Code, Consistency, Flag, Request
 from zraft.protocol.entries import pack
@@ -34,10 +33,6 @@ from zraft.protocol.node import Accepted, TransferLeadership
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
 
 OLD = "n2"
-*OLDER, LAST = [*PREVIEWS, *RELEASES]
-WITHOUT_WITNESSES = release("0.4.3")  # it also lacks the keep-alives of watches
-WITH_WITNESSES = release("0.5.0")
-INCR_LEVEL = 2
 OPERATIONS = 5_000
 BATCH = 100
 TTL_MS = 300
@@ -92,13 +87,10 @@ def agree(nodes: BareNodes) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(
-    "version", [*(pytest.param(one, marks=pytest.mark.thorough) for one in OLDER), LAST], ids=str
-)
-def test_two_versions_share_a_log_until_the_upgrade(version: Version, tmp_path: Path) -> None:
+def test_two_versions_share_a_log_until_the_upgrade(tmp_path: Path) -> None:
     """Each node leads once; refusals and ended sessions give equal states; then the level rises."""
-    old_node = (*python(unpack(version, tmp_path)), "-m", "zraft.node")
-    old_level = version.level
+    old_node = (*python(unpack(LAST, tmp_path)), "-m", "zraft.node")
+    old_level = LAST.level
     added = 41  # by all that `incr` does
     rng = random.Random(5)
     codes: Counter[int] = Counter()
@@ -106,7 +98,7 @@ def test_two_versions_share_a_log_until_the_upgrade(version: Version, tmp_path: 
         for name in nodes.names:
             command = {"command": old_node} if name == OLD else {}
             assert nodes.start(name, **command).ready, nodes.err(name)
-        assert nodes.status(OLD).version == version.version
+        assert nodes.status(OLD).version == LAST.version
         for leader in ("n1", OLD, "n3"):
             have_lead(nodes, leader)
             session, sequence = open_session(nodes, leader), 1
@@ -119,16 +111,8 @@ def test_two_versions_share_a_log_until_the_upgrade(version: Version, tmp_path: 
             ended = nodes.request_all(leader, operations(rng, session, sequence))
             codes.update(reply.code for reply in ended)
             early = nodes.request(leader, encode_incr(b"n", 1), Consistency.WRITE)
-            if old_level >= INCR_LEVEL:
-                assert early.code == Code.OK
-                added += 1
-            else:  # the old program does not know better, and all refuse alike what it proposes
-                assert early.code == (Code.INVALID if leader == OLD else Code.UNSUPPORTED)
-            raised = nodes.request(leader, encode_raise(10**6), Consistency.WRITE)
-            if old_level >= WITH_RAISE:
-                assert raised.code == Code.OK
-            else:
-                assert raised.code == (Code.INVALID if leader == OLD else Code.UNSUPPORTED)
+            assert early.code == Code.OK
+            added += 1
             agree(nodes)
         assert sum(codes.values()) >= OPERATIONS
         assert set(codes) == {Code.OK, Code.INVALID, Code.SESSION_EXPIRED}, codes
@@ -169,17 +153,16 @@ print(changes.events[0].value.decode())
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("version", [WITHOUT_WITNESSES, WITH_WITNESSES, LAST], ids=str)
-def test_idle_watches_work_between_clients_and_nodes_of_both_versions(version, tmp_path):
+def test_idle_watches_work_between_clients_and_nodes_of_both_versions(tmp_path):
     """Each reports progress for longer than a short subscription lasts, and then a change."""
-    old = python(unpack(version, tmp_path))
+    old = python(unpack(LAST, tmp_path))
     with bare_nodes(3, STEADY) as nodes:
         for name in nodes.names:
             command = {"command": (*old, "-m", "zraft.node")} if name == OLD else {}
             assert nodes.start(name, **command).ready, nodes.err(name)
         wait_until(  # a new cluster starts at level 1, which refuses watches
             "the level rises",
-            lambda: {nodes.status(name).level for name in nodes.names} == {version.level} or None,
+            lambda: {nodes.status(name).level for name in nodes.names} == {LAST.level} or None,
             timeout_ms=30_000,
         )
         environ = {**os.environ, "ZRAFT_HOME": str(nodes.base)}
@@ -198,35 +181,6 @@ def test_idle_watches_work_between_clients_and_nodes_of_both_versions(version, t
         assert asyncio.run(watch_all()) == ["heard\n"] * 3
 
 
-QUERY_WATCHER = """
-import zraft
-from examples.inventory import Inventory
-with zraft.Client("c", timeout=30) as client:
-    try:
-        next(client.watch(Inventory).count("apple"))
-    except zraft.Unsupported as error:
-        print(error.why)
-"""
-
-
-def test_a_watched_query_names_the_node_that_is_too_old(tmp_path):
-    old = python(unpack(release("0.5.0"), tmp_path))
-    with bare_nodes(1, STEADY) as nodes:
-        assert nodes.start("n1", command=(*old, "-m", "zraft.node")).ready, nodes.err("n1")
-        environ = {**os.environ, "ZRAFT_HOME": str(nodes.base)}
-        words = sys.executable, "-c", QUERY_WATCHER
-        done = subprocess.run(
-            words,
-            env=environ,
-            cwd=Path(__file__).parents[3],
-            capture_output=True,
-            text=True,
-            timeout=50,
-            check=False,
-        )
-    assert done.stdout.startswith("n1 runs a zraft before 0.6.0"), done.stderr
-
-
 READER = """
 import sys, zraft
 with zraft.Client("c", timeout=30) as client:
@@ -240,24 +194,20 @@ with zraft.Client("c", timeout=30) as client:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(
-    ("version", "reads"), [(WITHOUT_WITNESSES, 0), (WITH_WITNESSES, 20), (LAST, 20)], ids=str
-)
-def test_reads_use_witnesses_only_where_client_and_leader_know_them(version, reads, tmp_path):
-    old, new = python(unpack(version, tmp_path)), (sys.executable,)
+def test_reads_use_witnesses_between_clients_and_leaders_of_both_versions(tmp_path):
+    old, new = python(unpack(LAST, tmp_path)), (sys.executable,)
     with bare_nodes(3, STEADY) as nodes:
         for name in nodes.names:
             command = {"command": (*old, "-m", "zraft.node")} if name == OLD else {}
             assert nodes.start(name, **command).ready, nodes.err(name)
         environ = {**os.environ, "ZRAFT_HOME": str(nodes.base)}
 
-        def check_witnessed(program, expected):
-            most_reads = 5000 if expected else 200
-            words = *program, "-c", READER, str(most_reads)
-            assert int(subprocess.check_output(words, env=environ, timeout=50)) == expected
+        def check_witnessed(program):
+            words = *program, "-c", READER, "5000"
+            assert int(subprocess.check_output(words, env=environ, timeout=50)) == 20
 
         have_lead(nodes, "n1")
-        check_witnessed(new, 20)
-        check_witnessed(old, reads)
+        check_witnessed(new)
+        check_witnessed(old)
         have_lead(nodes, OLD)
-        check_witnessed(new, reads)
+        check_witnessed(new)

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.first_version import LENGTHS, REQUEST_LENGTH
 from tests.support.data_directories import DiskCluster, make_cluster
 from tests.support.server_bench import CLUSTER, FakePeers, FakePort, ServerBench
 from zraft.cli.main import main
@@ -40,6 +39,9 @@ from zraft.protocol.wire import (
 )
 from zraft.topology.paths import NEWEST_FORMAT
 
+LENGTHS = {1: 15, 2: 14, 3: 16, 4: 16, 5: 18, 6: 15, 7: 11, 8: 12, 9: 13}
+"""Of the first version's frames, by kind. It had no kind after KIND_HEARD."""
+REQUEST_LENGTH = 8
 ENTRY = bytes.fromhex("970107cd03e8000000c40178")
 OLDEST: dict[str, tuple[str, Message]] = {
     "RequestVote": (

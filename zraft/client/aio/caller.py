@@ -41,6 +41,3 @@ class AsyncCaller(Protocol):
 
     async def sleep(self, seconds: float) -> None:
         """Wait, and let other tasks run meanwhile."""
-
-    def note_revision(self, revision: int) -> None:
-        """Record the store's revision in the last answer, for `info`."""

@@ -5,16 +5,14 @@ They stand above `requests`, which the recipes use. Each imports its recipe at t
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, Unpack, cast, overload
 
 from zraft import clock
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.aio.stopping import stoppable
 from zraft.client.values.arguments import ProxyOptions, WatchOptions
-from zraft.client.values.deprecated import AnswerOrigin, info_of, warn
 from zraft.client.values.key_ranges import Keys, as_keys
-from zraft.protocol.client import Consistency, Flag
 
 if TYPE_CHECKING:
     from zraft.client.aio.barriers import AsyncBarrier, AsyncDoubleBarrier
@@ -292,54 +290,19 @@ class AsyncFactories(AsyncBaseClient):
 
         return AsyncCounter(self, name)
 
-    @overload
-    def barrier(self, name: str) -> AsyncBarrier: ...
-
-    @overload
-    def barrier(
-        self,
-        *,
-        timeout_s: float | None = None,
-        at: str | None = None,
-    ) -> Awaitable[AnswerOrigin]: ...
-
-    def barrier(
-        self,
-        name: str | None = None,
-        *,
-        timeout_s: float | None = None,
-        at: str | None = None,
-    ) -> AsyncBarrier | Awaitable[AnswerOrigin]:
+    def barrier(self, name: str) -> AsyncBarrier:
         """Return a barrier, at which clients wait until it is released. Nothing is sent yet.
 
             barrier = client.barrier("start")
             await barrier.hold()  # from now on, `wait` blocks in all clients
             await barrier.release()
 
-        Without a name, this is the deprecated form of `noop`, and only that takes the options.
-
         Args:
             name: any text. All clients that use this name share one object.
-
-        Other Args:
-            timeout_s: the timeout of the deprecated form.
-            at: the only node that the deprecated form asks.
-
-        Raises:
-            TypeError: you passed a name and an option.
         """
-        if name is None:
-            warn("barrier() without a name", "noop()")
-            return self._old_barrier(timeout_s, at)
-        if timeout_s is not None or at is not None:
-            raise TypeError("a barrier with a name has no options; its `wait` takes a timeout")
         from zraft.client.aio.barriers import AsyncBarrier
 
         return AsyncBarrier(self, name)
-
-    async def _old_barrier(self, timeout: float | None, at: str | None) -> AnswerOrigin:
-        answer = await self.call(b"", Consistency.WRITE, flags=Flag.BARRIER, timeout=timeout, at=at)
-        return info_of(answer, self.core.cluster, 0)
 
     def double_barrier(
         self,

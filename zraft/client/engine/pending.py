@@ -245,9 +245,6 @@ class FinishedRequest(NamedTuple):
     name: WriteId = NO_WRITE_ID
 
 
-Finished = FinishedRequest  # its name up to 0.5.0
-
-
 @dataclass(slots=True, eq=False)
 class Subscription:
     """A request with many replies. `on_news` is called when `news` grows, and when it has ended.

@@ -49,9 +49,6 @@ class ProcessIdentity:
         self.pid = os.getpid()
         self.forks: dict[int, ProcessIdentity] = {}
 
-    def __deepcopy__(self, memo: object) -> ProcessIdentity:
-        return NO_PROCESS  # the copy of a client opens its own connections
-
 
 class _Process:
     """The process that runs this code."""

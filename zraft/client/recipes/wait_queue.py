@@ -42,9 +42,6 @@ class Participant(NamedTuple):
     token: int
 
 
-Place = Participant  # its name up to 0.5.0
-
-
 class Departures(NamedTuple):
     """What a waiter waits for: that `needed` of these keys of other clients are gone."""
 

@@ -13,9 +13,7 @@ from zraft import clock
 from zraft.client.sync.requests import BaseClient
 from zraft.client.sync.stopping import stoppable
 from zraft.client.values.arguments import ProxyOptions, WatchOptions
-from zraft.client.values.deprecated import AnswerOrigin, info_of, warn
 from zraft.client.values.key_ranges import Keys, as_keys
-from zraft.protocol.client import Consistency, Flag
 
 if TYPE_CHECKING:
     from zraft.client.sync.barriers import Barrier, DoubleBarrier
@@ -293,54 +291,19 @@ class Factories(BaseClient):
 
         return Counter(self, name)
 
-    @overload
-    def barrier(self, name: str) -> Barrier: ...
-
-    @overload
-    def barrier(
-        self,
-        *,
-        timeout_s: float | None = None,
-        at: str | None = None,
-    ) -> AnswerOrigin: ...
-
-    def barrier(
-        self,
-        name: str | None = None,
-        *,
-        timeout_s: float | None = None,
-        at: str | None = None,
-    ) -> Barrier | AnswerOrigin:
+    def barrier(self, name: str) -> Barrier:
         """Return a barrier, at which clients wait until it is released. Nothing is sent yet.
 
             barrier = client.barrier("start")
             barrier.hold()  # from now on, `wait` blocks in all clients
             barrier.release()
 
-        Without a name, this is the deprecated form of `noop`, and only that takes the options.
-
         Args:
             name: any text. All clients that use this name share one object.
-
-        Other Args:
-            timeout_s: the timeout of the deprecated form.
-            at: the only node that the deprecated form asks.
-
-        Raises:
-            TypeError: you passed a name and an option.
         """
-        if name is None:
-            warn("barrier() without a name", "noop()")
-            return self._old_barrier(timeout_s, at)
-        if timeout_s is not None or at is not None:
-            raise TypeError("a barrier with a name has no options; its `wait` takes a timeout")
         from zraft.client.sync.barriers import Barrier
 
         return Barrier(self, name)
-
-    def _old_barrier(self, timeout: float | None, at: str | None) -> AnswerOrigin:
-        answer = self.call(b"", Consistency.WRITE, flags=Flag.BARRIER, timeout=timeout, at=at)
-        return info_of(answer, self.core.cluster, 0)
 
     def double_barrier(
         self,

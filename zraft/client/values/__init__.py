@@ -14,5 +14,4 @@ job_info      what a queue tells about its jobs
 job_documents the same as JSON, for the command line and the dashboard
 hearing       whether a piece of work has had an answer from a cluster
 pickling      the error for a client or a proxy that is pickled
-deprecated    deprecated parts of the 0.1.0 API
 """

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from copy import deepcopy
 from functools import WRAPPER_ASSIGNMENTS, partial
 from pickle import PicklingError
 from types import FunctionType, MethodType
@@ -11,7 +10,7 @@ from typing import Any, NoReturn
 
 
 class NotCopyableError(TypeError, PicklingError, AttributeError):
-    """Programs may catch any of these: 0.5.0 raised each, depending on object and pickler."""
+    """Picklers raise any of these, so their callers catch them."""
 
 
 class PickleGuard:
@@ -20,17 +19,17 @@ class PickleGuard:
     Unlike a `__reduce__` of that object, it does not affect `copy.copy`.
     """
 
-    def __init__(self, name: str, can_deepcopy: Callable[[], bool] = lambda: True) -> None:
+    def __init__(self, name: str, *, may_deepcopy: bool = True) -> None:
         self._name = name
-        self._can_deepcopy = can_deepcopy
+        self._may_deepcopy = may_deepcopy
 
     def __reduce__(self) -> NoReturn:
         raise _refusal(f"{self._name} cannot be pickled")
 
     def __deepcopy__(self, memo: dict[int, Any]) -> PickleGuard:
-        if not self._can_deepcopy():
+        if not self._may_deepcopy:
             raise _refusal(f"{self._name} cannot be deep-copied")
-        return PickleGuard(self._name, deepcopy(self._can_deepcopy, memo))  # a method of the copy
+        return self
 
 
 class _Method(partial[Any]):
@@ -53,7 +52,7 @@ class _Method(partial[Any]):
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
-        return FunctionType  # as up to 0.6.0, for `inspect.isfunction` and `mock.create_autospec`
+        return FunctionType  # for `inspect.isfunction` and `mock.create_autospec`
 
 
 def guarded(method: Callable[..., Any]) -> Callable[..., Any]:

@@ -112,9 +112,6 @@ class KeyAttribute:
     __hash__ = None  # type: ignore[assignment]  # equality makes a condition
 
 
-Side = KeyAttribute  # its name up to 0.5.0
-
-
 class Branch:
     """The operations, in order, of a transaction's `then` or `otherwise` branch."""
 

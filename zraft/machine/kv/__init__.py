@@ -24,8 +24,6 @@ describe    short labels for log entries
 
 from typing import TYPE_CHECKING
 
-from zraft._compat import moved_name
-
 if TYPE_CHECKING:
     from zraft.machine.kv.store import KV as KV
 else:
@@ -33,7 +31,7 @@ else:
     def __getattr__(name: str) -> object:
         """Export `KV`, because cluster files and backups name it `zraft.machine.kv:KV`."""
         if name != "KV":
-            return moved_name(__name__, name)
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from zraft.machine.kv.store import KV
 
         return KV

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush
 
 from zraft.client.engine.pending import Subscription
-from zraft.client.recipes.wait_queue import Place, in_order
+from zraft.client.recipes.wait_queue import Participant, in_order
 from zraft.core.roles import _last_log_time_ms
 from zraft.core.state import RaftState
 from zraft.machine.base import CommandError, Steps
@@ -139,12 +139,12 @@ def check_and_set(keys: Keyspace, part: Set, revision: int) -> Fields | None:
 # Locks
 
 
-def in_order_of_names(items: Iterable[KeyValue]) -> list[Place]:
+def in_order_of_names(items: Iterable[KeyValue]) -> list[Participant]:
     """Order waiters by key instead of by arrival."""
     return sorted(in_order(items))
 
 
-def tokens_from_queue_length(items: Iterable[KeyValue]) -> list[Place]:
+def tokens_from_queue_length(items: Iterable[KeyValue]) -> list[Participant]:
     """Derive tokens from the wait queue's length, so that they decrease when it shrinks."""
     waiters = in_order(items)
     return [waiter._replace(token=len(waiters) + at) for at, waiter in enumerate(waiters)]

@@ -52,9 +52,6 @@ class Direct:
             self.after_read()
         return CallResult(answer)
 
-    def note_revision(self, revision):
-        pass
-
 
 @pytest.fixture
 def node():

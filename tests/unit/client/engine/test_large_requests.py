@@ -37,9 +37,6 @@ class Caller:
     def sleep(self, _seconds):
         self.store.kv.level = self.rises_to or self.store.kv.level
 
-    def note_revision(self, _revision):
-        pass
-
 
 @pytest.mark.parametrize("level", [None, 4])
 def test_a_large_write_is_not_sent_below_level_5(level):

@@ -1,4 +1,4 @@
-"""Clients and proxies say why they cannot be pickled, and allow the copies that 0.5.0 allowed."""
+"""Clients and proxies say why they cannot be pickled or deep-copied."""
 
 import asyncio
 import copy
@@ -53,20 +53,9 @@ def test_copies_that_share_the_connections_are_allowed(client):
     assert copy.copy(proxy).get is copy.deepcopy(proxy).get is proxy.get
 
 
-def test_a_blocking_client_has_no_deep_copy(endpoint):
-    with zraft.Client(endpoints=endpoint) as client, pytest.raises(TypeError, match=ADVICE):
+def test_a_client_has_no_deep_copy(client):
+    with pytest.raises(TypeError, match=f"cannot be deep-copied{ADVICE}"):
         copy.deepcopy(client)
-
-
-def test_an_async_client_has_a_deep_copy_until_it_is_used(endpoint):
-    async def run():
-        unused = zraft.AsyncClient(endpoints=endpoint)
-        async with copy.deepcopy(unused) as used:
-            with pytest.raises(TypeError, match=f"cannot be deep-copied{ADVICE}"):
-                copy.deepcopy(used)
-        await unused.close()
-
-    asyncio.run(run())
 
 
 def test_frameworks_take_the_method_of_a_proxy_for_a_function(client):

@@ -41,9 +41,6 @@ class BusyStore(Store):
             reply = Reply(1, Code.INVALID, 1, 1, 1, 1, str(error).encode())
             raise refused(RequestContext(False, "", None), "n1", reply) from None
 
-    def note_revision(self, revision):
-        pass
-
     def move_last_key(self):
         self.delete(KEYS[-1])
         self.put(b"a", b"")
