@@ -14,6 +14,10 @@ EXPECTED_FAILURES = {
         "backends.base.test_base.DatabaseWrapperLoggingTests.test_commit_debug_log",
         "backends.sqlite.tests.TestTransactionMode.test_default_transaction_mode",
     ),
+    "A lock is the writer's turn: SQLite sees only a comment, and no row can be skipped.": (
+        "select_for_update.tests.SelectForUpdateTests.test_for_update_after_from",
+        "select_for_update.tests.SelectForUpdateTests.test_skip_locked_skips_locked_rows",
+    ),
     "The backend does not probe for JSON, which APSW always has.": (
         "backends.sqlite.test_features.FeaturesTests.test_supports_json_field_operational_error",
     ),

@@ -45,7 +45,7 @@ import django
 django.setup()
 from django.db import OperationalError, close_old_connections, connection, transaction
 from shop.models import Item
-from tests.cluster.sqlite.orms import another_writer, replace_database, run_sql
+from tests.cluster.sqlite.orms import another_writer, is_turn_taken, replace_database, run_sql
 
 NAME = connection.settings_dict["NAME"]
 
@@ -203,7 +203,11 @@ def test_every_public_attribute_answers_as_in_djangos_own_backend(project):
     engine = "django.db.backends.sqlite3"
     project.others["own"] = {"ENGINE": engine, "NAME": "own.db", "OPTIONS": options}
     intended = ["client.executable_name", "connection.alias", "features.can_use_chunked_reads"]
-    assert project.run(ANSWERS) == ["True", *intended]
+    locks = [
+        f"features.has_select_for_update{end}" for end in ("", "_nowait", "_of", "_skip_locked")
+    ]
+    locks += ["features.has_select_for_no_key_update", "ops.for_update_sql"]
+    assert project.run(ANSWERS) == ["True", *sorted(intended + locks)]
 
 
 def test_a_health_check_can_ask_without_an_open_connection(project):
@@ -238,6 +242,45 @@ def test_rule_11_an_atomic_block_has_the_turn_from_its_start(project):
             Item.objects.create(count=before)
     """)
     assert printed == ["SQLITE_BUSY"]
+
+
+def test_select_for_update_takes_the_turn_or_raises(project):
+    project.database["OPTIONS"] = {"transaction_mode": "DEFERRED"}
+    project.others["other"] = {"ENGINE": "zraft.sqlite.django", "NAME": ":memory:"}
+    printed = project.run("""
+        def lock(**options):
+            before = is_turn_taken(NAME)
+            try:
+                Item.objects.select_for_update(**options).first()
+                print("locks" if is_turn_taken(NAME) and not before else "wrong")
+            except transaction.TransactionManagementError:
+                print("raises")
+
+        create_table()
+        lock()
+        with transaction.atomic(using="other"):
+            lock()
+        with transaction.atomic():
+            lock(nowait=True, of=["self"])
+        transaction.set_autocommit(False)
+        lock(skip_locked=True, no_key=True)
+        transaction.rollback()
+        print(is_turn_taken(NAME))
+    """)
+    assert printed == ["raises", "raises", "locks", "locks", "False"]
+
+
+def test_without_autocommit_an_atomic_block_has_the_turn_and_commits_nothing(project):
+    printed = project.run("""
+        create_table()
+        transaction.set_autocommit(False)
+        with transaction.atomic():
+            print(is_turn_taken(NAME))
+            Item.objects.create()
+        transaction.rollback()
+        print(Item.objects.count())
+    """)
+    assert printed == ["True", "0"]
 
 
 def test_rule_12_json_is_supported_while_another_has_the_turn(project):

@@ -1,9 +1,9 @@
-"""With `?for_update=true`, SQLAlchemy's requests for a lock take the writer's turn."""
+"""SQLAlchemy's requests for a lock take the writer's turn, or raise."""
 
 import asyncio
 
 import pytest
-from sqlalchemy import exc, select
+from sqlalchemy import exc, select, text, update
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
@@ -45,7 +45,7 @@ def name(name):
 
 @pytest.fixture(params=DRIVERS)
 def url(name, request):
-    return f"sqlite+{request.param}:///{name}?for_update=true"
+    return f"sqlite+{request.param}:///{name}"
 
 
 def stored(name):
@@ -71,33 +71,87 @@ def test_a_request_for_a_lock_has_the_turn_until_the_transaction_ends(name, url,
 @pytest.mark.parametrize(
     ("query", "arguments", "takes_turn"),
     [
-        ("", {}, False),
+        ("", {}, True),
         ("for_update=false", {}, False),
         ("for_update=true", {"for_update": False}, False),
-        ("", {"for_update": True}, True),
+        ("for_update=false", {"for_update": True}, True),
     ],
 )
-def test_only_the_option_changes_anything(name, url, query, arguments, takes_turn):
+def test_the_option_turns_the_locks_off(name, url, query, arguments, takes_turn):
     def work(engine):
         for kind in ("select", "savepoint"):
             with Session(engine) as session:
                 REQUESTS[kind](session)
                 assert is_turn_taken(name) == takes_turn
 
-    with_engine(url.replace("for_update=true", query), work, connect_args=arguments)
+    with_engine(f"{url}?{query}", work, connect_args=arguments)
 
 
 @pytest.mark.parametrize(
     "options", [{"isolation_level": "AUTOCOMMIT"}, {"connect_args": {"autocommit": True}}]
 )
-def test_under_autocommit_no_transaction_begins(name, url, options):
+def test_under_autocommit_only_a_write_may_ask_for_a_lock(name, url, options):
     def work(engine):
         with Session(engine) as session:
-            session.scalar(LOCKING).count += 1
-            session.flush()
+            with pytest.raises(exc.ProgrammingError, match="cannot lock under AUTOCOMMIT"):
+                session.scalar(LOCKING)
+            chosen = select(Counter.id).with_for_update(skip_locked=True)
+            session.execute(update(Counter).where(Counter.id.in_(chosen)).values(count=1))
+            with session.begin_nested():
+                session.scalar(LOCKING).count += 1
             assert not is_turn_taken(name)
 
     with_engine(url, work, **options)
+    assert stored(name) == 2
+
+
+def write_a_temporary_table(session, _name):
+    session.execute(text("CREATE TEMP TABLE basket (id)"))
+    session.execute(text("INSERT INTO basket VALUES (1)"))
+
+
+def catch_a_timeout(session, name):
+    with another_writer(name), pytest.raises(exc.OperationalError, match="is locked"):
+        session.execute(update(Counter).values(count=1))
+
+
+def begin_by_hand(session, _name):
+    session.execute(text("BEGIN"))
+
+
+@pytest.mark.parametrize("begin", [write_a_temporary_table, catch_a_timeout, begin_by_hand])
+def test_a_transaction_that_began_without_the_turn_takes_it(name, url, begin):
+    def work(engine):
+        with Session(engine) as session:
+            begin(session, name)
+            assert not is_turn_taken(name)
+            session.scalar(LOCKING)
+            assert is_turn_taken(name)
+
+    with_engine(f"{url}?timeout=0", work)
+
+
+def test_a_lock_on_an_old_snapshot_raises(name, url):
+    def work(engine):
+        with Session(engine) as session:
+            begin_by_hand(session, name)
+            session.scalar(select(Counter.count))
+            run_sql(name, "UPDATE counter SET count = 7")
+            with pytest.raises(exc.OperationalError, match="is locked"):
+                session.scalar(LOCKING)
+
+    with_engine(url, work)
+
+
+def test_a_lock_leaves_an_attached_database_alone(name, url):
+    def work(engine):
+        with Session(engine) as session:
+            session.execute(text(f"ATTACH 'zraft:{name}.other' AS other"))
+            session.scalar(LOCKING).count += 1
+            assert not is_turn_taken(f"{name}.other")
+            session.commit()
+
+    with_engine(url, work)
     assert stored(name) == 1
 
 
@@ -147,7 +201,7 @@ def test_a_failure_to_take_the_turn_is_an_error_like_any_other(name, url):
                 session.scalar(LOCKING)
         assert caught.value.connection_invalidated
 
-    with_engine(f"{url}&timeout=0", work)
+    with_engine(f"{url}?timeout=0", work)
 
 
 def test_tasks_lose_no_update(name):
@@ -157,7 +211,7 @@ def test_tasks_lose_no_update(name):
                 (await session.get(Counter, 1, with_for_update=True)).count += 1
 
     async def main():
-        engine = create_async_engine(f"sqlite+zraft_aio:///{name}?for_update=true")
+        engine = create_async_engine(f"sqlite+zraft_aio:///{name}")
         await asyncio.gather(*(add(engine) for _ in range(4)))
         await engine.dispose()
 
@@ -166,10 +220,10 @@ def test_tasks_lose_no_update(name):
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
-def test_the_option_works_in_memory(driver):
+def test_a_lock_works_in_memory(driver):
     def work(engine):
         Base.metadata.create_all(engine)
         with Session(engine) as session:
             assert session.scalar(LOCKING) is None
 
-    with_engine(f"sqlite+{driver}:///:memory:?for_update=true", work)
+    with_engine(f"sqlite+{driver}:///:memory:", work)

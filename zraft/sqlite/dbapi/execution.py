@@ -13,7 +13,7 @@ import apsw
 from zraft.sqlite.dbapi.handle import Handle
 from zraft.sqlite.dbapi.parameters import Bindings
 from zraft.sqlite.dbapi.rows import Declarations
-from zraft.sqlite.dbapi.statements import Statement, is_blank, parse
+from zraft.sqlite.dbapi.statements import TAKE_TURN, Statement, is_blank, parse
 from zraft.sqlite.file_controls import MAY_WRITE, WILL_WRITE
 
 
@@ -71,7 +71,7 @@ class Execution:
         self.writes = not cursor.is_readonly
         if self._must_write and not self.writes:
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
-        if statement.is_dml:
+        if statement.is_dml or statement.sql == TAKE_TURN:
             begin_implicitly(self._handle)
         if statement.may_be_query and not self.writes:
             self._handle.query.is_starting = not self._handle.db.in_transaction

@@ -12,6 +12,12 @@ _FLAGS = re.IGNORECASE | re.DOTALL | re.ASCII
 _FIRST_WORDS = re.compile(rf"(?:{_GAP}|;)*+(\w*+){_GAP}*+(\w*+){_GAP}*+(\w*+)", _FLAGS)
 _BLANK = re.compile(rf"(?:{_GAP}|;)*+", _FLAGS)
 
+TAKE_TURN = "PRAGMA main.incremental_vacuum(1) /* take the writer's turn */"
+"""A write that changes no row, and begins a transaction as DML does.
+
+Unlike BEGIN IMMEDIATE, it works inside a transaction, and leaves attached databases alone.
+"""
+
 _LONGEST_CACHED = 16_384
 """A longer text mostly has its values written out, and never comes again."""
 
@@ -29,13 +35,13 @@ class Statement:
     is_plain_dml: bool
     """It is DML, and for certain has neither RETURNING nor a second statement after it."""
     is_dml: bool
-    """It starts with INSERT, UPDATE, DELETE or REPLACE. Only these begin a transaction."""
+    """It starts with INSERT, UPDATE, DELETE or REPLACE. These begin a transaction."""
     starts_with_cte: bool
     """It starts with WITH, so the text does not tell whether it writes."""
     may_be_query: bool
     """It starts with SELECT, VALUES or WITH."""
     begins_write: bool
-    """It is BEGIN IMMEDIATE or BEGIN EXCLUSIVE."""
+    """It is BEGIN IMMEDIATE, BEGIN EXCLUSIVE or `TAKE_TURN`."""
     commits: bool
     rolls_back: bool
     """It rolls back the whole transaction, and not to a savepoint."""
@@ -63,6 +69,7 @@ def _parse(sql: str) -> Statement:
     first, second, third = (word.upper() for word in words.groups())
     is_single = ";" not in sql.rstrip("; \t\r\n")
     is_dml = first in {"INSERT", "UPDATE", "DELETE", "REPLACE"}
+    begins_immediately = first == "BEGIN" and second in {"IMMEDIATE", "EXCLUSIVE"}
     return Statement(
         sql,
         is_plain_select=first == "SELECT" and is_single,
@@ -70,7 +77,7 @@ def _parse(sql: str) -> Statement:
         is_dml=is_dml,
         starts_with_cte=first == "WITH",
         may_be_query=first in {"SELECT", "VALUES", "WITH"},
-        begins_write=first == "BEGIN" and second in {"IMMEDIATE", "EXCLUSIVE"},
+        begins_write=begins_immediately or sql == TAKE_TURN,
         commits=first in {"COMMIT", "END"},
         rolls_back=first == "ROLLBACK" and "TO" not in {second, third},
     )
