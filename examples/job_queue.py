@@ -54,7 +54,7 @@ def work(client: zraft.Client, visibility: float) -> None:
 
     def handle(job: zraft.Delivery[list[str]]) -> None:
         result = msgspec.msgpack.encode(run(job.value, job.attempt))
-        lease = client.once().kv.grant(KEEP_RESULTS_S).lease
+        lease = client.kv.grant(KEEP_RESULTS_S).lease
         job.on_ack.put(RESULTS + job.id, result, lease=lease)
 
     client.queue(QUEUE).work(handle, visibility=visibility)

@@ -26,7 +26,7 @@ def lead(client: zraft.Client, name: str, every_s: int, command: list[str], ttl:
         while not leader.lost.is_set():
             due = int(time.time()) // every_s * every_s
             if due > int(client.kv.get(last_run) or 0):
-                with client.once().kv.txn() as t:
+                with client.kv.txn() as t:
                     # Only leaders write the key: if we still lead, it is what we have just read.
                     t.check(t.created(leader.key) == leader.token)
                     t.then.put(last_run, str(due))

@@ -419,9 +419,9 @@ class Unsupported(RequestError):
 class OutcomeUnknown(RequestError):
     """The write was sent, but it is unknown whether it was or will be applied.
 
-    Do not simply send the write again, because it could be applied twice. Read the data back, or,
-    for a write in a session, pass `request_id` to `client.resolve` or `client.repeat`. A client
-    with `once=True` repeats writes safely, and raises this only when its `timeout` ends.
+    Do not simply send the write again, because it could be applied twice. Pass `request_id` to
+    `client.resolve` or `client.repeat`. A client repeats writes safely, and raises this only when
+    its `timeout` ends. With `once=False` it raises this at once, and you can only read the data.
     """
 
     code = "unknown_outcome"

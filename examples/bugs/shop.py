@@ -137,7 +137,7 @@ def main(bug: str) -> list[str]:
             with zraft.Client(timeout=60) as client:
                 for number in range(1, PRICES + 1):
                     time.sleep(WORK_S)
-                    client.once().kv.put(f"prices/{number}", "9.90")
+                    client.kv.put(f"prices/{number}", "9.90")
             known = min(worker.result() for worker in workers)
         wrong = [f"a process knows {known} of {PRICES} prices"] if known < PRICES else []
         for book in ("charge", "ticket", "invoice"):

@@ -53,7 +53,7 @@ class Record:
 @cache
 def client_of(cluster: str | None) -> zraft.Client:
     """Return the client of this process. Django makes a backend for each thread."""
-    return zraft.Client(cluster, lazy=True, once=True, timeout=20)
+    return zraft.Client(cluster, lazy=True, timeout=20)
 
 
 class Backend(BaseTaskBackend):

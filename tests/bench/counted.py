@@ -199,7 +199,7 @@ def run_client(counting, cluster, leader):
             for finished in client.wait():
                 assert finished.outcome.code == Code.OK, finished
 
-    with Client(cluster, timeout=60) as client:
+    with Client(cluster, timeout=60, once=False) as client:  # a load says whether it has a session
         # Finds the leader. A follower that forwarded a request would not be held for seconds.
         client.submit(encode_put(b"first", value), Consistency.WRITE, at=leader)
         run_round(0, False, None)

@@ -162,7 +162,7 @@ def writers_on(live: LiveCluster, *, awkward: int = 0) -> Iterator[Writers]:
 def main() -> None:
     """Do what the command line says."""
     cluster, writers, interval_ms, path = sys.argv[1:5]
-    with Client(cluster) as client:
+    with Client(cluster, once=False) as client:
         history = write_until_stopped(
             client, int(writers), int(interval_ms), *map(int, sys.argv[5:])
         )

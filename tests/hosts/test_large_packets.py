@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("name
 NO_ELECTIONS = {f"ZRAFT_TIMING_{key.upper()}": str(ms) for key, ms in STEADY["timing"].items()}
 WRITER = """
 import zraft
-with zraft.Client(timeout=4) as client:
+with zraft.Client(timeout=4, once=False) as client:
     client.kv.put("small", "1", timeout=30)
     for _ in range(5):
         try:

@@ -58,7 +58,7 @@ def follow(client, revision, position, bugs):
 
 
 def main(writes, *bugs):
-    with zraft.Client(timeout=60) as client:
+    with zraft.Client(timeout=60, once=False) as client:
         for position in range(1, writes + 1):
             deposit(client, position, bugs)
         for turn in (1, 2):

@@ -68,7 +68,8 @@ async def _write(
 ) -> DashboardResult:
     if max(len(request.key), len(request.value)) > MAX_CHARACTERS:
         return DashboardResult(False, f"a click writes at most {MAX_CHARACTERS} characters")
-    async with AsyncClient(name, timeout=TIMEOUT_MS / 1000, environ=environ) as client:
+    # A session would add two entries to the log that the page draws.
+    async with AsyncClient(name, timeout=TIMEOUT_MS / 1000, environ=environ, once=False) as client:
         written = await client.kv.put(request.key, request.value, at=request.at or None)
     return DashboardResult(True, f"revision {written.revision}")
 

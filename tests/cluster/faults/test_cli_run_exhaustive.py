@@ -56,7 +56,7 @@ def test_bugs_at_a_holder_a_write_under_its_lock_and_a_deletion_are_found(zraft_
 )
 def test_the_checkout_example_charges_twice_until_it_is_repaired(zraft_run, version, verdict):  # noqa: F811
     checkout = Path(__file__).parents[3] / "examples" / "bugs" / "checkout.py"
-    words = "-n1 --exhaustive --prefix card --nemesis lose-reply --".split()
+    words = "-n1 --exhaustive --prefix charges/ --nemesis expire --".split()
     stdout, stderr = zraft_run(*words, sys.executable, str(checkout), version).communicate()
     assert stdout == "charges on the card: 1\n"
     assert verdict in stderr

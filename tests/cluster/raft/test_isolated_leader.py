@@ -41,7 +41,7 @@ def test_what_an_isolated_leader_takes_is_never_acknowledged_and_vanishes() -> N
     follows and has forgotten its own entry."""
     with live_cluster(NODES, settings=CREDULOUS) as live:
         old = live.leader()
-        with Client(live.cluster.name, environ=live.environ) as client:
+        with Client(live.cluster.name, environ=live.environ, once=False) as client:
             client.kv.put("before", "1", at=old)
             isolate(live, old)
             new = other_leader(live, old)
@@ -72,7 +72,7 @@ def test_an_isolated_leader_steps_down_by_itself_and_comes_back_without_disrupti
     """With CheckQuorum it gives up on its own; PreVote keeps its term, so healing moves nobody."""
     with live_cluster(NODES) as live:
         old = live.leader()
-        with Client(live.cluster.name, environ=live.environ) as client:
+        with Client(live.cluster.name, environ=live.environ, once=False) as client:
             client.kv.put("before", "1", at=old)
             term = live.status(old).term
             isolate(live, old)

@@ -70,8 +70,6 @@ def test_the_four_ways_in(source) -> None:
         (here / "tickets.py").write_text(build.partition("```python")[2].partition("```")[0])
         assert reader.type("python tickets.py") == "1\n"
 
-        assert re.search(r'incr on "n" .* reply was lost', reader.follow(test))
-        repaired = test.replace("Client()", "Client(once=True)").replace("# fails", "#")
-        assert "[1, 2, 3, 4, 5, 6, 7, 8, 9]" in reader.follow(repaired)
+        assert re.search(r'One fault is enough:\n.* lost job .* "orders"', reader.follow(test))
 
         assert "hello\nworld\n" in reader.follow(etcd)

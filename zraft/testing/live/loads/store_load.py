@@ -242,7 +242,7 @@ async def run(spec: LoadSpec, recorder: StoreHistoryWriter) -> None:
     async with AsyncExitStack() as clients, asyncio.TaskGroup() as tasks:
 
         async def client() -> PausingClient:
-            one = PausingClient(spec.cluster, timeout=spec.timeout_ms / 1000)
+            one = PausingClient(spec.cluster, timeout=spec.timeout_ms / 1000, once=False)
             clients.push_async_callback(one.close)
             return one
 
