@@ -15,7 +15,6 @@ Keys are `section.name`. The environment variable for `timing.election_min_ms` i
 carry its own unit, such as "64 MiB" or "2min".
 """
 
-import json
 import os
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -368,15 +367,9 @@ def without_newest_defaults(
 
 def to_toml(config: Config) -> str:
     """Return the configuration as TOML with every key, which `load_config` reads back."""
-    blocks = []
-    for section, values in to_jsonable(config).items():
-        lines = [f"{name} = {_toml_value(value)}" for name, value in values.items()]
-        blocks.append("\n".join([f"[{section}]", *lines]))
-    return "\n\n".join(blocks) + "\n"
+    import tomli_w  # a client reads settings, but writes none
 
-
-def _toml_value(value: int | bool | str) -> str:
-    return json.dumps(value)  # our three kinds of values look the same in JSON and TOML
+    return tomli_w.dumps(to_jsonable(config))
 
 
 def _flatten(config: Config) -> Iterator[tuple[str, Any]]:

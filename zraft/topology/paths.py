@@ -24,7 +24,6 @@ This module only computes paths; the supervisor creates the directories.
 
 import contextlib
 import hashlib
-import json
 import os
 import re
 import tomllib
@@ -509,22 +508,18 @@ def render_cluster_file(cluster: ClusterFile) -> str:
     newer = {"host", "key", "http", "birth", "listen"}  # versions before 0.3.0 do not know them
     optional = newer | FORMATS.keys()
     plain = {key: value for key, value in plain.items() if value or key not in optional}
-    lines = [
-        "# Written by zraft. Member ids are identities: never edit them.",
-        *toml_pairs(plain),
-    ]
-    for member in members:
-        lines += ["", "[[members]]", *toml_pairs(member)]
-    for member in former:
-        lines += ["", "[[former]]", *toml_pairs(member)]
-    for section, values in settings.items():
-        lines += ["", f"[settings.{section}]", *toml_pairs(values)]
-    return "\n".join(lines) + "\n"
+    heading = "# Written by zraft. Member ids are identities: never edit them.\n"
+    text = heading + render_toml(plain, members=members, former=former)
+    return f"{text}\n{render_toml({'settings': settings})}" if settings else text
 
 
-def toml_pairs(values: Mapping[str, object]) -> list[str]:
-    """Return lines of TOML: strings, integers and booleans look alike in JSON."""
-    return [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in values.items()]
+def render_toml(fields: Mapping[str, object], **arrays: Iterable[Mapping[str, object]]) -> str:
+    """Return TOML with these fields, and then a table `[[name]]` for each element of an array."""
+    import tomli_w  # most commands write no file
+
+    # tomli_w would write short elements inline, which `pasted.py` cannot repair.
+    tables = (f"[[{name}]]\n{tomli_w.dumps(one)}" for name in arrays for one in arrays[name])
+    return "\n".join([tomli_w.dumps(fields), *tables])
 
 
 def read_cluster(directory: Path, *, look_up: bool = False) -> ClusterFile:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
+import tomli_w
 import typer
 
 from zraft.cli.errors import EXIT_OK
@@ -228,10 +229,7 @@ def show(
             ]
             run.out.table(("KEY", "VALUE", "ORIGIN"), rows)
             return
-        for position, (section, keys) in enumerate(settings.items()):
-            run.out.lines(["", f"[{section}]"] if position else [f"[{section}]"])
-            for key, value in keys.items():
-                run.out.value(f"{key} = {_toml(value)}")
+        run.out.value(tomli_w.dumps(settings).rstrip("\n"))
 
     run.out.result(document, human)
     return EXIT_OK
@@ -342,6 +340,5 @@ def validate(
 
 
 def _toml(value: object) -> str:
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    return f'"{value}"' if isinstance(value, str) else str(value)
+    """Return a value as it stands in a settings file."""
+    return tomli_w.dumps({"value": value}).removeprefix("value = ").rstrip("\n")

@@ -20,7 +20,7 @@ from zraft.errors import ControlError, ForeignDataError
 from zraft.inputs.text import printable, quoted
 from zraft.topology.addresses import KnownMember, NodeAddress, tcp_endpoint
 from zraft.topology.keys import KEY_BYTES, KeyPair, Role, pair_of
-from zraft.topology.paths import HexId, toml_pairs
+from zraft.topology.paths import HexId, render_toml
 
 CODE_PREFIX = "zr1"
 ACCESS_FORMAT = 1
@@ -144,14 +144,11 @@ def render_access_file(access: AccessFile) -> str:
             del plain[optional]
     # A key that was made in advance gets another label if a restored cluster has this one.
     name = access.key_pair.public.hex()[:16] if access.format == ADVANCE_FORMAT else access.label
-    lines = [
-        f'# Access to the zraft cluster "{access.cluster}". Keep this file secret.',
-        f"# To revoke it: {revoke_command(name)}",
-        *toml_pairs(plain),
-    ]
-    for member in members:
-        lines += ["", "[[members]]", *toml_pairs(member)]
-    return "\n".join(lines) + "\n"
+    heading = (
+        f'# Access to the zraft cluster "{access.cluster}". Keep this file secret.\n'
+        f"# To revoke it: {revoke_command(name)}\n"
+    )
+    return heading + render_toml(plain, members=members)
 
 
 def parse_access_file(text: str, source: str) -> AccessFile:

@@ -23,7 +23,7 @@ from zraft.inputs.text import printable
 from zraft.topology.addresses import FIRST_PORT, host_and_port, tcp_endpoint
 from zraft.topology.hostnames import is_hostname
 from zraft.topology.keys import KEY_BYTES, KeyPair, Role, new_key_pair, pair_of
-from zraft.topology.paths import toml_pairs
+from zraft.topology.paths import render_toml
 
 FORMAT = 1
 FIRST_START_FORMAT = 2  # with access keys, and perhaps the permission to create the cluster
@@ -168,15 +168,10 @@ def new_entries(
 
 def render_hosts_file(file: HostsFile) -> str:
     """Return the text that `read_hosts_file` reads back."""
-    fields = {name: getattr(file, name) for name in ("create_until", "app_key", "admin_key")}
-    lines = [
-        "# The hosts of a zraft cluster, with their keys. Keep this file secret.",
-        f"format = {file.format}",
-        *toml_pairs({name: value for name, value in fields.items() if value}),
-    ]
-    for host in file.hosts:
-        lines += ["", "[[hosts]]", *toml_pairs(msgspec.to_builtins(host))]
-    return "\n".join(lines) + "\n"
+    names = ("format", "create_until", "app_key", "admin_key")
+    fields = {name: value for name in names if (value := getattr(file, name))}
+    heading = "# The hosts of a zraft cluster, with their keys. Keep this file secret.\n"
+    return heading + render_toml(fields, hosts=msgspec.to_builtins(file.hosts))
 
 
 def read_hosts_file(path: Source) -> HostsFile:

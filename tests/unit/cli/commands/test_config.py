@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import tomllib
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -38,6 +39,17 @@ def test_init_writes_every_key_commented_out(capsys: pytest.CaptureFixture[str])
     assert main(["config", "validate", "--json"]) == 0
     document = json.loads(capsys.readouterr().out)
     assert document["settings"] == {"timing.heartbeat_ms": 60}
+
+
+@pytest.mark.parametrize("value", ['/a "b"', "/a\\b", "/a\nb\x7f\t", "/größe/😀"])
+def test_settings_are_printed_as_toml(value, capsys, monkeypatch):
+    monkeypatch.setenv("ZRAFT_ETCD_CERT", value)
+    assert main(["config", "show"]) == 0
+    shown = capsys.readouterr().out
+    assert tomllib.loads(shown)["etcd"]["cert"] == value
+    Path("shown.toml").write_text(shown, "utf-8")
+    assert main(["config", "validate", "shown.toml"]) == 0
+    assert tomllib.loads(capsys.readouterr().out) == tomllib.loads(shown)
 
 
 @pytest.mark.parametrize("name", READY_MADE)
