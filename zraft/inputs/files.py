@@ -1,6 +1,6 @@
 """The reader for user-supplied files: settings, hosts, transactions, histories, imports.
 
-Text is UTF-8, with or without a byte order mark, or UTF-16 with one (what PowerShell's `>` writes).
+Text is UTF-8, UTF-16 (what PowerShell's `>` writes) or UTF-32, with or without a byte order mark.
 Lines end with LF, CRLF or CR. The source is a path, or `-` for standard input. It is opened once
 and never rewound, so it may be a pipe, and reading stops at the caller's limit.
 
@@ -14,6 +14,7 @@ import codecs
 import contextlib
 import io
 import itertools
+import json
 import os
 import re
 import stat
@@ -23,7 +24,7 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from zraft.errors import ControlError, ZraftError
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.inputs.units import format_size
 
 Source: TypeAlias = str | os.PathLike[str]
@@ -36,21 +37,12 @@ MAX_DOTS = 256
 
 _BLOCK_BYTES = 256 * 1024
 _HEAD_BYTES = 4  # enough to tell the encodings apart
-_LINE_END = re.compile(r"\r\n?")
+_LINE_END = re.compile(r"\r\n?|\n")
 _PACKED = (
     (b"\x1f\x8b", "it is compressed with gzip", "gzip -dc"),
     (b"\x28\xb5\x2f\xfd", "it is compressed with zstd", "zstd -dc"),
     (b"\xfd7zX", "it is compressed with xz", "xz -dc"),
     (b"PK\x03\x04", "it is a zip archive or an office document", "unzip -p"),
-)
-_NOT_TEXT = (
-    (codecs.BOM_UTF32_LE, "it is UTF-32", "iconv -f UTF-32 -t UTF-8"),
-    (codecs.BOM_UTF32_BE, "it is UTF-32", "iconv -f UTF-32 -t UTF-8"),
-    *_PACKED,
-)
-_BACKUPS = (
-    (bytes(8) + b"\x04" + bytes(7) + b"\xed\xda\x0c\xed", "a snapshot of etcd"),
-    (b"zSNP\x01", "a backup or a snapshot of zraft"),
 )
 
 
@@ -185,23 +177,19 @@ class _File:
         head = b""
         while len(head) < _HEAD_BYTES and (block := next(blocks, b"")):
             head += block
-        encoding, mark = self._encoding(head)
-        errors = "surrogateescape" if keep_bytes and encoding == "UTF-8" else "strict"
-        decoder = codecs.getincrementaldecoder(encoding)(errors)
-        line, held, line_end = 1, "", _LINE_END
-        for data in itertools.chain([head.removeprefix(mark)], blocks, [None]):
+        encoding = json.detect_encoding(head)
+        errors = "surrogateescape" if keep_bytes and encoding.startswith("utf-8") else "strict"
+        characters = codecs.getincrementaldecoder(encoding)(errors)
+        decoder = io.IncrementalNewlineDecoder(characters, translate=not keep_returns)
+        line, line_end = 1, "\n"
+        for data in itertools.chain([head], blocks, [None]):
             try:
-                piece = held + decoder.decode(data or b"", final=data is None)
+                piece = decoder.decode(data or b"", final=data is None)
             except UnicodeDecodeError as cause:
-                before = held + cause.object[: cause.start].decode(encoding)
-                line += _LINE_END.sub("\n", before).count("\n")
-                raise self._undecodable(line, encoding, cause) from cause
-            # A CR at the end of a block may be the first half of a CRLF.
-            held = "\r" if data is not None and piece.endswith("\r") else ""
-            piece = piece.removesuffix(held)
-            if keep_returns and line == 1 and (first := re.search(r"\r\n?|\n", piece)):
-                line_end = re.compile(first[0])
-            piece = line_end.sub("\n", piece)
+                raise self._undecodable(line, cause) from cause
+            if keep_returns and line == 1 and (first := _LINE_END.search(piece)):
+                line_end = first[0]
+            piece = piece.replace(line_end, "\n")
             line += piece.count("\n")
             yield piece
 
@@ -213,32 +201,6 @@ class _File:
         if isinstance(sys.stdin, io.StringIO):  # a program that calls `main` may put text there
             return io.BytesIO(sys.stdin.read().encode(errors="surrogateescape"))
         return contextlib.nullcontext(sys.stdin.buffer)
-
-    def _encoding(self, head: bytes) -> tuple[str, bytes]:
-        """Return the encoding that the first bytes announce, and its byte order mark."""
-        for magic, why, converter in _NOT_TEXT:
-            if head.startswith(magic):
-                raise self._not_text(why, converter)
-        for magic, kind in _BACKUPS:
-            if head.startswith(magic):
-                path = "FILE" if self._path == STDIN else quoted(self._path)
-                raise self._error(
-                    f"{self._name}: {self._what} is not text",
-                    why=f"it is {kind}",
-                    try_=f"zraft backup restore {path} -C NAME    makes a new cluster from it",
-                )
-        for encoding in ("UTF-8", "UTF-16LE", "UTF-16BE"):
-            if head.startswith(mark := "\ufeff".encode(encoding)):
-                return encoding, mark
-        match tuple(head[:_HEAD_BYTES]):
-            case (first, 0, second, 0) if first and second:
-                unmarked = "UTF-16LE"
-            case (0, first, 0, second) if first and second:
-                unmarked = "UTF-16BE"
-            case _:
-                return "UTF-8", b""
-        why = "it looks like UTF-16 without a byte order mark"
-        raise self._not_text(why, f"iconv -f {unmarked} -t UTF-8")
 
     def _check_size(self, size_bytes: int) -> None:
         if self._limit_bytes is not None and size_bytes > self._limit_bytes:
@@ -253,18 +215,13 @@ class _File:
             f"{self._name}: {self._what} cannot be read", why=why, try_="check the path"
         )
 
-    def _not_text(self, why: str, converter: str) -> ZraftError:
+    def _undecodable(self, first_line: int, cause: UnicodeDecodeError) -> ZraftError:
+        before = cause.object[: cause.start].decode(cause.encoding, errors="replace")
+        line = first_line + len(_LINE_END.findall(before))
         return self._error(
-            f"{self._name}: {self._what} is not UTF-8 text",
-            why=why,
-            try_=f"convert it: {converter} {quoted(self._path)}",
-        )
-
-    def _undecodable(self, line: int, encoding: str, cause: UnicodeDecodeError) -> ZraftError:
-        guess = "; the file may be Latin-1 or Windows-1252" if encoding == "UTF-8" else ""
-        return self._error(
-            f"{self._name}, line {line}: {self._what} is not {encoding} text",
-            why=f"{cause.reason} at byte 0x{cause.object[cause.start]:02x}{guess}",
+            f"{self._name}, line {line}: {self._what} is not UTF-8 or UTF-16 text",
+            why=f"it has the byte 0x{cause.object[cause.start]:02x}; the file may be in another"
+            " encoding, such as Windows-1252, or be compressed or binary",
             try_="save it as UTF-8",
         )
 

@@ -1,8 +1,8 @@
 """Files, quantities and text as people supply them."""
 
-import codecs
 import gzip
 import io
+import itertools
 import os
 import subprocess
 import sys
@@ -21,12 +21,7 @@ from zraft.inputs import files, units
 from zraft.inputs.text import EXTRAS, install_hint, quoted
 
 TEXT = "größe = 1\n\n日本 😀 \u2028\x0c\nlast"
-SAVED_AS = {
-    "utf-8": b"",
-    "utf-8-sig": b"",
-    "utf-16-le": codecs.BOM_UTF16_LE,
-    "utf-16-be": codecs.BOM_UTF16_BE,
-}
+ENCODINGS = ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"]
 
 
 def text_of(path, **options):
@@ -39,12 +34,14 @@ def lines_of(path, **options):
 
 @pytest.mark.parametrize("block_bytes", [1, 3, 1000])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize("encoding", SAVED_AS)
+@pytest.mark.parametrize("encoding", ENCODINGS)
 def test_text_is_the_same_however_it_was_saved(tmp_path, monkeypatch, encoding, end, block_bytes):
     monkeypatch.setattr(files, "_BLOCK_BYTES", block_bytes)
     path = tmp_path / "f"
-    for tail in ("", "\n"):
-        path.write_bytes(SAVED_AS[encoding] + (TEXT + tail).replace("\n", end).encode(encoding))
+    for mark, tail in itertools.product(("", "\ufeff"), ("", "\n")):
+        path.write_bytes((mark + TEXT + tail).replace("\n", end).encode(encoding))
+        assert text_of(path, keep_bytes=True) == TEXT + tail
+        assert lines_of(path, keep_returns=True) == TEXT.split("\n")
         assert text_of(path) == TEXT + tail
         assert lines_of(path) == TEXT.split("\n")
 
@@ -66,10 +63,10 @@ def test_pipes_and_standard_input_are_read_once(monkeypatch):
     [
         (b"a\r\nb\rcaf\xe9\n", "line 3: the list is not UTF-8"),
         (b"a\n\xc3", "line 2: the list is not UTF-8"),
-        ("a\nb".encode("utf-16")[:-1], "line 2: the list is not UTF-16"),
-        ("abc".encode("utf-16-le"), "UTF-16 without a byte order mark"),
-        ("abc".encode("utf-32"), "UTF-32"),
-        (gzip.compress(b"abc", mtime=0), "gzip"),
+        ("a\nb".encode("utf-16")[:-1], "line 2: the list is not UTF-8 or UTF-16"),
+        (b"\xef\xbb\xbfa\n\xe9\n", "line 2: the list is not UTF-8"),
+        ("a\n日本".encode("shift-jis"), "another encoding"),
+        (gzip.compress(b"abc", mtime=0), "compressed"),
         (b"x" * 1001, "the limit is 1000 bytes"),
     ],
 )
@@ -210,7 +207,8 @@ def test_install_hints_name_the_packages_of_the_extras():
     project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())
     extras = project["project"]["optional-dependencies"]
     del extras["dev"]
-    assert {name: list(packages) for name, packages in EXTRAS.items()} == extras
+    on_all_systems = {name: tuple(one for one in extras[name] if ";" not in one) for name in extras}
+    assert on_all_systems == EXTRAS
     assert install_hint("dask").endswith(" 'distributed>=2025.1'")
 
 
