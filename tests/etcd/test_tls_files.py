@@ -6,6 +6,7 @@ import os
 import random
 import socket
 import ssl
+import sys
 from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 from types import SimpleNamespace
@@ -130,6 +131,24 @@ def test_a_damaged_certificate_raises_only_value_error(files):
             except ValueError:
                 refused += 1
     assert refused > len(der)
+
+
+def test_without_cryptography_the_port_opens_and_says_what_to_install(files, monkeypatch):
+    monkeypatch.setitem(sys.modules, "cryptography", None)
+    load_tls(settings := settings_of(files))
+    (warning,) = server_warnings(settings)
+    assert "'cryptography>=" in warning
+    assert validities(settings) == ([], [])
+    with pytest.raises(ConfigError, match=r"(?s)cannot examine certificates.*pip install"):
+        read_chain(files / "app.pem")
+
+
+def test_a_certificate_that_only_openssl_reads_gets_a_warning(files, tmp_path):
+    """DER leaves out a default value, such as `critical: false`."""
+    der = certificates_in(str(files / "ca.pem"))[0].der.replace(b"\1\1\xff", b"\1\1\0")
+    (tmp_path / "ca").write_text(ssl.DER_cert_to_PEM_cert(der))
+    load_tls(settings := settings_of(files, ca=tmp_path / "ca"))
+    assert ["cannot be watched" in text for text in server_warnings(settings)] == [True]
 
 
 @pytest.mark.parametrize(("days", "text"), [(3, "expired on"), (-1, "is not valid before")])

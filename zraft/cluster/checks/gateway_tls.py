@@ -22,7 +22,7 @@ from zraft import clock
 from zraft.cluster.checks.gateway_texts import UNUSABLE_FILE
 from zraft.config import MIB, Etcd
 from zraft.errors import ConfigError
-from zraft.inputs.certificates import Certificate, is_utf16, leads_to, parse_der, parse_pem
+from zraft.inputs.certificates import Certificate, leads_to, parse_der, parse_pem
 from zraft.inputs.text import printable, quoted
 from zraft.protocol.supervisor import Validity
 
@@ -111,7 +111,7 @@ def _examine(path: str, kind: str) -> Cause | None:
     labels = [label.decode() for label in _LABEL.findall(data)]
     if not data.strip():
         return "it is empty", f"give a {kind} in PEM form"
-    if is_utf16(data):
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return "it is UTF-16, and PEM must be ASCII", f"iconv -f UTF-16 -t ASCII {name}"
     if not labels:
         return _examine_other_format(data, name, kind)
@@ -142,7 +142,7 @@ def _examine_other_format(data: bytes, name: str, kind: str) -> Cause:
     with suppress(ValueError):
         if _LABEL.search(base64.b64decode(data)):
             return "it is base64, as in a Kubernetes Secret", f"base64 -d {name}"
-    with suppress(ValueError):
+    with suppress(ValueError, ConfigError):
         parse_der(data)
         return "it is a certificate in DER form, not PEM", f"openssl x509 -inform der -in {name}"
     if data.startswith(b"\x30") and not data.isascii():  # a sequence in DER
@@ -172,6 +172,14 @@ def server_warnings(
             are a sound choice, so they are pointed out only then.
     """
     cert, ca = printable(settings.cert), printable(settings.ca)
+    for path in filter(None, (settings.cert, settings.ca)):
+        try:
+            parse_pem(_read(path))
+        except ConfigError as error:  # an upgrade that lacks a library must not close the port
+            yield f"{error.what}: {error.why}; try: {error.try_[0]}"
+            return
+        except ValueError:
+            yield f"{printable(path)} breaks the rules of X.509, so its expiry cannot be watched"
     chain, authorities = certificates_in(settings.cert), certificates_in(settings.ca)
     yield from _outside_their_time(chain, cert)
     yield from _outside_their_time(authorities, ca)
@@ -207,11 +215,10 @@ def client_warnings(chain: Sequence[Certificate], name: str, ca: str) -> Iterato
 
 
 def certificates_in(path: str) -> list[Certificate]:
-    """Return the certificates of a PEM file, as far as they can be read."""
-    found: list[Certificate] = []
-    with suppress(ValueError):
-        found.extend(parse_pem(_read(path)))
-    return found
+    """Return the certificates of a PEM file, or none; `server_warnings` then says why."""
+    with suppress(ValueError, ConfigError):
+        return parse_pem(_read(path))
+    return []
 
 
 def validities(settings: Etcd) -> tuple[list[Validity], list[Validity]]:

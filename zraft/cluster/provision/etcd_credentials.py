@@ -14,7 +14,6 @@ from __future__ import annotations
 import hashlib
 import secrets
 import ssl
-from contextlib import suppress
 
 from zraft.errors import ConfigError
 from zraft.inputs.certificates import Certificate, parse_der, parse_pem
@@ -63,18 +62,16 @@ def new_name_key(common_name: str) -> str:
 def read_chain(source: Source) -> list[Certificate]:
     """Return the certificates of a file, the client's first; ConfigError if it has none."""
     data = read_bytes(source, what="the certificate", limit_bytes=MAX_FILE_BYTES, error=ConfigError)
-    chain: list[Certificate] = []
-    with suppress(ValueError):  # what follows the first one only serves for warnings
-        chain.extend(parse_pem(data))
     try:
-        chain = chain or [parse_der(data)]
+        is_der = data.startswith((b"\x30\x81", b"\x30\x82"))  # a sequence, and its length
+        chain = [parse_der(data)] if is_der else parse_pem(data)
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=chain[0].der)
     except (ValueError, ssl.SSLError):
         why = "it must be an X.509 certificate in PEM or DER form"
         if b"PRIVATE KEY-----" in data:
             why = "it holds a private key"
         if b"BEGIN CERTIFICATE-----" in data:
-            why = "the first one in it is damaged or cut off"
+            why = "one in it is damaged or cut off"
         raise ConfigError(
             f"{name_of(source)} holds no certificate",
             why=why,
