@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Callable, Mapping
+from statistics import median
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -20,7 +21,6 @@ from tests.bench.compare import page
 from tests.bench.compare.rounds import Result
 from tests.bench.machine import describe_run
 from tests.bench.wakeups import watch_wakeups
-from zraft.bench.latency import median
 from zraft.bench.plot import figure
 
 MAX_DELAY_MS = 20

@@ -11,13 +11,14 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
+from statistics import median
 
 import zmq
 
 from tests.bench.helper import Helper, say_ready
 from tests.bench.place import describe_host, open_place
 from zraft import clock
-from zraft.bench.latency import median, percentile
+from zraft.bench.latency import percentiles
 
 MODULE = "tests.bench.machine"
 MESSAGE = b"m" * 128
@@ -67,9 +68,9 @@ def describe_run(directory: str | None, wakeup_delay_ms: float) -> dict[str, obj
         round_trips, syncs = round_trips_ms(place.sockets), syncs_ms(place.data)
         machine = {
             "round_trip_ms": median(round_trips),
-            "round_trip_p99_ms": percentile(round_trips, 0.99),
+            "round_trip_p99_ms": percentiles(round_trips)[1],
             "fdatasync_ms": median(syncs),
-            "fdatasync_p99_ms": percentile(syncs, 0.99),
+            "fdatasync_p99_ms": percentiles(syncs)[1],
             "wakeup_delay_ms": wakeup_delay_ms,
         }
         return {"host": describe_host(place), "machine": machine}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 from functools import partial
+from statistics import median
 
 import msgspec
 
@@ -14,7 +15,7 @@ from tests.bench.compare.contenders import Sample
 from tests.bench.machine import describe_run
 from tests.bench.wakeups import watch_wakeups
 from zraft.bench.generator import Load
-from zraft.bench.latency import Rates, median
+from zraft.bench.latency import Rates
 
 ROUNDS = 3
 COUNT = 30_000

@@ -15,6 +15,7 @@ import os
 import select
 import sys
 from collections.abc import Iterator, Sequence
+from statistics import median
 
 import msgspec
 import psutil
@@ -32,7 +33,6 @@ from tests.bench.place import (
 )
 from zraft import clock
 from zraft.bench.cluster_load import KEYS, ClusterLoad
-from zraft.bench.latency import median
 from zraft.cluster.access.ports import HIGHEST_PORT, can_bind
 from zraft.errors import Unavailable
 from zraft.topology.addresses import FIRST_PORT

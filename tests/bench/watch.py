@@ -23,7 +23,7 @@ from tests.bench.place import NAME, Place, cpu_seconds, describe_host, open_clus
 from zraft import AsyncClient, Client, clock
 from zraft.bench.cluster_load import succeeded
 from zraft.bench.generator import Load, generate
-from zraft.bench.latency import percentile
+from zraft.bench.latency import percentiles
 from zraft.cluster.control import Settings
 from zraft.machine.kv.results import decode_put_result
 from zraft.protocol.client import Reply
@@ -93,8 +93,8 @@ def measure(case: Case, place: Place, seconds: float, settings: Settings | None 
     return Figures(
         case=case,
         events=len(heard),
-        delay_p50_ms=percentile(delays_ms, 0.5),
-        delay_p99_ms=percentile(delays_ms, 0.99),
+        delay_p50_ms=percentiles(delays_ms)[0],
+        delay_p99_ms=percentiles(delays_ms)[1],
         delay_max_ms=delays_ms[-1],
         unwatched_ms=1000 * unwatched_s / writes,
         watched_ms=1000 * watched_s / writes,

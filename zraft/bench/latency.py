@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 from collections.abc import Sequence
 
 import msgspec
@@ -9,20 +10,12 @@ import msgspec
 from zraft import clock
 
 
-def percentile(ordered: Sequence[float], fraction: float) -> float:
-    """Return the value below which this fraction of an ordered sequence lies; 0 if it is empty."""
-    if not ordered:
-        return 0.0
-    return ordered[min(len(ordered) - 1, int(len(ordered) * fraction))]
-
-
-def median(values: Sequence[float]) -> float:
-    """Return the middle value, or the mean of the two middle ones; 0 if it is empty."""
-    if not values:
-        return 0.0
-    ordered = sorted(values)
-    middle = len(ordered) // 2
-    return ordered[middle] if len(ordered) % 2 else (ordered[middle - 1] + ordered[middle]) / 2
+def percentiles(values: Sequence[float]) -> tuple[float, float]:
+    """Return the 50th and the 99th percentile; zeros if there are no values."""
+    if len(values) < 2:  # too few for `quantiles`
+        return sum(values), sum(values)
+    cuts = statistics.quantiles(values, n=100, method="inclusive")
+    return cuts[49], cuts[98]
 
 
 class Rates(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,10 +44,10 @@ class Latencies:
 
     def rates(self) -> Rates:
         """Return the result. Call `finish` first."""
-        ordered = sorted(self._took_ns)
+        p50_ns, p99_ns = percentiles(self._took_ns)
         return Rates(
-            writes_per_s=len(ordered) / (self._elapsed_ns / 1e9),
-            p50_ms=percentile(ordered, 0.5) / 1e6,
-            p99_ms=percentile(ordered, 0.99) / 1e6,
-            max_ms=percentile(ordered, 1.0) / 1e6,
+            writes_per_s=len(self._took_ns) / (self._elapsed_ns / 1e9),
+            p50_ms=p50_ns / 1e6,
+            p99_ms=p99_ns / 1e6,
+            max_ms=max(self._took_ns, default=0) / 1e6,
         )

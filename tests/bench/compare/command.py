@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from functools import partial
 from itertools import chain
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
 
 import msgspec
@@ -39,7 +40,6 @@ from tests.bench.machine import round_trips_ms, syncs_ms
 from tests.bench.place import Place, describe_host, open_place
 from tests.releases.programs import RELEASES
 from zraft import __version__
-from zraft.bench.latency import median
 
 BEFORE = "HEAD"
 SUMMARY = "reference/performance.md"

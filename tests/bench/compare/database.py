@@ -8,6 +8,7 @@ import sqlite3
 import time
 from contextlib import closing
 from pathlib import Path
+from statistics import median
 
 import zraft
 from tests.bench.compare.rounds import Plan, Result
@@ -15,7 +16,6 @@ from tests.bench.compare.rows import OnDisk
 from tests.bench.compare.shell import usage
 from tests.bench.memory import resident_mb
 from tests.bench.place import cpu_seconds
-from zraft.bench.latency import median
 from zraft.faults.sqlite_files import FILE_NAME
 from zraft.local import LocalCluster
 

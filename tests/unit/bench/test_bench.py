@@ -11,24 +11,15 @@ from tests.bench.bars import BARS
 from tests.bench.command import run
 from tests.bench.compare.command import PARTS
 from tests.bench.place import find_disk
-from zraft.bench.latency import Latencies, median, percentile
+from zraft.bench.latency import Latencies, percentiles
 from zraft.errors import ConfigError
 
 
-def test_percentile_is_a_value_that_was_measured() -> None:
-    """The 99th of a hundred values is the last one; nothing gives 0."""
-    values = [float(value) for value in range(100)]
-    assert percentile(values, 0.5) == 50
-    assert percentile(values, 0.99) == 99
-    assert percentile(values, 1.0) == 99
-    assert percentile([], 0.5) == 0
-
-
-def test_median_of_an_even_number_is_the_mean_of_the_middle_two() -> None:
-    """The order of the values does not matter."""
-    assert median([9, 1, 5]) == 5
-    assert median([4, 1, 3, 2]) == 2.5
-    assert median([]) == 0
+def test_percentiles_lie_within_the_values_however_few_there_are() -> None:
+    assert percentiles(range(100, -1, -1)) == (50, 99)
+    assert percentiles([0, 100]) == (50, 99)
+    assert percentiles([7]) == (7, 7)
+    assert percentiles([]) == (0, 0)
 
 
 def test_rates_are_operations_by_the_time_of_the_whole_load() -> None:
@@ -37,7 +28,7 @@ def test_rates_are_operations_by_the_time_of_the_whole_load() -> None:
     for took_ms in (1, 2, 3):
         latencies.add(took_ms * 1_000_000)
     rates = latencies.finish().rates()
-    assert (rates.p50_ms, rates.p99_ms, rates.max_ms) == (2, 3, 3)
+    assert (rates.p50_ms, rates.p99_ms, rates.max_ms) == (2, 2.98, 3)
     assert rates.writes_per_s > 0
 
 

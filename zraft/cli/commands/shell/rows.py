@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import csv
 import math
 import re
 from base64 import b64encode
 from collections.abc import Sequence
+from types import SimpleNamespace
 from typing import Any
 
 from zraft.cli.output import Cell, Output
@@ -28,7 +30,8 @@ _CALL = re.compile(
     """,
     re.VERBOSE,
 )
-_NEEDS_QUOTES = re.compile(r'[,;"\t\r\n]')
+# csv quotes a field that has a character of its line terminator. Those readers need that for these.
+_SEPARATORS = ";\t\r\n"
 
 
 def print_rows(out: Output, selected: Selected) -> None:
@@ -53,7 +56,10 @@ def print_csv(out: Output, selected: Selected) -> None:
     if out.quiet or not selected.columns:
         return
     rows: list[Sequence[Any]] = [selected.columns, *selected.rows]
-    lines = (",".join(map(_in_csv, row)) or '""' for row in rows)  # readers skip an empty line
+    written: list[str] = []
+    writer = csv.writer(SimpleNamespace(write=written.append), lineterminator=_SEPARATORS)
+    writer.writerows(map(_in_csv, row) for row in rows)
+    lines = (line.removesuffix(_SEPARATORS) for line in written)
     write_value(out, "\r\n".join(map(_without_inner_formulas, lines)).encode(), None, end=b"\r\n")
 
 
@@ -71,16 +77,11 @@ def _in_json(value: object) -> object:
     return value
 
 
-def _in_csv(value: object) -> str:
+def _in_csv(value: object) -> object:
     """Put an apostrophe before a formula. One before an apostrophe keeps that reversible."""
     if isinstance(value, bytes):
         return _blob(value)
-    if not isinstance(value, str):
-        return "" if value is None else str(value)
-    text = f"'{value}" if _FORMULA.match(value) else value
-    if not _NEEDS_QUOTES.search(text):
-        return text
-    return '"' + text.replace('"', '""') + '"'
+    return f"'{value}" if isinstance(value, str) and _FORMULA.match(value) else value
 
 
 def _without_inner_formulas(row: str) -> str:
