@@ -69,18 +69,17 @@ def test_a_backup_goes_through_pipes(place):
     assert os.listdir(place.state) == [NAME]
 
 
-def test_a_dash_is_a_file_where_no_stream_can_be_meant(place):
+def test_a_dash_is_never_a_file(place):
     place.up(1)
-    assert b"is empty" in cli(place, "backup verify -", expect=74).stderr
-    assert b"warning" in cli(place, "backup save - --json").stderr
-    assert b"warning" in cli(place, "backup verify -").stderr
-    cli(place, "backup verify -", b"saved /data/- from n1's disk", 65)
-    assert cli(place, "backup verify ./-", b"unread").stderr == b""
-    (place.base / "-").unlink()
+    assert b"has the JSON result" in cli(place, "backup save - --json", expect=2).stderr
     ours, terminal = os.openpty()
     with open(ours, "rb"), open(terminal, "wb") as stdout:
-        assert b"is a terminal" in program(place, "backup save -", stdout).stderr
-    cli(place, "backup verify ./-")
+        refused = program(place, "backup save -", stdout)
+    assert (refused.returncode, b"is a terminal" in refused.stderr) == (2, True)
+    assert not (place.base / "-").exists()
+    cli(place, "backup save ./-")
+    assert b"is empty" in cli(place, "backup verify -", expect=74).stderr
+    assert cli(place, "backup verify ./-", b"unread").stderr == b""
 
 
 def test_a_stream_that_breaks_is_no_backup(place):

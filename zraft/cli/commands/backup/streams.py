@@ -1,7 +1,4 @@
-"""The file name `-`: standard output for `backup save`, standard input for the other verbs.
-
-Up to 0.10.0 it was an ordinary name. It still is one wherever a stream cannot be meant.
-"""
+"""The file name `-`: standard output for `backup save`, standard input for the other verbs."""
 
 from __future__ import annotations
 
@@ -14,21 +11,21 @@ from pathlib import Path
 from zraft.cli.options import CommandContext
 from zraft.cli.render.backups import INPUT_COPY
 from zraft.cli.stdout import reserved_stdout
-from zraft.errors import StorageError, ZraftError
+from zraft.errors import ControlError, StorageError, ZraftError
 
 DASH = "-"
 HEAD_BYTES = 128 << 10  # has the second meta page of a snapshot of etcd whose first is damaged
 
 
 def writes_stdout(run: CommandContext, file: str) -> bool:
-    """Return whether the backup goes to standard output. Warn if `-` means a file."""
-    if file != DASH:
-        return False
-    if not (run.out.machine or run.out.is_terminal):
-        return True
-    why = "has the JSON result" if run.out.machine else "is a terminal"
-    run.out.warning(f'standard output {why}, so the backup goes into a file named "-"')
-    return False
+    """Return whether the backup goes to standard output; ControlError if that cannot take it."""
+    if file == DASH and (run.out.machine or run.out.is_terminal):
+        raise ControlError(
+            "the backup cannot go to standard output",
+            why=f"that {'has the JSON result' if run.out.machine else 'is a terminal'}",
+            try_=("give a file's name", "zraft backup save - > FILE"),
+        )
+    return file == DASH
 
 
 @contextmanager
@@ -46,9 +43,10 @@ def input_file(
     from zraft.cluster.backup.restoring import is_sqlite
     from zraft.cluster.backup.sources import has_known_start
 
-    if file != DASH or not (head := _first_byte(run)):
+    if file != DASH:
         yield Path(file).absolute()
         return
+    head = _first_byte()
     with make_scratch() as scratch, reserved_stdout(run.out):
         path = scratch / INPUT_COPY
         try:
@@ -72,13 +70,10 @@ def input_file(
             raise
 
 
-def _first_byte(run: CommandContext) -> bytes:
-    """Begin to read standard input; return nothing if the file named `-` is meant."""
+def _first_byte() -> bytes:
+    """Begin to read standard input; StorageError if no backup can come from it."""
     is_terminal = sys.stdin is not None and sys.stdin.isatty()
     if sys.stdin is not None and not is_terminal and (head := sys.stdin.buffer.read(1)):
         return head
     what = f"standard input is {'a terminal' if is_terminal else 'empty'}"
-    if not Path(DASH).exists():
-        raise StorageError(what, why='"-" reads the backup from there', try_="give a file's name")
-    run.out.warning(f'{what}, so this reads the file named "-"')
-    return b""
+    raise StorageError(what, why='"-" reads the backup from there', try_="give a file's name")

@@ -187,7 +187,8 @@ def test_a_named_pipe_is_refused_with_its_reason(save, capsys, verb):
 def test_a_file_may_be_called_like_standard_input(save, monkeypatch):
     monkeypatch.setattr("sys.stdin", None)
     save().path.rename("-")
-    assert main(["backup", "verify", "-"]) == 0
+    assert main(["backup", "verify", "./-"]) == 0
+    assert main(["backup", "verify", "-"]) == 74
 
 
 @pytest.mark.parametrize("given", ["", "member", "member/snap", "member/wal"])
