@@ -199,29 +199,17 @@ def test_a_password_is_stored_as_a_hash_and_shown_nowhere(site):
     assert "$2a$" not in shown
 
 
-def test_role_names_keep_their_case_and_a_script_may_still_vary_it(site):
-    def roles():
-        return site.host.json("user", "show", "cased")["roles"]
-
+def test_a_role_is_found_only_by_its_exact_name(site):
     site.owner("user add cased")
     site.owner("role add Till")
-    site.owner("user grant cased till")
-    assert roles() == ["Till"]
-    with site.client("cased", "--user cased"):
-        assert "role Till," in site.laptop.zraft("role", "show", "TILL", "-C", "cased")
-
-    assert (
-        b"differs only in case" in run_in_process(["role", "add", "till"], site.host.environ).stderr
-    )
+    for line in ("user grant cased till", "user grant cased Root", "role delete TILL"):
+        site.owner(line, expect=4)
+    site.owner("role add till")
+    site.owner("role add TILL")
     site.owner("role grant Till read --key k")
     assert "0 rights" in site.owner("role show till")
-    site.owner("user revoke cased till", expect=4)
-    site.owner("role delete Till")
-    assert roles() == []
-    assert '"till" already' in site.owner("role add Till", expect=5)
-    site.owner("user grant cased TILL")
-    site.owner("user grant cased Root")
-    assert sorted(roles()) == ["root", "till"]
+    site.owner("user grant cased Till")
+    assert site.host.json("user", "show", "cased")["roles"] == ["Till"]
 
 
 def test_a_name_with_a_space_and_a_password_that_is_not_utf_8_get_a_warning(site):

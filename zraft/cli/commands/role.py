@@ -9,7 +9,6 @@ import typer
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural
-from zraft.cli.shared.role_names import existing_role, new_role
 from zraft.cli.shared.users import RoleName, ask, change, print_rights, right_fields
 from zraft.cli.shared.values import to_bytes
 from zraft.errors import ControlError
@@ -48,14 +47,12 @@ Classes = Annotated[
 @command(app, "role add", examples=["zraft role add shop"])
 def add(run: CommandContext, role: RoleName) -> int:
     """Add a role without rights."""
-    role = new_role(run, role)
     return change(run, "role.add", messages.AddRole(role), f"added the role {role}")
 
 
 @command(app, "role delete", examples=["zraft role delete shop"])
 def delete(run: CommandContext, role: RoleName) -> int:
     """Delete a role, and take it from its users."""
-    role = existing_role(run, role)
     return change(run, "role.delete", messages.DeleteRole(role), f"deleted the role {role}")
 
 
@@ -83,7 +80,6 @@ def grant(
     rights = [Right(*one, MODES[mode]) for one in _ranges(key, prefix, between, names, classes)]
     if any(one.endswith("*") for one in (*(key or ()), *(prefix or ()), *(names or ()))):
         run.out.warning("* is no wildcard here: it stands for itself")
-    role = existing_role(run, role)
     done = f"granted {plural(len(rights), 'right')} to {role}"
     return change(run, "role.grant", messages.GrantRights(role, tuple(rights)), done)
 
@@ -100,7 +96,6 @@ def revoke(
 ) -> int:
     """Take rights from a role. Name the keys as they were granted."""
     ranges = _ranges(key, prefix, between, names, classes)
-    role = existing_role(run, role)
     done = f"revoked {plural(len(ranges), 'right')} from {role}"
     return change(run, "role.revoke", messages.RevokeRights(role, tuple(ranges)), done)
 
@@ -129,7 +124,7 @@ def _ranges(
 @command(app, "role show", examples=["zraft role show shop"])
 def show(run: CommandContext, role: RoleName) -> int:
     """Show the rights of a role."""
-    found = ask(run, messages.GetRole(existing_role(run, role)), messages.Role)
+    found = ask(run, messages.GetRole(role), messages.Role)
     document = {"schema": "zraft.role.show/1", "ok": True, **_fields(found)}
     run.out.result(document, lambda: _print(run, [found]))
     return EXIT_OK

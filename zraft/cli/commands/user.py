@@ -10,7 +10,6 @@ import typer
 
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
-from zraft.cli.shared.role_names import existing_role
 from zraft.cli.shared.users import RoleName, UserName, ask, change, print_rights, right_fields
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
@@ -93,14 +92,12 @@ def delete(run: CommandContext, user: UserName) -> int:
 @command(app, "user grant", examples=["zraft user grant app shop", "zraft user grant ops root"])
 def grant(run: CommandContext, user: UserName, role: RoleName) -> int:
     """Give a user a role. The role root covers all keys, and the management of users."""
-    role = existing_role(run, role)
     return change(run, "user.grant", messages.GrantRole(user, role), f"{user} has the role {role}")
 
 
 @command(app, "user revoke", examples=["zraft user revoke app shop"])
 def revoke(run: CommandContext, user: UserName, role: RoleName) -> int:
     """Take a role from a user."""
-    role = existing_role(run, role)
     done = f"{user} no longer has the role {role}"
     return change(run, "user.revoke", messages.RevokeRole(user, role), done)
 

@@ -4,7 +4,6 @@ connect         opening a client, request ids of writes, and diagnosis of failur
 values          parsing and printing of keys, values and lease ids
 users           requests about users and roles, and printing of rights
 language        the option `--lang`
-role_names      which role a typed name stands for
 child           the process of a user's command, and its descendants
 etcd_flags      the `--etcd…` flags of `cluster up` and `backup restore`
 hosts           the steps of `cluster up` that bootstrap from a hosts file
