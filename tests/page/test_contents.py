@@ -3,7 +3,6 @@
 PICTURES=DIR keeps a picture of each page, in light and in dark.
 """
 
-import json
 import os
 import re
 import subprocess
@@ -139,7 +138,7 @@ def test_a_read_only_link_and_the_metrics_get_none_of_its_data(host):
     for part in ("queues", "jobs?of=mail", "classes", "locks"):
         for token, status in (("", 403), (host.tokens.look, 403), (host.tokens.act, 200)):
             assert host.http.get(f"/contents/{part}", **{KEY_HEADER: token})[0] == status
-    assert host.http.get("/warnings")[0] == host.http.get("/problems")[0] == 403
+    assert host.http.get("/problems")[0] == 403
 
     def scrape():
         text = host.http.get("/metrics")[1]
@@ -172,10 +171,6 @@ def test_both_pages_warn_of_what_the_status_warns_of(host):
         expect(warnings).to_contain_text("cluster deploy")
         host.run("node", "kill", "n2")
         expect(warnings).to_contain_text("node-stopped: n2: killed")
-        assert any(
-            line.startswith("deploy")
-            for line in json.loads(host.run("cluster", "status", "--json"))["warnings"]
-        )
         take_pictures(page, "warnings")
         page.goto(host.tokens.url("act").replace("/#", "/contents.html#"))
         expect(warnings).to_contain_text("warning deploy-held")

@@ -3,7 +3,6 @@
     /                  the page; nothing in it is secret
     /events            a stream of events, one JSON array per line
     /problems          the problems of the cluster, and what could not be checked
-    /warnings          the same as lines of text
     /do                one verb of `zraft.web.verbs`
     /contents/PART     classes, queues, jobs or locks (`zraft.web.contents`); needs the full token
 
@@ -32,7 +31,6 @@ from zraft.cluster.access.view import ASK_MS, ClusterView
 from zraft.cluster.control import Cluster
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.health.problems.judge import judge
-from zraft.cluster.health.problems.topics import warning_lines
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Merger
 from zraft.cluster.logs.remote import open_logs
 from zraft.errors import ZraftError
@@ -90,7 +88,6 @@ class DashboardRoutes:
         return [
             Route("/events", self._events, methods=["GET"]),
             Route("/problems", self._problems, methods=["GET"]),
-            Route("/warnings", self._warnings, methods=["GET"]),
             Route("/contents/{part}", self._contents, methods=["GET"]),
             Route("/do", self._do, methods=["POST"]),
             Route("/", self._file),
@@ -136,15 +133,6 @@ class DashboardRoutes:
             return _json({"problems": [], "unchecked": [f"not checked: {error.what}"]})
         problems = msgspec.to_builtins(health.problems)
         return _json({"problems": problems, "unchecked": [*map(str, health.unchecked)]})
-
-    async def _warnings(self, request: Request) -> Response:
-        if self._right(request) is None:
-            return _refusal()
-        try:
-            facts = await self._facts.get()
-            return _json(warning_lines(judge(facts), facts))
-        except ZraftError as error:
-            return _json([f"status  {error.what}"])
 
     async def _contents(self, request: Request) -> Response:
         if self._right(request) != "act":

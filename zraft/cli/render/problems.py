@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from zraft.cli.output import Output
-from zraft.cluster.health.problems.topics import with_topic
 from zraft.inputs.text import join_and
 
 SEVERITY_STYLES = {"critical": "bold red", "warning": "yellow", "note": "dim"}
@@ -21,7 +20,7 @@ def print_problems(problems: Sequence[Problem], out: Output) -> None:
     """Print each problem with its advice. A terminal joins those that one advice serves."""
     if not out.is_terminal:
         for one in problems:
-            out.line(with_topic(one["code"], one["text"], f"{one['severity']} {one['code']}"))
+            out.line(f"{one['severity']} {one['code']}: {one['text']}")
             out.line(f"        try: {one['advice']}")
         return
     groups: dict[tuple[str, str, str], list[Problem]] = {}

@@ -40,7 +40,6 @@ from zraft.cluster.health.problems.consensus import is_alone
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.health.problems.judge import judge
 from zraft.cluster.health.problems.notes import node_note
-from zraft.cluster.health.problems.topics import warning_lines, with_topic
 from zraft.cluster.health.quorum import Electorate, Quorum, Statuses
 from zraft.cluster.health.replicas import (
     ClassVersions,
@@ -157,7 +156,6 @@ def status_document(
         "weak_spot": ALONE if is_alone(facts) else weak_spot(voters, facts.hosts),
         "unchecked": [one._asdict() for one in health.unchecked],
         # `problems` has all of the following. They stay for the scripts that read them.
-        "warnings": warning_lines(health, facts, with_topic),
         "database_warnings": database_warnings(answers),
         "code_warnings": code_warnings(answers, Advisor(facts.advisor.cluster)),
         "key_warnings": [strangers_text(one) for one in answers if one.strangers]

@@ -167,7 +167,7 @@ def test_status_names_each_key_that_differs_and_the_nodes_that_cannot_say():
     values = [{"value": 60, "nodes": ["n1"]}, {"value": 50, "nodes": ["n2", "n3"]}]
     differ = [{"key": "timing.heartbeat_ms", "values": values}]
     assert doc["settings"] == {"differ": differ, "unreported": ["n4"]}
-    assert "config  timing.heartbeat_ms differs: 60 on n1 · 50 on n2 n3 (" in shown(doc)
+    assert "differ: timing.heartbeat_ms differs: 60 on n1 · 50 on n2 n3\n" in shown(doc)
     assert "skipped settings of n4" in shown(doc)
     assert "config " not in shown(document({name: answer(name, settings=usual) for name in NAMES}))
 

@@ -118,7 +118,7 @@ def test_history_does_not_fill_the_store_but_keys_do():
         return document({name: answer(name, level=5, **sizes) for name in NAMES})
 
     assert "store " not in shown(with_store(50))
-    assert "store   the store is 90 % full (" in shown(with_store(10))
+    assert "store-filling: the store is 90 % full" in shown(with_store(10))
     assert [with_store(reclaimable)["status"] for reclaimable in (10, 0)] == ["ok", "degraded"]
 
 
@@ -341,7 +341,7 @@ def test_a_machine_that_must_not_fail_is_named() -> None:
     assert weak_spot(["n1", "n2", "n3"], HOSTS) == ""
     assert weak_spot(["n1", "n2", "n3"], {}) == ""
     found = document({"n5": answer("n5", voters=["n1", "n5"], config_index=40)}, hosts=HOSTS)
-    assert "hosts   2 voters: both are needed until a third joins" in shown(found)
+    assert "no-spare: 2 voters: both are needed until a third joins" in shown(found)
 
 
 def test_a_store_that_is_nearly_full_is_mentioned() -> None:

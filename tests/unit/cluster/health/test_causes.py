@@ -18,7 +18,6 @@ from tests.unit.cluster.health.test_problems import (
 from zraft.cli.render.status import status_document
 from zraft.cluster.health.problems.codes import CODES
 from zraft.cluster.health.problems.judge import judge
-from zraft.cluster.health.problems.topics import warning_lines
 from zraft.cluster.health.stops import stop_warning
 from zraft.protocol.supervisor import LastExit, Validity
 
@@ -154,16 +153,6 @@ def test_a_terminal_gets_one_command_for_all_stopped_nodes():
     text = text_of(down=NAMES[:3], rows={"state": "down", "desired": "down"})
     assert set(re.findall("try: (.*)", text)) == {"zraft node start n1 n2 n3"}
     assert text.count("node-stopped") == 1
-
-
-def test_warnings_have_the_first_words_of_0_9_0_in_status_and_on_the_route():
-    found = facts(down=["n2", "n3"], row1={"disk_free_bytes": 0})
-    for lines in (
-        status_document(found, mono_ns=0)["warnings"],
-        warning_lines(judge(found), found),
-    ):
-        assert {"voters", "disk", "n2", "n3", "node-hung:"} <= {line.split()[0] for line in lines}
-    assert status_document(facts(), mono_ns=0)["warnings"] == []
 
 
 @pytest.mark.parametrize("code", ["migration-awaited", "builds-differ", "settings-differ"])

@@ -17,7 +17,6 @@ from zraft.cluster.doctor.checkup import cluster_checks
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.problems.codes import CODES
 from zraft.cluster.health.problems.judge import judge
-from zraft.cluster.health.problems.topics import TOPICS
 from zraft.cluster.health.readiness import node_trouble
 from zraft.protocol.node import (
     EarlyCommands,
@@ -196,14 +195,6 @@ def logged(*rounds):
     return events
 
 
-@pytest.mark.parametrize(("code", "topic"), TOPICS.items())
-def test_scripts_find_a_warning_by_the_first_word_that_it_had_in_0_9_0(code, topic):
-    status = status_document(facts(**SITUATIONS[code]), mono_ns=0)
-    start = f"{topic:<7} {status['problems'][0]['text']}"
-    assert f"\n{start}" in shown(status)
-    assert status["warnings"][0].startswith(start)
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("code", CODES)
 def test_one_cause_is_one_problem_in_every_view(code):
@@ -219,8 +210,7 @@ def test_one_cause_is_one_problem_in_every_view(code):
     status = status_document(found, mono_ns=0)
     lines = f"{code}: {problem.text}\n        try: {problem.advice}\n"
     assert lines in shown(status, is_terminal=True)
-    for text in (shown(status), status["warnings"][0]):
-        assert all(part in text for part in (code, problem.text, problem.advice))
+    assert f"\n{problem.severity} {lines}" in shown(status)
     assert len(shown(status, "plain").splitlines()) == len(NAMES)
     assert next(cluster_checks(found)).problem == problem
     families = HostCollector(HostSample("c", 50, {}, {}), found).collect()
@@ -317,7 +307,7 @@ def test_what_an_older_release_cannot_report_is_not_checked():
 def test_a_single_node_gets_a_note_but_no_line_in_warnings():
     alone = dataclasses.replace(facts_of(), statuses={"n5": answer("n5", voters=["n5"])})
     status = status_document(alone, mono_ns=0)
-    assert ([one["severity"] for one in status["problems"]], status["warnings"]) == (["note"], [])
+    assert [one["severity"] for one in status["problems"]] == ["note"]
 
 
 def test_events_skip_a_moment_of_trouble_and_outlast_a_moment_of_calm():

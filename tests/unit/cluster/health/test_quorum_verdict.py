@@ -78,10 +78,10 @@ def test_only_a_leader_in_contact_with_a_majority_is_ok(situation, words):
 def test_a_line_explains_what_the_table_cannot():
     """Every row looks healthy in both cases."""
     split = document(cluster(leader=None, down="n5", unplugged=SPLIT))
-    assert "quorum  4 of 5 voters answer, but no 3 of them can talk to each other" in shown(split)
+    assert "no-quorum: 4 of 5 voters answer, but no 3 of them can talk to each" in shown(split)
     deaf = document(cluster(unheard="n2"))
     assert deaf["status"] == "degraded"
-    assert "quorum  the leader has no contact with n2" in shown(deaf)
+    assert "no-contact: the leader has no contact with n2" in shown(deaf)
 
 
 @pytest.mark.slow

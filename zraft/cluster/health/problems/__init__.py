@@ -7,5 +7,4 @@ hosts      the checks of processes, disks, memory, clocks and certificates
 consensus  the checks of the quorum, the network and replication
 state      the checks of the store, the user's code, versions and settings
 notes      what there is to say about one node, in a few words
-topics     the lines of `warnings`, with the first words that older scripts look for
 """
