@@ -6,8 +6,10 @@ catalog      which databases there are, and their drop
 importing    a file becomes a database
 source       checks that file, and reads its blocks
 exporting    a database becomes a file
+scrubbing    erases what that file has left of deleted rows
+local_files  opens and checks a file
 pinned       reads a whole snapshot, which outlasts compaction meanwhile
-past         finds the state of an earlier time in the store's history
+past         finds earlier commits and states in the store's history
 statements   runs the SQL of the shell
 failures     SQLite's errors as zraft's, with advice and an exit code
 """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import ExitStack
 from pathlib import Path
 
 from zraft.cluster.backup.reporter import Reporter
@@ -12,6 +13,7 @@ from zraft.inputs.units import rounded_size
 from zraft.sqlite.admin.failures import explained, file_error
 from zraft.sqlite.admin.past import Period, find_period
 from zraft.sqlite.admin.pinned import blocks_of, newest_snapshot, pinned_at
+from zraft.sqlite.admin.scrubbing import scrub
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import BLOCK_BYTES
 from zraft.storage.files import DiskStep
@@ -52,14 +54,21 @@ def export_file(
         snapshot = pinned_at(database, period.revision) if period else newest_snapshot(database)
         size = snapshot.head.size
         total = rounded_size(size)
+        target = Path(os.path.realpath(path))
+        new = target.with_name(f".zraft-export-{os.urandom(8).hex()}")
         with (
             DiskStep("write", path, file_error),
-            replacing(Path(os.path.realpath(path)), temporary=".zraft-export-*") as write,
+            ExitStack() as at_the_end,
+            replacing(target, temporary=new.name) as write,
         ):
+            at_the_end.callback(new.unlink, missing_ok=True)
             for number, block in enumerate(blocks_of(database, snapshot)):
                 done = number * BLOCK_BYTES
                 report.progress(f"exported {rounded_size(done)} of {total}")
                 write(block[: size - done])
+            report.progress("erasing the remains of deleted rows")
+            if damage := scrub(new):
+                report.warning(f"the database is damaged, so {path} keeps deleted rows: {damage}")
             # A program may have made the file meanwhile, or opened the old one.
             if check_target(path) and not may_replace:
                 raise Conflict(f"{path} exists; nothing was exported", try_="--yes overwrites it")

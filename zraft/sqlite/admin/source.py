@@ -20,15 +20,13 @@ from zraft.inputs.files import packing_of
 from zraft.inputs.text import quoted
 from zraft.sqlite import placeholder
 from zraft.sqlite.admin.failures import file_error
+from zraft.sqlite.admin.local_files import OF_THE_PAGES, open_unchanging, quick_check
 from zraft.sqlite.store.layout import BLOCK_BYTES, as_stored, count_blocks
 from zraft.storage.files import DiskStep
-
-PROGRESS_STEPS = 10_000
 
 # https://www.sqlite.org/fileformat.html#the_database_header
 _HEADER = struct.Struct(">16xH6xII60xI")  # page size, change counter, pages, "version valid for"
 _PAGE_SIZES = {1: 65536} | {2**power: 2**power for power in range(9, 16)}
-_OF_THE_PAGES = "*** in database"  # so begins a finding of `quick_check` that is not about rows
 
 
 def check_kind(path: Path) -> None:
@@ -89,14 +87,13 @@ class Source:
 
     def check(self, report: Reporter) -> None:
         """Refuse damaged pages. Rows that break a rule work as before, and only get a warning."""
-        flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
         try:
-            with closing(apsw.Connection(f"{self._file.as_uri()}?immutable=1", flags)) as db:
-                findings = _quick_check(db)
+            with closing(open_unchanging(self._file)) as db:
+                findings = quick_check(db)
         except apsw.Error as error:
             raise self._refusal("damaged", str(error)) from error
         for finding in dict.fromkeys(findings):
-            if finding.startswith(_OF_THE_PAGES):
+            if finding.startswith(OF_THE_PAGES):
                 raise self._refusal_of_pages(finding.splitlines()[1:])
             report.warning(f"the check of {self._path} says: {finding}")
 
@@ -129,25 +126,3 @@ class Source:
                 f"sqlite3 {quoted(self._path)} .recover | sqlite3 new.db    saves what is left",
             ),
         )
-
-
-def _quick_check(db: apsw.Connection) -> list[str]:
-    """Return SQLite's findings. We lack the application's collations, functions and extensions."""
-    db.set_progress_handler(lambda: False, PROGRESS_STEPS)  # lets Python handle signals
-    db.pragma("ignore_check_constraints", True)
-    try:
-        return _findings(db, "PRAGMA quick_check")
-    except apsw.SQLError:
-        tables = db.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall()
-    findings = []
-    for (table,) in [("sqlite_master",), *tables]:
-        name = str(table).replace("'", "''")
-        try:
-            findings += _findings(db, f"PRAGMA quick_check('{name}')")
-        except apsw.SQLError as error:
-            findings.append(f"the table {table!s} was skipped ({error})")
-    return findings
-
-
-def _findings(db: apsw.Connection, pragma: str) -> list[str]:
-    return [str(text) for (text,) in db.execute(pragma) if text != "ok"]

@@ -13,6 +13,7 @@ from zraft.errors import Conflict, Full, NotFound
 from zraft.inputs.times import parse_time_us
 from zraft.sqlite.admin.catalog import database_in, drop
 from zraft.sqlite.admin.exporting import export_file
+from zraft.sqlite.admin.past import recent_commits
 from zraft.sqlite.store import writer
 from zraft.sqlite.store.layout import State
 
@@ -66,7 +67,7 @@ class Story:
         with pytest.raises(NotFound, match=reason) as caught:
             self.export(time_us)
         assert list(self.path.parent.iterdir()) == []
-        offers = re.findall(r"--before takes (\S+) to (\S+)", str(caught.value))
+        offers = re.findall(r"has the times from (\S+) to (\S+)", str(caught.value))
         return [tuple(parse_time_us(text, NOW) for text in offer) for offer in offers]
 
 
@@ -89,6 +90,50 @@ def test_the_first_late_commit_in_the_log_counts_when_the_clocks_differ(story):
     assert story.before(25) == story.before(40) == (0, 10, 40)
     assert story.before(41) == (30, 30, 50)
     assert story.refusal(NOW + 1, "in the future") == [(11, NOW)]
+
+
+def test_a_commits_own_time_selects_it_whatever_the_clocks_before_it(story):
+    for time_us in (40, 20, 2 * NOW, 50):
+        story.commit(time_us)
+    assert story.before(20) == (40, 40, 20)
+    assert story.before(2 * NOW) == (20, 20, 2 * NOW)
+    assert story.before(50) == (2 * NOW, 2 * NOW, 50)
+
+
+@pytest.mark.parametrize("slow", [[20], [20, 21], [30, 20, 15]])
+def test_a_compacted_commit_counts_although_slower_clocks_have_followed_it(story, site, slow):
+    for time_us in (40, *slow):
+        story.commit(time_us)
+    site.compact()
+    story.commit(22)
+    assert story.refusal(35, "slower clock") == story.refusal(40, "slower clock") == [(41, NOW)]
+    assert story.before(41) == (22, 22, None)
+    story.commit(50)
+    assert site.kv.count(KEYS.peaks) == 1
+
+
+def test_a_clock_in_a_wrong_year_spoils_no_time_once_its_commit_has_left_the_history(story, site):
+    for time_us in (10**15, 40, 20):
+        story.commit(time_us)
+    site.compact()
+    assert story.refusal(35, "slower clock") == [(41, NOW)]
+
+
+def test_the_recent_commits_are_those_that_follow_a_state_in_the_history(story, site):
+    story.commit(20)
+    story.commit_without_stamp(30)
+    story.commit(40, "UPDATE t SET v = zeroblob(600000)")
+    size = site.head().size
+    story.drop()
+    story.commit(50, "CREATE TABLE t AS SELECT 0 AS v")
+    story.commit(60)
+
+    def listed(limit):
+        commits, total = recent_commits(database_in(site.process(), "db"), limit)
+        return [(number, stamp and stamp.time_us, size) for number, stamp, size in commits], total
+
+    commits = [(2, 20, 4096), (3, None, 4096), (4, 40, size), (2, 60, 4096)]
+    assert (listed(0), listed(2)) == ((commits, 4), (commits[2:], 4))
 
 
 def test_a_large_commit_counts_from_its_deciding_write_and_a_failed_one_never(story, site):
