@@ -26,7 +26,7 @@ from msgspec import Meta, Struct, field
 from zraft.errors import ConfigError
 from zraft.inputs import units
 from zraft.inputs.files import name_of, parse_toml, read_text
-from zraft.inputs.settings import Settings, joined_if_list, key_format, split_by_format
+from zraft.inputs.settings import Settings, joined_if_list, split_by_format
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -338,7 +338,7 @@ def to_jsonable(config: Config) -> Settings:
 def to_recorded(config: Config) -> Settings:
     """Return `to_jsonable` without the keys that are newer than 0.4.3 and have their defaults.
 
-    Earlier versions reject those keys, so a cluster has them only if it uses them.
+    Stored cluster files are in this form, and `cluster up` compares them with it.
     """
     defaults = to_jsonable(Config())
     recorded, newer = split_by_format(to_jsonable(config))
@@ -347,22 +347,6 @@ def to_recorded(config: Config) -> Settings:
             if value != defaults[section][name]:
                 recorded.setdefault(section, {})[name] = value
     return recorded
-
-
-def without_newest_defaults(
-    settings: Mapping[str, Mapping[str, int | bool | str]],
-) -> Settings:
-    """Return settings without the keys that a supervisor of 0.5.0 would refuse needlessly."""
-    defaults = to_jsonable(Config())
-    kept = {
-        section: {
-            name: value
-            for name, value in values.items()
-            if key_format(section, name) <= 2 or value != defaults[section][name]
-        }
-        for section, values in settings.items()
-    }
-    return {section: values for section, values in kept.items() if values}
 
 
 def to_toml(config: Config) -> str:

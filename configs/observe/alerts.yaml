@@ -153,9 +153,8 @@ groups:
           description: "One of 100 syncs takes {{ $value | humanizeDuration }}. A leader on this disk may lose its followers. On its host, `zraft doctor` measures the disk."
 
       - alert: ZraftStoreNearlyFull
-        # Hosts before 0.5.0 report only the total.
         expr: |
-          max by (cluster) (zraft_mvcc_db_total_size_in_use_in_bytes or zraft_mvcc_db_total_size_in_bytes)
+          max by (cluster) (zraft_mvcc_db_total_size_in_use_in_bytes)
             > 0.8 * max by (cluster) (zraft_server_quota_backend_bytes) > 0
         labels:
           severity: warning
@@ -201,12 +200,9 @@ groups:
           description: "Run `zraft backup save FILE -C {{ $labels.cluster }}`, and copy the file off the machine. Then check the job that should have."
 
       - alert: ZraftManyElections
-        # Prometheus extrapolates: three changes may count as 3.1. Hosts before 0.11.0 have only the second metric.
+        # Prometheus extrapolates: three changes may count as 3.1.
         expr: |
-          (
-            max by (cluster) (increase(zraft_server_unplanned_leader_changes_total[15m]))
-              or max by (cluster) (increase(zraft_server_leader_changes_seen_total[15m]))
-          ) > 3.5
+          max by (cluster) (increase(zraft_server_unplanned_leader_changes_total[15m])) > 3.5
             unless on (cluster) (zraft_problem{code="fault-injected"} unless on (cluster) zraft_problem{code="many-elections"})
         labels:
           severity: warning

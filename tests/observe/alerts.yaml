@@ -132,7 +132,7 @@ tests:
   - name: a store that is nearly full is reported, one without a limit is not
     interval: 15s
     input_series:
-      - series: zraft_mvcc_db_total_size_in_bytes{cluster="c", node="n1"}
+      - series: zraft_mvcc_db_total_size_in_use_in_bytes{cluster="c", node="n1"}
         values: 79 81x9
       - series: zraft_server_quota_backend_bytes{cluster="c", node="n1"}
         values: 100x10
@@ -142,7 +142,7 @@ tests:
         values: 10x10
       - series: zraft_server_quota_backend_bytes{cluster="mostly history", node="n1"}
         values: 100x10
-      - series: zraft_mvcc_db_total_size_in_bytes{cluster="d", node="n1"}
+      - series: zraft_mvcc_db_total_size_in_use_in_bytes{cluster="d", node="n1"}
         values: 0x10
       - series: zraft_server_quota_backend_bytes{cluster="d", node="n1"}
         values: 0x10
@@ -212,9 +212,9 @@ tests:
   - name: four leader changes are too many, three are not
     interval: 15s
     input_series:
-      - series: zraft_server_leader_changes_seen_total{cluster="c", node="n1"}
+      - series: zraft_server_unplanned_leader_changes_total{cluster="c", node="n1"}
         values: 1x9 2x9 3x9 4x9 5x9 5x100
-      - series: zraft_server_leader_changes_seen_total{cluster="d", node="n1"}
+      - series: zraft_server_unplanned_leader_changes_total{cluster="d", node="n1"}
         values: 1x9 2x9 3x9 4x9 4x100
     promql_expr_test:
       - expr: ALERTS
@@ -345,7 +345,7 @@ tests:
         values: 1x70
       - series: zraft_server_is_stuck{cluster="c", node="n3"}
         values: 1x70
-      - series: zraft_server_leader_changes_seen_total{cluster="c", node="n1"}
+      - series: zraft_server_unplanned_leader_changes_total{cluster="c", node="n1"}
         values: 0+1x70
       - series: zraft_problem{cluster="d", code="host-silent", severity="warning", subject="n3"}
         values: 1x70

@@ -1,4 +1,4 @@
-"""`queue.work` under faults, beside workers of releases: each job takes effect exactly once."""
+"""`queue.work` under faults, beside a worker of the last release: each job takes effect once."""
 
 import asyncio
 import subprocess
@@ -9,7 +9,7 @@ import pytest
 
 import zraft
 from tests.cluster.recipe_fixtures import PATIENCE_S, eventually
-from tests.releases.programs import python, release, unpack
+from tests.releases.programs import LAST, python, unpack
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -24,7 +24,7 @@ class Ledger(zraft.Replicated):
         self.calls += 1
 """
 WORKER = """
-import asyncio, contextlib, sys, zraft
+import asyncio, sys, zraft
 from ledger import Ledger
 
 cluster, kind = sys.argv[1:]
@@ -37,10 +37,6 @@ def handle(job):
     if job.value % 10 == 0 and kind != "tasks":
         client.proxy(Ledger, fence=job).note()
 
-while kind == "0.11.0":  # it has no `work`
-    with contextlib.suppress(zraft.ZraftError):
-        with client.queue("mail").consume(visibility=3, keep_waiting=True) as job:
-            handle(job)
 if kind == "tasks":
     queue = zraft.AsyncClient(cluster, timeout=1).queue("mail")
     asyncio.run(queue.work(handle, visibility=3, concurrency=4, backoff=0.1))
@@ -88,8 +84,7 @@ def test_kills_lost_replies_cancellations_and_a_deploy(tmp_path):
             make_busy()
         return len({item.value for item in client.kv.scan("done/")}) == len(workers) or None
 
-    versions, ids = ("0.11.0", "0.12.0"), []
-    released = {one: python(unpack(release(one), tmp_path / one)) for one in versions}
+    ids, released = [], {"released": python(unpack(LAST, tmp_path / "release"))}
     (tmp_path / "ledger.py").write_text(LEDGER)
     with zraft.start(objects=["ledger:Ledger"]) as cluster, ExitStack() as stack:
         client = stack.enter_context(cluster.client(timeout=PATIENCE_S))
@@ -97,7 +92,7 @@ def test_kills_lost_replies_cancellations_and_a_deploy(tmp_path):
         workers = {kind: start(kind) for kind in (*released, "1", "4", "tasks")}
         eventually("each worker has run a job", have_all_worked)
         cancelled = set()
-        for kind in ("0.12.0", "1", "4", "tasks"):
+        for kind in ("released", "1", "4", "tasks"):
             make_busy()
             cluster.faults.lose_reply(call="txn", times=10)
             cancelled |= {job.id for job in queue.jobs(limit=3) if queue.cancel(job.id)}

@@ -16,7 +16,7 @@ def test_a_setting_changes_host_by_host_and_the_others_stay() -> None:
         changes = [line for text in said for line in text.splitlines() if "changed" in line]
         assert changes == ["changed store.max_bytes: 2147483648 → 4294967296"] * 3
         assert "store.max_bytes differs: 4294967296 on n1 · 2147483648 on n2" in said[2]
-        assert site.c.json("cluster", "status")["settings"] == {"differ": [], "unreported": []}
+        assert site.c.json("cluster", "status")["settings"] == {"differ": []}
         settings = site.c.json("config", "show")["settings"]
         assert settings["timing"]["election_min_ms"] == 500
         assert settings["testing"]["faults"] == "refused"

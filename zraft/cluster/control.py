@@ -24,7 +24,7 @@ from zraft import clock
 from zraft._version import __version__
 from zraft.cluster.access.advising import advising
 from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
-from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform, check_restartable
+from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform
 from zraft.cluster.deploy.holding import DeployEvent
 from zraft.cluster.deploy.preflight import check_restart
 from zraft.cluster.deploy.rolling_deploy import Deploy, DeployResult
@@ -56,11 +56,17 @@ from zraft.cluster.lifecycle.up import (
     UpResult,
     UpSpec,
 )
+from zraft.cluster.lifecycle.versions import check_versions
 from zraft.cluster.members.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.members.membership import MemberEvent, MemberResult, MembershipOperation
-from zraft.cluster.supervisors.launch import LaunchOptions, ensure_supervisor, wait_for_end
+from zraft.cluster.supervisors.launch import (
+    LaunchOptions,
+    ensure_supervisor,
+    is_too_old,
+    wait_for_end,
+)
 from zraft.cluster.supervisors.ownership import find_owner
-from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.supervisors.record import find_supervisor, supervisor_version
 from zraft.cluster.supervisors.remote import Host, ask_hosts, host_of, other_hosts
 from zraft.errors import (
     EXIT_DATA,
@@ -215,6 +221,8 @@ class Cluster(ClusterView):
     owned = False
     """Whether a supervisor that this object has to start ends with this process."""
 
+    _has_checked_versions = False
+
     @classmethod
     def up(
         cls,
@@ -271,15 +279,16 @@ class Cluster(ClusterView):
         they are tracked; `power_cut` sees to that.
 
         Raises:
-            ControlError: an unknown node or signal, an option that the action does not take, or a
-                node that could not come back from a restart (exit 2).
+            ControlError: an unknown node or signal, or an option that does not fit (exit 2).
+            ConfigError: a node is too old for this version to start another beside it (exit 78).
             ForeignDataError: a node to restart has lost a file that its start needs (exit 65).
             SupervisorError: no supervisor in time (exit 75).
         """
         for name in names:
             self.file.member_id(name)  # reject unknown names before starting anything
+        if action in {"start", "restart"}:
+            self._check_versions()
         if action == "restart":
-            check_restartable(self.file)
             check_files(self, names)
         owners: dict[Host | None, list[str]] = {}
         for name in names:
@@ -308,8 +317,7 @@ class Cluster(ClusterView):
             return result
         try_ = failure.try_
         if failure.exit_code == EXIT_DATA:
-            rest = [line for line in try_ if "node replace" not in line]  # from 0.6.0
-            try_ = [*lost_data_advice(result.name, self.statuses()), *rest]
+            try_ = [*lost_data_advice(result.name, self.statuses()), *try_]
         failure = msgspec.structs.replace(
             failure,
             why=self.advisor.complete_quoted(failure.why),
@@ -374,6 +382,7 @@ class Cluster(ClusterView):
         Raises:
             ConfigError: a node could not start with them (exit 78).
         """
+        self._check_versions()
         check_restart(self, self._ask_owners)
 
     def deploy(
@@ -399,7 +408,7 @@ class Cluster(ClusterView):
             progress: is called at each step.
 
         Raises:
-            ControlError: the cluster runs no user's code, or an older zraft (exit 2).
+            ControlError: the cluster runs no user's code (exit 2).
             ConfigError, LevelError: a host's code cannot be imported, differs from another host's,
                 or does not fit the cluster's data (exit 78).
             Unavailable: no leader, no quorum during a restart, or not in time (exit 6).
@@ -421,8 +430,8 @@ class Cluster(ClusterView):
             timeout_ms=timeout_ms,
             progress=progress,
         )
-        for warning in check_files(self, self.file.names):  # before commands are held
-            deploy.warn(warning)
+        self._check_versions()
+        check_files(self, self.file.names)  # before commands are held
         for warning in new_supervisor_warnings(self.directory, self.file):
             deploy.warn(warning)
         if note := move_here(self.link, self.file, self._environ):
@@ -702,6 +711,11 @@ class Cluster(ClusterView):
         own.update(pending.finish(deadline.step_ms).items())
         return own
 
+    def _check_versions(self) -> None:
+        if not self._has_checked_versions:  # only once, because it waits for silent nodes
+            check_versions(self)
+            self._has_checked_versions = True
+
     def _ask_local(
         self,
         request: SupervisorRequest,
@@ -712,6 +726,8 @@ class Cluster(ClusterView):
         check_platform()
         if isinstance(self.file, StoppedCopy):
             aliases.check_own_supervisor(self._sockets, self.directory)
+        if not isinstance(request, Down) and is_too_old(supervisor_version(self.directory)):
+            self._check_versions()  # its successor would restart a crashed node in this version
         deadline = Deadline(timeout_ms)
 
         def on_progress(step: Progress) -> None:

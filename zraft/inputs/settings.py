@@ -1,4 +1,7 @@
-"""Which settings are paths or lists, and which format of `cluster.toml` each one needs."""
+"""Which settings are paths or lists, and which format of `cluster.toml` each one needs.
+
+Stored cluster files have each of those formats.
+"""
 
 from __future__ import annotations
 

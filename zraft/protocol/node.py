@@ -29,9 +29,9 @@ class Whoami(msgspec.Struct, tag="whoami", frozen=True):
 class GetStatus(msgspec.Struct, tag="status", frozen=True, omit_defaults=True):
     """Request the node's status, as shown by `cluster status`.
 
-    With `brief`, a `BriefStatus` is enough. Nodes before 0.11.0 send the whole status even so.
+    With `brief`, a `BriefStatus` is enough.
     With `verify`, the node begins to read its whole snapshot, and then reports any damage as a lost
-    file. With `repair`, it ends its pause after a failed repair. Nodes before 0.11.0 ignore both.
+    file. With `repair`, it ends its pause after a failed repair.
     """
 
     brief: bool = False
@@ -253,7 +253,7 @@ class Join(msgspec.Struct, tag="join", frozen=True, kw_only=True):
     key: str
     name: str = ""
     replace: str = ""
-    level: int = 4  # the highest that the host can run; before 0.5.0, hosts name none
+    level: int = 4  # the highest that the host can run
 
 
 class ChangeHostKey(msgspec.Struct, tag="change-host-key", frozen=True, kw_only=True):
@@ -346,7 +346,7 @@ class Trace(msgspec.Struct, tag="trace", frozen=True, omit_defaults=True):
     """Enable this trace mode for `for_ms`, for a live viewer: see docs/reference/events.md.
 
     It never traces less than `logging.trace`, and adds up to 1,000 events a second. With `folds`,
-    it only keeps a steady load from being sampled; nodes before 0.11.0 ignore that field.
+    it only keeps a steady load from being sampled.
     """
 
     mode: Literal["auto", "full"]
@@ -418,7 +418,7 @@ class KnownReply(msgspec.Struct, tag="known-reply", frozen=True):
     """The answer to `GetKnown`, as of the last entry that this node has applied."""
 
     known: KnownMembers
-    has_had_keys: bool = False  # also if all were revoked; always False before 0.6.0
+    has_had_keys: bool = False  # also if all were revoked
 
 
 class LoggedClass(msgspec.Struct, frozen=True):
@@ -434,7 +434,7 @@ class LoggedClasses(msgspec.Struct, tag="classes-reply", frozen=True):
     """The answer to `GetClasses`."""
 
     classes: list[LoggedClass]
-    build: dict[str, str] = {}  # the parts of the build that the node runs; since 0.12.0
+    build: dict[str, str] = {}  # the parts of the build that the node runs
 
 
 class WhoamiReply(msgspec.Struct, tag="whoami-reply", frozen=True):
@@ -599,27 +599,27 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     store_max_bytes: int = 0  # its quota; 0 below level 4, or for another state machine
     class_version: int = 0  # of a replicated class, in force
     newest_class_version: int = 0  # that this node has
-    election_max_ms: int = 0  # its longest election timeout, as in force; 0 before 0.5.0
+    election_max_ms: int = 0  # its longest election timeout, as in force
     store_reclaimable_bytes: int = 0  # the part of store_bytes that writes can reclaim (level 5)
-    node_faults: list[FaultStatus] | None = None  # None before 0.5.0, which cannot have any
-    stuck_ms: int | None = None  # how long it has lacked entries and taken none; None before 0.6.0
+    node_faults: list[FaultStatus] = []
+    stuck_ms: int = 0  # how long it has lacked entries and taken none
     lost_file: str = ""  # one that its next start reads, and that is deleted or known to be damaged
-    has_digest: bool | None = None  # `state_hash` covers the machine's state; None before 0.6.0
-    settings: dict[str, dict[str, int | bool | str]] | None = None  # None before 0.6.0
+    has_digest: bool = True  # `state_hash` covers the machine's state
+    settings: dict[str, dict[str, int | bool | str]] = {}
     objects: dict[str, int] = {}  # the version in force of each class beside the store
     loaded_objects: dict[str, int] = {}  # the newest version of each class that this node has
     objects_fingerprint: str = ""  # of their names, versions and types
-    call_faults: list[FaultStatus] | None = None  # with the host's hits; None before 0.6.0
+    call_faults: list[FaultStatus] = []  # with the host's hits
     sqlite_version: str = ""  # if it has loaded a `Database`
     failed_migrations: list[str] = []  # as sentences, if this process has run them
     lost_file_is_damaged: bool = False
     strangers: list[str] = []  # IP addresses from which an unknown key keeps trying to connect
     auth_version: int = 0  # how often users or roles have changed
     auth_enabled: bool = False  # etcd's calls need credentials at every gateway
-    auth_outdated: bool | None = None  # the log may have replaced those rights; None before 0.8.0
-    rights_digest: int = 0  # changes with the users and the access keys; 0 before 0.8.0
+    auth_outdated: bool | None = None  # the log may have replaced those rights
+    rights_digest: int = 0  # changes with the users and the access keys
     build: str = ""  # the fingerprint of the user's code and its environment, if there is any
-    settled_index: int | None = None  # what it answers from; None before 0.8.0
+    settled_index: int | None = None  # what it answers from
     hold: HoldStatus | None = None  # None unless the commands of the user's code are held
     grown_timeouts: GrownTimeouts | None = None
     returned: list[str] = []  # removed members whose hosts keep trying to connect
@@ -629,18 +629,18 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     awaited_voters: list[str] = []  # that may know results which its edited code would change
     code_warnings: list[str] = []  # what it could not check or reproduce; to follow its name
     snapshot_warning: str = ""  # why a low-level machine's snapshot is not known to be whole
-    recent: dict[str, int] | None = None  # see `zraft.node.admin.recent`; None before 0.10.0
+    recent: dict[str, int] = {}  # see `zraft.node.admin.recent`
     write_wait_ms: int = 0  # of the oldest write that a leader has proposed and not applied
     waiting_classes: list[str] = []  # on a leader: their calls wait for a migration
     early_commands: list[EarlyCommands] = []
     snapshot_verifying: bool = False  # see `GetStatus.verify`
-    snapshot_is_lost: bool | None = None  # whichever file `lost_file` names; None before 0.11.0
-    build_tag: str = ""  # the ZRAFT_BUILD_TAG in its build, in quotes; since 0.14.0
+    snapshot_is_lost: bool = False  # whichever file `lost_file` names
+    build_tag: str = ""  # the ZRAFT_BUILD_TAG in its build, in quotes
 
     @property
     def all_faults(self) -> list[FaultStatus]:
         """The faults of its links, its disk, its clocks and its clients' calls."""
-        return [*self.faults, *(self.node_faults or ()), *(self.call_faults or ())]
+        return [*self.faults, *self.node_faults, *self.call_faults]
 
 
 NodeReply = (

@@ -61,9 +61,9 @@ class LastExit(msgspec.Struct, frozen=True, kw_only=True):
     stderr_tail: str = ""  # what this process wrote to its err file, at most the last 2 KiB
     power_loss: PowerLoss | None = None  # if its power was cut while its writes were tracked
     out_of_memory: bool = False
-    timeout: str = ""  # the setting for which the supervisor killed it; from 0.9.0 on
-    may_restart: bool = False  # a bug that casts no doubt on the node's data; from 0.11.0 on
-    is_superseded: bool = False  # a later process has served since this failure; from 0.11.0 on
+    timeout: str = ""  # the setting for which the supervisor killed it
+    may_restart: bool = False  # a bug that casts no doubt on the node's data
+    is_superseded: bool = False  # a later process has served since this failure
 
 
 class NodeMemory(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,12 +93,10 @@ class GatewayRow(msgspec.Struct, frozen=True, kw_only=True):
     restarts: int = 0  # after crashes, by this supervisor
     message: str = ""  # why its last process failed
     insecure: bool = False  # the setting `etcd.insecure`
-    # A supervisor reports the rest from 0.10.0 on.
     is_hung: bool = False  # it runs, but serves no connection
     recent_crashes: int = 0  # as in `NodeRow`
     certificates: list[Validity] = []  # those that its clients depend on
     tls_warnings: list[str] = []
-    # From 0.11.0 on.
     other_authorities: list[Validity] = []  # CAs that some clients may depend on
     handshake_error: str = ""  # the last one, while all handshakes fail and it serves no client
 
@@ -121,15 +119,13 @@ class NodeRow(msgspec.Struct, frozen=True, kw_only=True):
     progress_mark: int = 0  # increases while loading advances
     disk_free_bytes: int | None = None  # on the disk of its directory; None if unknown
     etcd: GatewayRow | None = None  # None: its host has no gateways
-    memory: NodeMemory | None = None  # None without a process, off Linux, and before 0.7.0
+    memory: NodeMemory | None = None  # None without a process, and off Linux
     start_warning: str = ""  # "will not start again: …", if its service lacks the user's classes
-    # A supervisor reports the rest from 0.10.0 on.
     disk_used_percent: int | None = None  # of its bytes, as `df` counts
     inodes_used_percent: int | None = None
     recent_crashes: int | None = None  # within an hour, and since an operator last started it
     backup_age_ms: int | None = None  # None: its host knows of no backup
     faults: dict[str, str] = {}  # the kinds of the faults of its disk and clock, by id
-    # From 0.11.0 on.
     disk_error: str = ""  # of the last trial write to its disk: "EROFS"
     disk_wait_ms: int = 0  # for how long the current trial write has not returned
     unresolved: list[str] = []  # the members whose host names its host cannot resolve
@@ -166,7 +162,7 @@ class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     message: str = ""
     failure: ControlFailure | None = None
     power_loss: PowerLoss | None = None  # of a power cut; None if its writes were not tracked
-    lost: str = ""  # a warning, if the node has stopped without a file it needs; from 0.11.0 on
+    lost: str = ""  # a warning, if the node has stopped without a file it needs
 
 
 class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -454,7 +450,7 @@ class HelloReply(msgspec.Struct, tag="hello-reply", frozen=True):
     life: str = ""  # a random id, unique to this process
     doubt: str = ""  # why its directory may be a copy of a host's; empty if nothing suggests that
     host: str = ""  # the address of `host run --host`
-    environment: str = ""  # `sys.prefix`, also of the nodes that it starts; empty before 0.8.0
+    environment: str = ""  # `sys.prefix`, also of the nodes that it starts
     is_service: bool = False  # it is `host run`
 
 
@@ -511,7 +507,7 @@ class DownReply(msgspec.Struct, tag="down-reply", frozen=True, kw_only=True):
     purged: bool = False
     stays: bool = False
     kept: list[str] = []  # paths that a purge left alone: not its cluster's, or behind a link
-    lost: dict[str, str] = {}  # `ActionResult.lost` of the nodes that have one; from 0.11.0 on
+    lost: dict[str, str] = {}  # `ActionResult.lost` of the nodes that have one
 
 
 class SettingsReply(msgspec.Struct, tag="settings-reply", frozen=True):
@@ -526,11 +522,9 @@ class ClassesReply(msgspec.Struct, tag="classes-reply", frozen=True, kw_only=Tru
     build: dict[str, str] = {}  # the parts of `zraft.machine.build.Build`
     shape: int = 0  # the fingerprint of their names, versions and types
     borrowed: dict[str, str] = {}  # modules that come from another environment, with its directory
-    # Since 0.11.0:
     versions: dict[str, int] = {}  # the newest of each class
     migrating: list[str] = []  # the databases with scripts that the node `against` has not run
     is_ahead: bool = False  # one of those converts rows, and methods need that
-    # Since 0.12.0:
     directories: list[str] = []  # from which they were loaded
     warnings: list[str] = []  # of what their import does
 
@@ -591,9 +585,9 @@ class JoinOffer(msgspec.Struct, tag="join-offer", frozen=True, kw_only=True):
     base: list[tuple[str, int]]
     settings: dict[str, dict[str, int | bool | str]]
     known: KnownMembers
-    etcd: dict[str, int | bool | str] = {}  # apart from `settings`, so that 0.4.3 ignores them
-    replication: dict[str, int | bool | str] = {}  # likewise, its keys that 0.4.3 does not know
-    newest: dict[str, dict[str, int | bool | str]] = {}  # of other sections; 0.5.0 ignores them
+    etcd: dict[str, int | bool | str] = {}  # the last release sends these three apart
+    replication: dict[str, int | bool | str] = {}  # its keys above format 1
+    newest: dict[str, dict[str, int | bool | str]] = {}  # those of other sections
 
 
 class FileEntry(msgspec.Struct, frozen=True, array_like=True):

@@ -21,7 +21,7 @@ _decode = msgspec.msgpack.Decoder(Voters).decode
 
 
 def process_id(incarnation: int, random_id: int) -> int:
-    """Return the `index` of a process's answers to questions. Nodes before 0.6.0 send 0."""
+    """Return the `index` of a process's answers to questions."""
     return incarnation << 32 | random_id
 
 

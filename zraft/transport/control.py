@@ -355,8 +355,6 @@ def _decode_node_reply(endpoint: str, frame: bytes) -> NodeReply:
 
 def _with_local_times(status: NodeStatus, received_ns: int) -> NodeStatus:
     """Convert another host's monotonic times to ours. They are late by the reply's latency."""
-    if not status.mono_ns:
-        return status  # an older version, which does not report its clock
     ahead_ns = received_ns - status.mono_ns
     leads, began = status.leader_since_mono_ns, status.election_started_mono_ns
     return msgspec.structs.replace(

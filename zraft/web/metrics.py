@@ -140,7 +140,7 @@ NODE_METRICS = (
         GaugeMetricFamily,
         "zraft_faults_hits",
         "Messages and disk operations that those faults have affected on the node.",
-        lambda status: sum(one.hits for one in (*status.faults, *(status.node_faults or ()))),
+        lambda status: sum(one.hits for one in (*status.faults, *status.node_faults)),
     ),
 )
 
@@ -270,12 +270,12 @@ class HostCollector(Collector):
         return own if own is None or facts is None else min(own, facts.quorum.spare)
 
     def _progress(self) -> Iterator[Metric]:
-        """Yield who is in trouble, and how many may fail. A node that cannot tell has no sample."""
+        """Yield who is in trouble, and how many may fail."""
         stuck = {status.name: stuck_ms(status, self._host.leader) for status in self._statuses}
         yield self._gauge(
             "zraft_server_is_stuck",
             "Whether the node lacks entries, and has taken none for ten election timeouts or 10 s.",
-            ((name, elapsed > 0) for name, elapsed in stuck.items() if elapsed is not None),
+            ((name, elapsed > 0) for name, elapsed in stuck.items()),
         )
         yield self._gauge(
             "zraft_server_has_lost_file",

@@ -12,7 +12,6 @@ import zraft
 from tests.cluster.cli.test_cli import InProcessShell, Shell
 from tests.cluster.harness import live_cluster, wait_until
 from tests.cluster.machines import CODE, machines
-from tests.releases.programs import release, unpack
 from zraft.checked import CheckedCluster
 from zraft.errors import ControlError, RequestError
 from zraft.local import up_spec
@@ -281,29 +280,18 @@ def test_the_dashboard_injects_what_its_commands_say(live):
 
 
 @pytest.mark.thorough
-@pytest.mark.needs("history")
-def test_faults_reach_other_hosts_and_one_from_before_them_says_that_it_cannot(tmp_path):
-    old = unpack(release("0.4.3"), tmp_path)
-    with machines(3) as (first, second, outdated):
-        outdated.environ["PYTHONPATH"] = f"{old}:{old}/supervisor"
-        code = CODE.search(outdated.zraft("cluster", "up", "--host", outdated.address))[0]
+def test_faults_reach_other_hosts():
+    with machines(3) as (first, second, founder):
+        code = CODE.search(founder.zraft("cluster", "up", "--host", founder.address))[0]
         for host in (first, second):
             host.zraft("cluster", "join", code, "--host", host.address)
         first.json("fault", "clock", "n3", "--rate", "1.1")
         assert [fault["hits"] for fault in second.json("fault", "list")["faults"]] == [1]
-        seen = outdated.json("cluster", "status")
-        assert [node["role"] != "down" for node in seen["nodes"]] == [True] * 3
-        assert outdated.json("fault", "list")["faults"] == []
-        assert "n1 runs zraft 0.4.3" in first.zraft("fault", "disk-full", "all", expect=2)
-        assert "has no faults of calls" in first.zraft("fault", "lose-reply", expect=2)
         cut = first.json("node", "kill", "n2,n3", "--power-cut")
         assert [one["power_loss"] is not None for one in cut["results"]] == [True, True]
         assert str(second.home) in first.json("fault", "disk-rot", "n3", "--yes")["path"]
         assert "byte offset" in first.zraft("node", "start", "n3", expect=65)
         assert first.json("fault", "heal", "n3-wal")["healed"] == ["n3-wal"]
-        first.zraft("node", "stop", "n1")
-        for words in (("fault", "disk-rot", "n1", "--yes"), ("node", "kill", "n1", "--power-cut")):
-            assert "older than 0.5.0" in first.zraft(*words, expect=2)
         assert len(first.json("fault", "heal", "--kind", "clock")["healed"]) == 1
         first.zraft("cluster", "down")
 

@@ -143,6 +143,7 @@ def _serve(
     from zraft.cli.commands.config import warn_of_unused_settings
     from zraft.cli.shared.hosts import hosts_path
     from zraft.cluster.access.ports import parse_host, parse_http
+    from zraft.cluster.lifecycle.versions import check_versions_at
     from zraft.cluster.provision import container
     from zraft.cluster.provision.first_start import is_unfinished
     from zraft.cluster.provision.forming import Forming
@@ -187,6 +188,7 @@ def _serve(
         waiting(
             f"no cluster yet: zraft cluster up --host ADDRESS{run.suffix}, or zraft cluster join"
         )
+    check_versions_at(run.directory, run.environ)
     warn_of_unused_settings(run, warn)
     if container.is_pid_1():
         container.hold_stop_signals()

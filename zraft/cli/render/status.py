@@ -95,7 +95,6 @@ COMPARED = {
     "state": "hash {hash}… equal {where}",
     "nothing": "hash {hash}… {where}; not compared: no other node answers from that index",
     "results": "not compared: the state machine has no digest; results and sessions agree {where}",
-    "unknown": "results and sessions agree {where}; the state too, if its machine has a digest",
 }
 VERDICT_STYLES = {"ok": "green", "unconfirmed": "bold yellow", "lost": "bold red"}
 
@@ -432,8 +431,6 @@ def _print_stderr(node: Mapping[str, Any], out: Output, advisor: Advisor) -> Non
     """Print what a crashed node's stderr ends with: an exception, or an error and its advice."""
     last = node["last_exit"]
     if last is None or last["expected"] or last["is_superseded"]:
-        return
-    if node["state"] in {"running", "paused"}:  # an older supervisor marks no exit as superseded
         return
     for line in last_words(advisor.complete_quoted(last["stderr_tail"])):
         out.line(f"{node['name']:<7} {out.paint(line, 'dim')}")

@@ -20,8 +20,7 @@ ASK_MS = 5_000
 def with_host_settings(view: ClusterView, node: str) -> ClusterFile:
     """Return the cluster file; a context, which has no settings, gets those of a node's host.
 
-    A supervisor before 0.6.0 does not tell them. The file then stays without, which stands for
-    the key-value store.
+    If that supervisor is silent, the file stays without, which stands for the key-value store.
 
     Raises:
         ControlError: they are unknown, and the node runs another state machine (exit 2).
@@ -38,7 +37,7 @@ def with_host_settings(view: ClusterView, node: str) -> ClusterFile:
     if isinstance(status, NodeStatus) and status.revision == 0:  # the store begins at 1
         raise ControlError(
             f"{host.name} does not say which state machine it runs; nothing was saved",
-            why="it is not the key-value store, and the supervisor is silent or older than 0.6.0",
+            why="it is not the key-value store, and the supervisor is silent",
             try_="on a host of the cluster: zraft backup save FILE",
         )
     return view.file

@@ -140,7 +140,7 @@ class Survey:
         return "refuses" if probe is not None and probe.refused else "unreached"
 
     def _with_tls(self, row: NodeRow) -> NodeRow:
-        """Read this host's TLS files, if its supervisor is older or gone."""
+        """Read this host's TLS files, if its supervisor is gone."""
         if row.etcd is None or row.recent_crashes is not None or not self._file.member(row.name):
             return row
         return replace(row, etcd=TlsFacts().add_to(row.etcd, self._file))

@@ -132,14 +132,3 @@ def check_same_id(down: Down, cluster: ClusterFile) -> None:
             why=f"its id is {cluster.cluster_id}, and the purge is for {down.cluster_id}",
             try_=f"to delete it too, run there: zraft cluster down --purge -C {cluster.name}",
         )
-
-
-def check_restartable(cluster: ClusterFile) -> None:
-    """Refuse to restart nodes that would not come back: ControlError (exit 2)."""
-    if cluster.transport == "tcp" and not cluster.key:
-        raise ControlError(
-            f'the nodes of cluster "{cluster.name}" cannot be restarted one by one',
-            why="a version before 0.3.0 started them, and they have no keys; with keys, a node does"
-            " not talk to those without",
-            try_=f"zraft cluster down -C {cluster.name}, then zraft cluster up -C {cluster.name}",
-        )

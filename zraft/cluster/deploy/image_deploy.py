@@ -76,7 +76,7 @@ class ImageDeploy(HoldingOperation):
     """One step of such a deploy. Each may be repeated.
 
     Raises:
-        ControlError: the key is not an admin's, or the nodes are too old (exit 2).
+        ControlError: the key is not an admin's, or the level is too low (exit 2).
         ConfigError, LevelError: the image does not fit, or a migration fails (exit 78).
         StorageError: there is no room for a trial (exit 74).
         Unavailable: no leader, or not in time (exit 6).
@@ -261,8 +261,9 @@ class ImageDeploy(HoldingOperation):
     def _choose_members(self, leader: NodeStatus) -> None:
         if leader.level < WITH_ROLLOUTS:
             raise ControlError(
-                "--prepare needs zraft 0.9.0 or newer on every node; nothing was changed",
-                try_="upgrade zraft first, without a change of your classes",
+                "--prepare needs level 9; nothing was changed",
+                why="the data of an earlier release keeps its level until all members are up",
+                try_="start the members that are down, or remove them",
             )
         if leader.hold is None:
             self._present = sorted(members(leader, self._cluster.statuses()))

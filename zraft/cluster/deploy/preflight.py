@@ -11,7 +11,6 @@ from zraft.cluster.lifecycle.class_check import has_users_code
 from zraft.cluster.supervisors.remote import Host, host_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.machine.build import Build
-from zraft.machine.levels import WITH_HOLDS
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import CheckClasses, ClassesReply, SupervisorReply, SupervisorRequest
 from zraft.transport.control import error_of, failure_of
@@ -46,14 +45,14 @@ def check_hosts(
 def check_restart(cluster: ClusterView, ask: AskHosts) -> None:
     """Refuse a restart from which nodes would not come back. Raises as `check_hosts`.
 
-    A host that is silent, or runs an older zraft, is not checked.
+    A host that is silent is not checked.
     """
     if cluster.file.members and not has_users_code(cluster.file):  # a client's file does not tell
         return
     statuses, rows = cluster.overview()
     leader = leader_status(statuses)
     request = CheckClasses()
-    if leader is not None and leader.newest_level >= WITH_HOLDS:  # so it can list its classes
+    if leader is not None:
         request = CheckClasses(against=leader.name, held=leader.hold is not None)
     nodes = [name for name, row in rows.items() if row.desired != "down"]
     check_hosts(cluster, ask, request, nodes)

@@ -22,7 +22,6 @@ from collections.abc import Callable, Collection
 import msgspec
 
 from zraft.cluster.access.view import ClusterView, NotYet
-from zraft.cluster.checks.refusals import check_restartable
 from zraft.cluster.deploy.differences import differing_followers
 from zraft.cluster.deploy.holding import (
     UNDO_MS,
@@ -60,7 +59,6 @@ from zraft.cluster.lifecycle.restarts import ActFunction, RollingRestart
 from zraft.cluster.members.membership import MemberResult
 from zraft.errors import ConfigError, ControlError, Unavailable, ZraftError
 from zraft.machine.build import Build
-from zraft.machine.levels import WITH_HOLDS
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import CheckClasses, ClassesReply, NodeRow
 from zraft.transport.control import error_of
@@ -168,7 +166,6 @@ class Deploy(HoldingOperation):
 
     def _check(self, *, hold_only: bool) -> tuple[NodeStatus, list[ClassesReply]]:
         """Refuse a deploy that could not end well. Return the leader, and what the hosts have."""
-        check_restartable(self._cluster.file)
         self._revive_quorum()
         self._cluster.wait_for_leader(self._deadline)
         # A restart would begin the migration of an earlier deploy again. Also, the code has to
@@ -226,7 +223,7 @@ class Deploy(HoldingOperation):
                 )
             with self._deadline.paused():  # one that was cut off just now takes the whole grace
                 self._wait_for_late_members()  # after a new election, they would seem absent
-        _check_supported(leader, statuses)
+        _check_has_code(leader)
         names = [name for name in statuses if name in members(leader, statuses)]
         self._present = [
             name
@@ -489,14 +486,7 @@ def _has_no_hold(statuses: Statuses) -> NodeStatus | NotYet:
     return NotYet("the commands are held") if leader is None or leader.hold else leader
 
 
-def _check_supported(leader: NodeStatus, statuses: Statuses) -> None:
-    answers = [status for status in statuses.values() if status is not None]
-    if older := [status.name for status in answers if status.newest_level < WITH_HOLDS]:
-        raise ControlError(
-            "a deploy needs zraft 0.8.0 or newer on every node; nothing was changed",
-            why=f"an older zraft runs {', '.join(older)}",
-            try_="upgrade zraft first, without a change of your classes: zraft cluster restart",
-        )
+def _check_has_code(leader: NodeStatus) -> None:
     if not leader.build:
         raise ControlError(
             "there is nothing to deploy",

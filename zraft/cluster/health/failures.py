@@ -188,7 +188,7 @@ def can_start_again(status: NodeStatus) -> bool:
     is_checkpoint = status.counters.get("snapshot.lacks_files")  # None without a database
     if status.lost_file.endswith(".snap"):  # a database's files would be ahead of the replay
         return status.first_index == 1 and is_checkpoint is None
-    # Only a checkpoint needs those files, but nodes before 0.11.0 report their loss in any case.
+    # Only a checkpoint needs those files.
     return not (is_checkpoint and status.snapshot_index)
 
 

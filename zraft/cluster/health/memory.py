@@ -124,7 +124,7 @@ def largest_quota_bytes(statuses: Statuses) -> int:
 
 def _quota_bytes(status: NodeStatus) -> int:
     """Return a node's setting; the log gets a new one only a moment after a start."""
-    if not status.store_max_bytes or status.settings is None:
+    if not status.store_max_bytes:
         return status.store_max_bytes
     return int(status.settings.get("store", {}).get("max_bytes", status.store_max_bytes))
 

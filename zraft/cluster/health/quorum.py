@@ -203,11 +203,8 @@ def _tolerance(electorate: Electorate, reach: Mapping[str, set[str]]) -> int:
 
 
 def failure_tolerance(status: NodeStatus) -> int | None:
-    """Return how many more voters may fail, in a leader's own view.
-
-    None for any other node, and for a leader before 0.6.0, which cannot tell who is stuck.
-    """
-    if status.role != "leader" or status.stuck_ms is None:
+    """Return how many more voters may fail, in a leader's own view; None for other nodes."""
+    if status.role != "leader":
         return None
     return max(0, _margin_without(status, _silent_peers(status) | stuck_peers(status)))
 
@@ -271,10 +268,7 @@ def _margin_without(leader: NodeStatus, failed: set[str]) -> int:
 
 
 def _is_overdue(status: NodeStatus, silence_ms: int | None) -> bool:
-    """Return whether a silence is longer than a node's longest election timeout.
-
-    Nodes before 0.5.0 do not report that timeout, and never count as overdue.
-    """
+    """Return whether a silence is longer than a node's longest election timeout."""
     return silence_ms is not None and 0 < status.election_max_ms < silence_ms
 
 

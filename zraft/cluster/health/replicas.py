@@ -77,7 +77,6 @@ class SettingsComparison(Struct, frozen=True):
     """How the nodes' settings differ."""
 
     differ: list[SettingDifference]
-    unreported: list[str]
 
 
 def opinions(statuses: Statuses) -> list[Opinion]:
@@ -112,16 +111,10 @@ def compare_states(answers: Sequence[NodeStatus]) -> StateComparison:
 
 
 def _compared(group: Sequence[NodeStatus]) -> str:
-    """Return what the hashes of nodes at one index compare: `state`, `results` or `nothing`.
-
-    It is `unknown` if no node says whether its state machine has a digest.
-    """
+    """Return what the hashes of nodes at one index compare: `state`, `results` or `nothing`."""
     if len(group) < 2:
         return "nothing"
-    if any(status.has_digest is False for status in group):
-        return "results"
-    # Only the built-in store has revisions, and it has a digest in every release.
-    return "state" if any(status.has_digest or status.revision for status in group) else "unknown"
+    return "state" if all(status.has_digest for status in group) else "results"
 
 
 def store_usage(answers: Sequence[NodeStatus]) -> StoreUsage:
@@ -190,13 +183,13 @@ def level_text(level: Levels) -> str | None:
 
 
 def compare_settings(answers: Sequence[NodeStatus]) -> SettingsComparison:
-    """Return each key that has several values, and the nodes that do not report their settings.
+    """Return each key that has several values.
 
     A key that a node's version does not know is no difference.
     """
     holders: dict[str, dict[object, list[str]]] = {}
     for status in answers:
-        for key, value in by_key(status.settings or {}).items():
+        for key, value in by_key(status.settings).items():
             holders.setdefault(key, {}).setdefault(value, []).append(status.name)
     return SettingsComparison(
         differ=[
@@ -204,5 +197,4 @@ def compare_settings(answers: Sequence[NodeStatus]) -> SettingsComparison:
             for key, values in holders.items()
             if len(values) > 1
         ],
-        unreported=[status.name for status in answers if status.settings is None],
     )

@@ -12,17 +12,12 @@ TIMEOUTS = 10
 MIN_MS = 10_000
 
 
-def stuck_ms(status: NodeStatus, leader: NodeStatus | None) -> int | None:
-    """Return how long a node has been stuck, by its own view or its leader's; 0 if it is not.
-
-    None means that it was not checked: nodes before 0.6.0 do not measure it.
-    """
+def stuck_ms(status: NodeStatus, leader: NodeStatus | None) -> int:
+    """Return how long a node has been stuck, by its own view or its leader's; 0 if it is not."""
     views = [_beyond_limit(status, status.stuck_ms)]
     if leader is not None and leader.term == status.term:
         views += [_beyond_limit(leader, p.stuck_ms) for p in leader.peers if p.name == status.name]
-        if status.last_index >= leader.last_index:
-            views.append(0)
-    return max((view for view in views if view is not None), default=None)
+    return max(views)
 
 
 def stuck_peers(leader: NodeStatus) -> set[str]:
@@ -30,9 +25,9 @@ def stuck_peers(leader: NodeStatus) -> set[str]:
     return {peer.name for peer in leader.peers if _beyond_limit(leader, peer.stuck_ms)}
 
 
-def _beyond_limit(observer: NodeStatus, elapsed_ms: int | None) -> int | None:
+def _beyond_limit(observer: NodeStatus, elapsed_ms: int | None) -> int:
     limit_ms = max(MIN_MS, TIMEOUTS * observer.election_max_ms)
-    return 0 if elapsed_ms is not None and elapsed_ms < limit_ms else elapsed_ms
+    return 0 if elapsed_ms is None or elapsed_ms < limit_ms else elapsed_ms
 
 
 def stuck_text(elapsed_ms: int) -> str:

@@ -39,18 +39,15 @@ from zraft.cluster.injection.views import FaultView, check_allowed
 from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.cluster.supervisors.remote import SILENT, UNKNOWN, Host, host_of, other_hosts
 from zraft.cluster.targets import needs_roles, resolve, views
-from zraft.errors import ControlError, NotFound, ZraftError
+from zraft.errors import ControlError, NotFound
 from zraft.faults.node_faults import check_node_fault
 from zraft.protocol.node import (
-    CALL_FAULTS,
-    NODE_FAULTS,
     CallSelector,
     ClockName,
     ControlFailure,
     DiskOperation,
     FaultKind,
     FaultStatus,
-    GetStatus,
     NodeStatus,
     PowerLoss,
 )
@@ -69,17 +66,14 @@ from zraft.protocol.supervisor import (
     SupervisorReply,
     SupervisorRequest,
 )
-from zraft.transport.control import error_of, failure_of
+from zraft.transport.control import error_of
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster
 
 CLI = "cli"
 REQUEST_TIMEOUT_MS = 20_000
-ASK_MS = 300  # for a node's status; one with a slow disk may not answer
 TRACK_MS = 200  # how long a power cut tracks writes before it strikes
-UNDECODED = "not a request"  # what a supervisor answers to a request that it does not know
-TOO_OLD = "supervisor"
 
 Link = tuple[str, str]
 Targets = str | Sequence[str]
@@ -424,13 +418,10 @@ class Faults(CallFaults):
                 why=f'"{self._cluster.name}" may hold data',
                 try_=again,
             )
-        reply = self._ask({host: request}, _too_old)[host]
-        if not isinstance(reply, ControlFailure):
-            return reply
-        if reply.code == TOO_OLD and isinstance(request, ShortenLog):
-            what = f"the supervisor of {node} cannot shorten a log; nothing was done"
-            reply = msgspec.structs.replace(reply, message=what, why="that is new in zraft 0.6.0")
-        raise error_of(reply)
+        reply = self._ask_owners({host: request}, REQUEST_TIMEOUT_MS)[host]
+        if isinstance(reply, ControlFailure):
+            raise error_of(reply)
+        return reply
 
     def _put_on_nodes(
         self,
@@ -453,10 +444,6 @@ class Faults(CallFaults):
             **fields,
         )
         check_node_fault(_valid(request))
-        answers = self._cluster.ask_all(request.nodes, GetStatus(), timeout_ms=ASK_MS)
-        for name, status in answers.items():
-            if isinstance(status, NodeStatus) and status.node_faults is None:
-                raise error_of(_too_old(f"{name} runs zraft {status.version}, which"))
         (view,) = self._send(request)
         return view
 
@@ -477,7 +464,7 @@ class Faults(CallFaults):
 
         `zraft.calls.records.read_calls` reads it.
         """
-        reply = self._ask({None: RecordCalls()}, _calls_too_old)[None]
+        reply = self._ask_owners({None: RecordCalls()}, REQUEST_TIMEOUT_MS)[None]
         if isinstance(reply, ControlFailure):
             raise error_of(reply)
         return calls_dir(supervisor_dir(self._cluster.directory))
@@ -502,10 +489,6 @@ class Faults(CallFaults):
         )
         check_call_fault(_valid(request))
         check_allowed(self._cluster.file)
-        answers = self._cluster.ask_all(self._names, GetStatus(), timeout_ms=ASK_MS)
-        for name, status in answers.items():
-            if isinstance(status, NodeStatus) and status.call_faults is None:
-                raise error_of(_calls_too_old(f"{name} runs zraft {status.version}, which"))
         (view,) = self._send(request)
         return view
 
@@ -553,18 +536,12 @@ class Faults(CallFaults):
         if isinstance(request, PutFault) and request.nodes:
             concerned = {host_of(self._cluster.file, name) for name in request.nodes}
             requests = {host: one for host, one in requests.items() if host in concerned}
-        replies: Mapping[Host | None, SupervisorReply]
-        if request.kind in CALL_FAULTS:
-            replies = self._ask(requests, _calls_too_old)
-        elif request.kind in NODE_FAULTS:
-            replies = self._ask(requests, _too_old)
-        else:
-            replies = self._ask_owners(requests, REQUEST_TIMEOUT_MS)
+        replies = self._ask_owners(requests, REQUEST_TIMEOUT_MS)
         done = [reply for reply in replies.values() if isinstance(reply, FaultsReply)]
         failures = {h: reply for h, reply in replies.items() if isinstance(reply, ControlFailure)}
         refused = [one for one in failures.values() if one.code not in {SILENT, UNKNOWN}]
         if isinstance(request, HealFaults) and done:  # the others have nothing to end
-            refused = [one for one in refused if one.code not in {NotFound.code, TOO_OLD}]
+            refused = [one for one in refused if one.code != NotFound.code]
         if refused or not done:
             if done and isinstance(request, PutFault):
                 self._ask_owners(
@@ -576,25 +553,6 @@ class Faults(CallFaults):
         quiet = [host for host, one in failures.items() if one.code in {SILENT, UNKNOWN}]
         silent = [name for host in quiet if host is not None for name in host.nodes]
         return [msgspec.structs.replace(one, silent=silent) for one in _views(done)]
-
-    def _ask(
-        self,
-        requests: Mapping[Host | None, SupervisorRequest],
-        too_old: Callable[[str], ControlFailure],
-    ) -> dict[Host | None, SupervisorReply]:
-        """Send valid requests that older versions lack; explain it if a host cannot decode one."""
-        try:
-            replies = dict(self._ask_owners(requests, REQUEST_TIMEOUT_MS))
-        except ZraftError as error:  # this host alone was asked
-            if error.what != UNDECODED:
-                raise
-            replies = {None: failure_of(error)}
-        for host, reply in replies.items():
-            if isinstance(reply, ControlFailure) and reply.message == UNDECODED:
-                where = "this host" if host is None else host.name
-                since = "0.5.0" if too_old is _too_old else "0.6.0"
-                replies[host] = too_old(f"the supervisor of {where} is older than {since}, and")
-        return replies
 
     def _check_names(self, names: Iterable[str]) -> None:
         for name in names:
@@ -616,24 +574,6 @@ def _valid(request: Request) -> Request:
         return msgspec.convert(msgspec.to_builtins(request), type(request))
     except msgspec.ValidationError as error:
         raise ControlError("that is not a valid fault", why=str(error)) from None
-
-
-def _too_old(who: str) -> ControlFailure:
-    return ControlFailure(
-        TOO_OLD,
-        f"{who} has no faults of disks and clocks; nothing was done",
-        why="they are new in zraft 0.5.0",
-        try_=["upgrade zraft there, then zraft cluster restart --rolling"],
-    )
-
-
-def _calls_too_old(who: str) -> ControlFailure:
-    return ControlFailure(
-        TOO_OLD,
-        f"{who} has no faults of calls; nothing was done",
-        why="they are new in zraft 0.6.0",
-        try_=["upgrade zraft there, then zraft cluster restart --rolling"],
-    )
 
 
 def _shared(request: PutFault) -> tuple[PutFault, PutFault]:

@@ -2,6 +2,7 @@
 
 up            the `up` operation: start the nodes and wait for a leader
 restarts      rolling and full restarts
+versions      refusing to run beside the nodes of a release that is too old
 lost_files    finding the nodes that could not start again
 class_check   the process that tries the installed classes on one host
 installed     what that process checks

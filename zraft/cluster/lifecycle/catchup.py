@@ -175,7 +175,7 @@ def _caught_up(
     role = None if now is None else now.role
     if reached is None:
         return CatchUpResult(name, role, None, None, done=False)
-    restored = reached.restored_index  # None: an older version
+    restored = reached.restored_index
     if restored == 0 and reached.first_index > 1:
         restored = None  # it began with a snapshot, whose index is no count after a restore
     entries = None if restored is None else max(0, goal - restored)

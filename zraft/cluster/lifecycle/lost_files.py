@@ -16,7 +16,7 @@ from zraft.cluster.health.failures import (
 from zraft.cluster.supervisors.ownership import find_owner
 from zraft.errors import ForeignDataError, StorageError
 from zraft.machine.snapshot_checks import finding_of
-from zraft.protocol.node import GetStatus, NodeStatus, TakeSnapshot
+from zraft.protocol.node import GetStatus, NodeStatus
 
 REPAIR_MS = 10_000
 PATIENCE = 7  # times that: a graceful stop would let a `snapshot()` compute for over a minute
@@ -80,18 +80,7 @@ def _warning(node: NodeStatus) -> str:
     text = f"{node.name} {lost_file_text(node)}"
     if node.snapshot_taking:
         return f"{text}, unless it has finished its new snapshot"
-    if _may_repair_late(node):
-        return f"{text}, unless a last snapshot makes up for that"
     return text
-
-
-def _may_repair_late(node: NodeStatus) -> bool:
-    """Return whether the snapshot of a graceful stop, or of a deploy, may make a loss good.
-
-    Only a node with the user's code takes those. Before 0.11.0, it repairs nothing earlier, and
-    does not tell whether its stop will take one.
-    """
-    return node.snapshot_is_lost is None and bool(node.build) and _is_repairable(node)
 
 
 def _is_repairable(node: NodeStatus) -> bool:
@@ -101,8 +90,8 @@ def _is_repairable(node: NodeStatus) -> bool:
     return has_lost_state(node)
 
 
-def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = False) -> list[str]:
-    """Check these nodes before a restart that stops or `kills` them; return warnings.
+def check_files(cluster: ClusterView, names: Sequence[str]) -> None:
+    """Check these nodes before a restart.
 
     Raises:
         ForeignDataError: one would not start again (exit 65).
@@ -112,18 +101,12 @@ def check_files(cluster: ClusterView, names: Sequence[str], *, kills: bool = Fal
     silent = [name for name in names if name not in statuses or statuses[name].snapshot_verifying]
     if busy := [name for name in silent if _find_damage(cluster, name)]:
         statuses |= _await_known_losses(cluster, busy, verify=True)
-    if asked := [one.name for one in _lost(statuses) if _needs_request(cluster, one)]:
-        cluster.ask_all(asked, TakeSnapshot())
-        statuses |= _await_known_losses(cluster, asked)
-    found = _lost(statuses)
-    failed = [one for one in found if one.name in asked and not _may_checkpoint(one)]
-    if lost := failed or [one for one in found if kills or not _may_repair_late(one)]:
+    if lost := _lost(statuses):
         node, why = lost[0], LEFT_RUNNING
         if failure := _repair_failure(node):
             why += f". Its new snapshot has failed: {failure}"
         what = f"{node.name} {lost_file_text(node)}"
         raise ForeignDataError(what, why=why, try_=_cure(cluster, node))
-    return [*map(_warning, found)]
 
 
 def _await_known_losses(
@@ -167,21 +150,6 @@ def _find_damage(cluster: ClusterView, name: str) -> str:
     return "" if damage is None else damage.what
 
 
-def _may_checkpoint(node: NodeStatus) -> bool:
-    """Return whether a stop may write a checkpoint, which needs less room than a full snapshot."""
-    has_database = "snapshot.lacks_files" in node.counters
-    return has_database and not node.snapshot_taking and node.applied > node.snapshot_index
-
-
-def _needs_request(cluster: ClusterView, node: NodeStatus) -> bool:
-    """Return whether a node before 0.11.0 should be asked to replace its snapshot."""
-    if node.snapshot_is_lost is not None or not has_lost_state(node):
-        return False
-    # It writes by path, so only its lock proves that no restored copy has taken that place.
-    is_local = cluster.file.member(node.name) is not None
-    return is_local and find_owner(cluster.directory / node.name).pid == node.pid
-
-
 def _repair_failure(node: NodeStatus) -> str:
     """Return why a node's snapshot has failed, unless none would make its loss good."""
     return node.snapshot_failure if _is_repairable(node) else ""
@@ -194,8 +162,6 @@ def _cure(cluster: ClusterView, node: NodeStatus) -> tuple[str, ...]:
     take, failure = f"zraft snapshot take {node.name}", _repair_failure(node)
     if failure and finding_of(failure) is None:
         return (f"remove that cause, then: {take}",)
-    if has_lost_state(node) and not failure:  # before 0.11.0, a node repairs nothing by itself
-        return (take,)
     statuses = cluster.statuses()
     whole = {name: one if one and can_start_again(one) else None for name, one in statuses.items()}
     if any(whole.values()) and can_replace(node.name, whole):

@@ -23,7 +23,6 @@ import msgspec
 
 from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.checks.gateways import check_tls_files
-from zraft.cluster.checks.refusals import check_restartable
 from zraft.cluster.health.conditions import (
     Statuses,
     catch_up_index,
@@ -122,11 +121,9 @@ class RollingRestart:
             is_held: a deploy holds the commands.
 
         Raises:
-            ControlError: see `check_restartable`.
             ConfigError: an etcd gateway of this host could not start again.
             ForeignDataError: a node has lost a file that its start needs.
         """
-        check_restartable(cluster.file)
         self._cluster = cluster
         self._act = act
         self._deadline = Deadline(timeout_ms)
@@ -140,7 +137,7 @@ class RollingRestart:
         # A node that has failed goes first. It may fail again, and then the others must not stop.
         self.left.sort(key=lambda name: not has_failed(rows[name]))
         _check_gateways(cluster, self.left)
-        self.warnings = check_files(cluster, self.left)
+        check_files(cluster, self.left)
         self.results: list[ActionResult] = []
         self.handovers_ms: list[int] = []
 
@@ -342,16 +339,14 @@ def kill_and_restart_all(cluster: ClusterView, act: ActFunction, timeout_ms: int
     """SIGKILL every node that should be running, start them all, and wait until they serve.
 
     Raises:
-        ControlError: see `check_restartable`.
         ConfigError: an etcd gateway of this host could not start again.
         ForeignDataError: a node has lost a file that its start needs.
         Unavailable: no leader in time, or the log was not applied.
     """
-    check_restartable(cluster.file)
     deadline = Deadline(timeout_ms)
     names = [name for name, row in cluster.table().items() if row.desired == "up"]
     _check_gateways(cluster, names)
-    check_files(cluster, names, kills=True)
+    check_files(cluster, names)
     killed = act("kill", names, for_ms=KILLED_FOR_MS, timeout_ms=timeout_ms)
     names = [result.name for result in killed if result.failure is None]
     results = act("start", names, timeout_ms=deadline.step_ms) if names else []

@@ -39,6 +39,7 @@ from zraft.cluster.lifecycle.aliases import check_own_supervisor, started_as
 from zraft.cluster.lifecycle.environments import move_here, temporary_warnings
 from zraft.cluster.lifecycle.listing import list_clusters
 from zraft.cluster.lifecycle.readiness import wait_for_level, wait_for_objects, wait_for_replay
+from zraft.cluster.lifecycle.versions import check_versions_at
 from zraft.cluster.supervisors.launch import (
     LaunchOptions,
     SupervisorHandle,
@@ -51,7 +52,6 @@ from zraft.cluster.supervisors.launch import (
 from zraft.cluster.supervisors.record import supervisor_version
 from zraft.cluster.supervisors.remote import SILENT, Host, HostRequests, ask_hosts, other_hosts
 from zraft.cluster.supervisors.variables import review_import
-from zraft.config import without_newest_defaults
 from zraft.errors import (
     EXIT_CONFIG,
     EXIT_DATA,
@@ -264,7 +264,7 @@ class UpOperation:
             name=spec.name,
             nodes=spec.nodes,
             transport=spec.transport,
-            settings=None if spec.settings is None else without_newest_defaults(spec.settings),
+            settings=spec.settings,
             ephemeral=spec.ephemeral,
             restart=spec.restart,
             restore=spec.restore,
@@ -297,6 +297,7 @@ class UpOperation:
             if self._owned and greet(self._sockets, directory) is not None:
                 raise self._not_ours()
             check_own_supervisor(self._sockets, directory)
+            check_versions_at(self._link, self._environ)
             version_before = supervisor_version(directory)
             if kept := kept_in_upgrade(directory, greet(self._sockets, directory), self._environ):
                 warnings.append(

@@ -216,7 +216,7 @@ def _introduce(cluster: ClusterView, known: KnownMembers, timeout_ms: int) -> No
     """Give the list to this host's running nodes. The others read it at their start."""
     local = [member.name for member in cluster.file.members]
     for name, answer in cluster.ask_all(local, Introduce(known), timeout_ms=timeout_ms).items():
-        if isinstance(answer, ControlFailure):  # nodes before 0.6.0 do not know the request
+        if isinstance(answer, ControlFailure):
             raise ControlError(
                 f"the members are stored, but {name} does not take them while it runs",
                 why=answer.message,

@@ -25,6 +25,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.cluster.lifecycle.versions import check_versions_at
 from zraft.cluster.supervisors.launch import PROGRAM, start_successor
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.cluster.supervisors.variables import child_environment
@@ -40,7 +41,10 @@ KEPT = (*STATE_VARIABLES, "PYTHONPATH")
 """Variables that decide where clusters are, and where zraft is. The rest is systemd's."""
 
 EXIT_REPLACED = 143  # 128 + SIGTERM
-"""The exit code of a supervisor that left its nodes running for the next one."""
+"""The exit code of a supervisor that left its nodes running for the next one.
+
+Installed units name this number.
+"""
 
 IF_SUPERVISOR_RUNS = """/bin/sh -c 'test -z "$$MAINPID" || exec "$$@"' sh"""
 """systemd also runs ExecStop= after the main process ended by itself; $MAINPID is then unset."""
@@ -135,8 +139,8 @@ def _quoted(word: str) -> str:
 def is_stop_after_reload(directory: Path, environ: Mapping[str, str]) -> bool:
     """Return whether systemd runs this process as ExecStop= in the middle of a reload.
 
-    Units up to 0.4.3 run `cluster down --here` without `IF_SUPERVISOR_RUNS`, and they are still
-    installed when the reload after an upgrade happens.
+    Units up to 0.4.3 run `cluster down --here` without `IF_SUPERVISOR_RUNS`, and such a unit may
+    still be installed. Without this check, its reload would stop the nodes.
     """
     return (
         "MAINPID" not in environ
@@ -154,7 +158,7 @@ def reload(environ: Mapping[str, str]) -> int | None:
 
     Raises:
         ControlError: this is not the ExecReload= of a unit that allows notifications (exit 2).
-        ZraftError: the new supervisor did not start.
+        ZraftError: a node is too old for this version, or the new supervisor did not start.
     """
     if not (environ.get("MAINPID", "").isdecimal() and environ.get("NOTIFY_SOCKET")):
         raise ControlError(
@@ -168,6 +172,7 @@ def reload(environ: Mapping[str, str]) -> int | None:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
         return None
+    check_versions_at(Path(words[words.index("--dir") + 1]), environ)
     arguments = takewhile(lambda word: word != "--ready-fd", words[words.index(PROGRAM) + 1 :])
     start_successor([*arguments], environ)
     return pid

@@ -21,7 +21,7 @@ from typing import IO, NamedTuple, NoReturn
 import msgspec
 
 from zraft import clock
-from zraft._version import __version__
+from zraft._version import LAST_RELEASE, __version__
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.cluster.supervisors.variables import child_environment, variables_to_keep
 from zraft.errors import EXIT_LOCKED, SupervisorError
@@ -352,6 +352,11 @@ def _is_older(found: SupervisorHandle) -> bool:
 def is_newer(hello: HelloReply) -> bool:
     """Return whether a supervisor runs a later version of zraft than this process."""
     return _version_tuple(hello.version) > _version_tuple()
+
+
+def is_too_old(version: str) -> bool:
+    """Return whether nodes of that version cannot run beside this one's; False if it is empty."""
+    return bool(version) and _version_tuple(version) < _version_tuple(LAST_RELEASE)
 
 
 def _version_tuple(version: str = __version__) -> tuple[int, ...]:

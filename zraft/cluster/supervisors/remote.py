@@ -18,10 +18,12 @@ import msgspec
 
 from zraft._version import __version__
 from zraft.cluster.health.silence import UNRESOLVED
-from zraft.errors import EXIT_LOCKED, OutcomeUnknown, Unavailable
+from zraft.cluster.supervisors.launch import is_too_old
+from zraft.errors import EXIT_LOCKED, ConfigError, OutcomeUnknown, Unavailable
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import (
     SUPERVISOR_CONTROL_VERSION,
+    Act,
     ActReply,
     Hello,
     HelloReply,
@@ -115,7 +117,7 @@ def ask_hosts(sockets: ControlSockets, requests: Mapping[Host, SupervisorRequest
     ahead_ns: dict[Host, int] = {}
     for host in requests:
         reply = greeted.get(host.supervisor)
-        failure = _not_greeted(host, reply)
+        failure = _not_greeted(host, reply, requests[host])
         if failure is not None:
             failures[host] = failure
         elif isinstance(reply, HelloReply):
@@ -139,7 +141,9 @@ def _in_our_time(reply: SupervisorReply, ahead_ns: int) -> SupervisorReply:
     return ActReply(results)
 
 
-def _not_greeted(host: Host, reply: SupervisorReply | None) -> ControlFailure | None:
+def _not_greeted(
+    host: Host, reply: SupervisorReply | None, request: SupervisorRequest
+) -> ControlFailure | None:
     """Return why a host cannot be sent the request, or None if it can."""
     if isinstance(reply, ControlFailure):
         return reply
@@ -160,6 +164,14 @@ def _not_greeted(host: Host, reply: SupervisorReply | None) -> ControlFailure | 
             why=f"this is zraft {__version__}, and their control protocols are incompatible",
             try_=["use the same version on all hosts"],
             exit_code=EXIT_LOCKED,
+        )
+    if isinstance(request, Act) and request.action == "start" and is_too_old(reply.version):
+        return ControlFailure(
+            ConfigError.code,
+            f"the supervisor of {host.name} is zraft {reply.version}; nothing was started there",
+            why=f"its nodes could not run beside those of {__version__}",
+            try_=[f"on {host.name}, with {__version__}: zraft cluster up"],
+            exit_code=ConfigError.exit_code,
         )
     return None
 

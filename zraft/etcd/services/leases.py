@@ -103,7 +103,7 @@ class LeaseService:
         )
         if renewed.ttls_ms:  # a read would wait for the long entry
             response.TTL = _seconds(renewed.ttls_ms[0])
-        elif lease not in renewed.over:  # a leader of 0.5.0 lists those of a whole batch
+        elif not renewed.over:
             query = encode_lease_query(lease, _AFTER_ALL_KEYS)
             found = await backend.read(call.unchecked(), query, decode_lease_facts)
             response.TTL = 0 if found.facts is None else _seconds(found.facts.ttl_ms)

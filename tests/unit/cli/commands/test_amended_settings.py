@@ -158,17 +158,18 @@ def test_a_loopback_cluster_gets_the_usual_ports_with_its_first_address(dirs, mo
     assert creation.with_keys(dirs, cluster, own_address(2)).base_port == FIRST_PORT
 
 
-def test_status_names_each_key_that_differs_and_the_nodes_that_cannot_say():
+def test_status_names_each_key_that_differs():
     usual = common_settings(Config())
     own = common_settings(Config(timing=Timing(heartbeat_ms=60), etcd=Etcd(cert="/own.pem")))
-    reported = {"n1": own, "n2": usual, "n3": usual | {"later": {"key": 1}}, "n4": None}
+    reported = {"n1": own, "n2": usual, "n3": usual | {"later": {"key": 1}}}
     answers = {name: answer(name, settings=settings) for name, settings in reported.items()}
-    doc = document(answers | {"n5": None}, hosts={name: f"host-{name}" for name in NAMES})
+    doc = document(
+        answers | {"n4": None, "n5": None}, hosts={name: f"host-{name}" for name in NAMES}
+    )
     values = [{"value": 60, "nodes": ["n1"]}, {"value": 50, "nodes": ["n2", "n3"]}]
     differ = [{"key": "timing.heartbeat_ms", "values": values}]
-    assert doc["settings"] == {"differ": differ, "unreported": ["n4"]}
+    assert doc["settings"] == {"differ": differ}
     assert "differ: timing.heartbeat_ms differs: 60 on n1 · 50 on n2 n3\n" in shown(doc)
-    assert "skipped settings of n4" in shown(doc)
     assert "config " not in shown(document({name: answer(name, settings=usual) for name in NAMES}))
 
 

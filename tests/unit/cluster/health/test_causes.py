@@ -55,7 +55,7 @@ def test_only_a_hung_majority_suggests_a_fatal_entry():
 def test_an_error_has_its_age_and_is_no_cause_once_a_later_process_has_served():
     failure = {"pid": 1, "code": 65, "wall_ms": 990_000, "stderr_tail": "lost\nwhy: rot\ntry: x"}
     assert "said 10.0s ago: lost: rot" in text_of(**silent("fatal", last_exit=LastExit(**failure)))
-    for state, is_superseded in (("running", False), ("down", True), ("starting", True)):
+    for state, is_superseded in (("running", True), ("down", True), ("starting", True)):
         text = text_of(**silent(state, last_exit=LastExit(**failure, is_superseded=is_superseded)))
         assert not re.search("rot|replace|65", text)
 

@@ -78,7 +78,11 @@ def memory(used_mib):
 
 def recent(*, slow=0, syncs=10, changes=0):
     return {
-        "recent": {"storage.slow_syncs": slow, "storage.syncs": syncs, "leader.changes": changes}
+        "recent": {
+            "storage.slow_syncs": slow,
+            "storage.syncs": syncs,
+            "leader.unplanned_changes": changes,
+        }
     }
 
 
@@ -296,12 +300,6 @@ def test_the_wait_for_a_snapshot_is_a_note_only_for_a_while(stuck_ms, code):
 def test_a_hold_is_as_old_as_any_node_knows():
     found = facts(every={"hold": HOLD}, n1={"hold": replace(HOLD, elapsed_ms=1000)})
     assert judge(found).problems[0].text.endswith("for 9s")
-
-
-def test_what_an_older_release_cannot_report_is_not_checked():
-    health = judge(facts(n1={"recent": None}, row1={"recent_crashes": None}))
-    assert (health.problems, [one.nodes for one in health.unchecked]) == ([], [["n1"], ["n1"]])
-    assert "gateway" not in str(health), "this cluster has none"
 
 
 def test_a_single_node_gets_a_note_but_no_line_in_warnings():

@@ -22,21 +22,17 @@ from zraft.web.metrics import HostCollector
 STUCK = "stuck: lacks entries, and has taken none for 12 s"
 
 
-def cluster(*, own=(), seen=(), down=(), old=(), **fields):
+def cluster(*, own=(), seen=(), down=(), **fields):
     """Return five nodes, led by n5. Those in `own` know that they are stuck, of `seen` n5 does."""
-
-    def timer(observer, is_stuck):
-        return None if observer in old else 12_000 * is_stuck
-
     peers = [
-        PeerStatus(name, True, 9000 * (name in down), stuck_ms=timer("n5", name in seen))
+        PeerStatus(name, True, 9000 * (name in down), stuck_ms=12_000 * (name in seen))
         for name in NAMES[:4]
     ]
     fields = {"voters": NAMES, "election_max_ms": 300, "counters": {"storage.syncs": 0}, **fields}
     found = {
         name: answer(
             name,
-            stuck_ms=timer(name, name in own),
+            stuck_ms=12_000 * (name in own),
             last_index=57 - (name in (*own, *seen)),
             peers=peers if name == "n5" else [],
             **fields,
@@ -103,8 +99,6 @@ def test_a_sound_cluster_says_how_many_may_fail():
     [
         {"own": ["n1"]},
         {"seen": ["n1"]},
-        {"seen": ["n1"], "old": ["n1"]},
-        {"own": ["n1"], "old": ["n5"]},
     ],
 )
 def test_a_stuck_voter_is_reported_everywhere_by_either_view(how):
@@ -153,17 +147,6 @@ def test_status_and_the_leaders_metric_agree_on_the_tolerance(how, spare):
     assert failure_tolerance(statuses["n4"]) is None
 
 
-def test_progress_that_old_nodes_do_not_measure_is_not_passed():
-    statuses = cluster(seen=["n1"], old=NAMES)
-    doc = document(statuses)
-    assert [node["stuck_ms"] for node in doc["nodes"]] == [None, 0, 0, 0, 0], "the others have all"
-    assert "skipped progress of n1: releases before 0.6.0 do not measure it" in shown(doc)
-    assert doctor(statuses) == [
-        ("warn", "progress of n1 not checked: releases before 0.6.0 do not measure it")
-    ]
-    assert metrics(host(statuses["n1"], statuses["n5"])) == {}
-
-
 def test_doctor_passes_no_cluster_that_is_silent_or_has_lost_voters():
     assert doctor(dict.fromkeys(NAMES))[-1] == ("warn", "progress not checked: no node answers")
     assert doctor(cluster(down=NAMES[:1])) == [
@@ -182,9 +165,7 @@ def test_status_names_the_nodes_whose_supervisor_was_not_asked():
     ("how", "compared", "words"),
     [
         ({"has_digest": True, "revision": 0}, "state", "hash 9c1f9c1f… equal on n1 n2 n3 n4 n5"),
-        ({"has_digest": None}, "state", "hash 9c1f9c1f… equal on n1 n2 n3 n4 n5"),
         ({"has_digest": False, "revision": 0}, "results", "not compared: the state machine has no"),
-        ({"has_digest": None, "revision": 0}, "unknown", "the state too, if its machine has a"),
         ({"down": NAMES[:4]}, "nothing", "on n5 at index 57; not compared"),
     ],
 )

@@ -50,14 +50,14 @@ def test_what_follows_from_the_operating_system_is_only_a_warning():
         assert "compare digests before each reply" in warning
 
 
-def test_a_restart_goes_ahead_under_a_supervisor_that_is_too_old_for_the_check():
+def test_a_restart_goes_ahead_under_a_supervisor_that_does_not_answer():
     cluster = Scripted(3)
     cluster.file.settings["machine"] = {"objects": "bank:Account"}
     asked = []
 
     def ask(requests, _timeout_ms):
         asked.extend(requests)
-        raise ControlError("not a request")
+        raise ControlError("no answer")
 
     check_restart(cluster, ask)
     assert asked == [None]

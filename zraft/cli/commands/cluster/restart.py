@@ -89,8 +89,6 @@ def _rolling(run: CommandContext) -> int:
     rolling = RollingRestart(
         cluster, cluster.act, timeout_ms, lambda event: show_restart_event(run, event, told)
     )
-    for warning in rolling.warnings:
-        run.out.warning(warning)
     try:
         with run.out.working("restarting"):
             cluster.check_classes()

@@ -26,10 +26,6 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, plural
 from zraft.cli.shared.connect import call_each, connected, is_missing_lease, repeatable
 from zraft.cli.shared.values import command_line, excerpt
-from zraft.client.engine.reasons import (
-    Reason,
-    reason_of,
-)
 from zraft.client.values.arguments import ReadLevel
 from zraft.errors import ControlError, InvalidCommand, Unsupported
 from zraft.inputs.files import STDIN, name_of, read_pieces
@@ -249,10 +245,6 @@ def _raise(client: Client, revision: int) -> bool:
     try:
         call_each(client, [encode_raise(revision)], ReadLevel(Consistency.WRITE))
     except Unsupported:
-        return False
-    except InvalidCommand as error:  # a leader of an earlier release proposes it
-        if reason_of(error) is not Reason.UNKNOWN_COMMAND:
-            raise
         return False
     return True
 

@@ -250,12 +250,6 @@ def _do(
 
         if warning := stop_warning(goal.names, goal.statuses):
             run.out.warning(warning)
-    lost = [name for name in goal.names if (one := goal.statuses.get(name)) and one.lost_file]
-    if action == "restart" and lost:
-        from zraft.cluster.lifecycle.lost_files import check_files
-
-        for warning in check_files(goal.cluster, lost):  # `act` only refuses
-            run.out.warning(warning)
     warned = _warn_of_lost_files(run, goal) if action == "stop" else []
 
     def show(step: Progress) -> None:

@@ -199,7 +199,7 @@ def _ports(facts: Facts) -> Iterator[Finding]:
         yield Finding("no-client-port", [], f"{text} {join_and([*closed.values()])}")
         return
     if {*remote} <= blocked and len({facts.hosts.get(name) for name in remote}) >= 2:
-        # It explains nothing away: alerts for 0.10.0 may look for the code of each port.
+        # It explains nothing away: an alert may look for the code of each port.
         yield Finding("remote-ports-closed", [], f"{text} {join_and([*closed.values()])}")
     yield from (Finding("client-port-closed", [name], f"{text} {closed[name]}") for name in closed)
 
@@ -217,10 +217,7 @@ def _crowded(facts: Facts) -> Iterator[Finding]:
 
 def _elections(facts: Facts) -> Iterator[Finding]:
     nodes = [*facts.statuses]  # the cause may be on any of them
-    counts = [one.recent for one in facts.answers if one.recent]
-    # Nodes before 0.11.0 cannot tell a handover from an election.
-    unplanned = [one[UNPLANNED] for one in counts if UNPLANNED in one]
-    changes = max(unplanned or [one["leader.changes"] for one in counts], default=0)
+    changes = max((one.recent.get(UNPLANNED, 0) for one in facts.answers), default=0)
     if changes > MAX_ELECTIONS:
         text = f"the leader has changed {changes} times in 15 minutes"
         yield Finding("many-elections", nodes, text, "cluster")

@@ -221,7 +221,7 @@ def _files(facts: Facts) -> Iterator[Finding]:
         rescue += f"; then bring back {join_and(electorate.voting(facts.silent))}"
     slow_disks = {}
     for status in facts.answers:
-        name, recent = status.name, status.recent or {}
+        name, recent = status.name, status.recent
         if needs_restart(status):
             text, advice = (
                 f"{name} runs, but {lost_file_text(status)}",

@@ -14,7 +14,6 @@ from zraft.cluster.health.problems import consensus, hosts, state
 from zraft.cluster.health.problems.codes import CODES, Problem, Severity, State
 from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.cluster.health.stops import stop_warning
-from zraft.cluster.health.stuck import stuck_ms
 from zraft.inputs.text import join_and
 
 _STARTS_NODES = re.compile(
@@ -103,21 +102,8 @@ def _stop_warning(finding: Finding, facts: Facts) -> str:
 
 
 def _unchecked(facts: Facts) -> Iterator[Unchecked]:
-    answers = facts.answers
     rows = [facts.rows[name] for name, status in facts.statuses.items() if status]
-    names = [one.name for one in answers if stuck_ms(one, facts.leader) is None]
-    yield Unchecked("progress", names, "releases before 0.6.0 do not measure it")
-    if len({*facts.hosts.values()}) > 1:  # the nodes of one host read one file
-        names = [one.name for one in answers if one.settings is None]
-        yield Unchecked("settings", names, "releases before 0.6.0 do not report them")
-    names = [one.name for one in answers if one.recent is None]
-    yield Unchecked("slow syncs and elections", names, "releases before 0.10.0 do not report them")
-
     reported = [row for row in rows if row.state != "unknown"]
     what = "disk space and " + ("gateways" if any(row.etcd for row in rows) else "processes")
     names = [row.name for row in rows if row not in reported]
     yield Unchecked(what, names, "no report from a supervisor")
-    names = [
-        r.name for r in reported if r.recent_crashes is None and r.name not in facts.unsupervised
-    ]
-    yield Unchecked(what, names, "supervisors before 0.10.0 report only a part")

@@ -8,8 +8,7 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.cluster.lifecycle.test_displaced import cli
 from tests.cluster.supervised import home, living
-from tests.releases.programs import ROOT, release, unpack
-from tests.releases.test_lost_files_of_old_nodes import SETTINGS
+from tests.releases.programs import ROOT
 from tests.releases.test_stored_data import User
 from zraft import clock
 from zraft.cluster.lifecycle import lost_files
@@ -17,6 +16,12 @@ from zraft.protocol.node import TakeSnapshot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("history")]
 
+SETTINGS = {
+    "ZRAFT_SNAPSHOT_TRAILING_ENTRIES": "0",
+    "ZRAFT_SNAPSHOT_TRAILING_BYTES": "0",
+    "ZRAFT_STORAGE_SEGMENT_BYTES": str(4 << 20),
+    "ZRAFT_STORAGE_PREALLOC_BYTES": str(1 << 20),
+}
 KILL = "cluster restart --all-at-once"
 MACHINE = """
 import time
@@ -32,15 +37,14 @@ class Gated(Bank):
 """
 
 
-@pytest.fixture(params=["0.10.0", "today"])
-def gated(request, tmp_path):
+@pytest.fixture
+def gated(tmp_path):
     """A node with a compacted log, whose next `snapshot()` blocks until the gate is deleted."""
-    source = ROOT if request.param == "today" else unpack(release(request.param), tmp_path)
     gate = tmp_path / "gate"
     with home() as place:
-        shutil.copytree(source / "examples", place.base / "examples")
+        shutil.copytree(ROOT / "examples", place.base / "examples")
         (place.base / "gated.py").write_text(MACHINE.format(gate=str(gate)))
-        user = User(source, place.base, place.environ | SETTINGS)
+        user = User(ROOT, place.base, place.environ | SETTINGS)
         user.zraft("cluster up -n 1 --state-machine gated:Gated")
         user.fill("bank", 1)
         user.zraft("snapshot take all")
@@ -75,7 +79,7 @@ def test_a_hung_node_may_be_killed_only_if_its_files_are_whole(gated, monkeypatc
     cluster = place.cluster()
     cluster.ask_all(["n1"], TakeSnapshot())
     wait_until("it hangs", lambda: cluster.statuses()["n1"] is None or None, timeout_ms=30_000)
-    assert lost_files.check_files(cluster, ["n1"], kills=True) == []
+    lost_files.check_files(cluster, ["n1"])
 
     shutil.rmtree(place.directory / "n1/wal")
     monkeypatch.setattr(lost_files, "REPAIR_MS", 0)

@@ -1,0 +1,39 @@
+"""Refusing to run this version's nodes beside those of a release that is too old for them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from pathlib import Path
+
+from zraft._version import LAST_RELEASE, __version__
+from zraft.cluster.access.view import ASK_MS, ClusterView
+from zraft.cluster.supervisors.launch import is_too_old
+from zraft.errors import ConfigError, NotRunning
+from zraft.protocol.node import GetStatus, NodeStatus
+from zraft.topology.paths import read_cluster
+
+
+def check_versions(cluster: ClusterView) -> None:
+    """Refuse if a node that answers is older than the last release: ConfigError (exit 78)."""
+    answers = cluster.ask_all(cluster.file.names, GetStatus(), timeout_ms=ASK_MS).values()
+    old = [one for one in answers if isinstance(one, NodeStatus) and is_too_old(one.version)]
+    if old:
+        raise ConfigError(
+            f"zraft {__version__} cannot run beside nodes older than {LAST_RELEASE};"
+            " no node was stopped or started",
+            why=", ".join(f"{one.name} runs {one.version}" for one in old),
+            try_=(
+                f"without an outage: upgrade all nodes to {LAST_RELEASE} first",
+                f"or stop all nodes: zraft cluster down -C {cluster.name}",
+                f"then, with {__version__} on each host: zraft cluster up -C {cluster.name}",
+            ),
+        )
+
+
+def check_versions_at(link: Path, environ: Mapping[str, str]) -> None:
+    """Do `check_versions` for the cluster at `link`, if there is one."""
+    with suppress(NotRunning):
+        file = read_cluster(link, look_up=True)
+        with closing(ClusterView(link, file, environ)) as cluster:
+            check_versions(cluster)
