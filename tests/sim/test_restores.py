@@ -14,7 +14,6 @@ from zraft.core.messages import AppendEntries, RequestVote, Watermark, Watermark
 from zraft.core.model import Entries, EntryId, Settings
 from zraft.errors import ContradictedError
 from zraft.node.server.members.commit_point import CommitPoint
-from zraft.node.server.members.rollbacks import MAX_UNANSWERED
 from zraft.node.server.members.watermarks import SYNC_MS
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.storage.watermarks import WatermarkFile
@@ -262,41 +261,6 @@ def test_each_rule_holds_and_its_planted_bug_shows(bug):
 def test_the_simulator_notices_a_committed_entry_that_is_replaced(bug, how):
     with planted(bug), pytest.raises(Violation, match=f"lets {how} replace"):
         SCENES[bug]()
-
-
-@pytest.mark.parametrize("release", ["0.5.0", "0.6.0"])
-def test_a_leader_that_went_back_to_an_older_release_gets_its_snapshot_through(release):
-    world = guarded_world(**COMPACTING)
-    old, leader, follower = roles(world)
-    cut(world, follower, old, leader)
-    hand_over(world, old, leader)
-    send = leader.peers.send
-
-    def send_as_before(messages):
-        marks = [m._replace(marks=[*m.marks]) for m in messages if type(m) is Watermarks]
-        others = [m for m in messages if type(m) is not Watermarks]
-        send(others + marks if release == "0.6.0" else others)
-
-    leader.peers.send = send_as_before
-    write(world, leader, 60)
-    run(world, 500)
-    cut(world, follower, old, leader, cuts=0)
-    follower.server.guard._unanswered[leader.member_id] = MAX_UNANSWERED - 2  # to save time
-    run(world, 500 if release == "0.6.0" else 3000)
-    assert world.scene.marks.counts["snapshot_installed"] == 1
-
-
-def test_a_member_that_went_back_to_0_5_0_keeps_the_term_that_it_wins():
-    world = guarded_world()
-    old, new, follower = roles(world)
-    new.crash(power=False)
-    new.start()
-    new.server.guard = None
-    run(world, 200)
-    hand_over(world, old, new)
-    assert follower.raft.last_id == old.raft.last_id == new.raft.last_id
-    run(world, 700)
-    assert world.nodes.leader() is new
 
 
 def test_the_error_names_the_command_that_saves_the_writes():

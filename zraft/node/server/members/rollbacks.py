@@ -10,8 +10,8 @@ A member that is rolled back must stop before it does harm:
                      votes, acknowledges and confirms nothing. After a short time it does without
                      the silent ones. That time grows with the election timeout
     later            it ignores every peer until that one has answered, also one that its log does
-                     not name. One that is in contact and does not answer may run an older release.
-                     It is heard after that time, but still asked
+                     not name. One that is in contact and does not answer is heard after that time,
+                     but still asked
     everyone else    drops a message that shows less than the sender's mark, and tells it the marks.
                      If the message was only late, that is no worse than its loss
 
@@ -24,7 +24,7 @@ If no member was there to stop it, it may have helped elect a leader that lacks 
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable
 from typing import NoReturn
 
@@ -57,7 +57,6 @@ SHARE_SLACK_MS = 50  # for a full turn that runs anyway
 SHARE_MS = 200
 """How often watermarks that have risen are written, and sent from a leader to its followers."""
 MAX_DEFERRED = 16  # messages that wait for answers; older ones are lost
-MAX_UNANSWERED = 20  # questions for term starts; then the leader has gone back to an old release
 REPORT_AFTER = 10  # refusals of a peer that makes no progress; a few may be late messages
 
 
@@ -103,8 +102,6 @@ class RollbackGuard:
         self._refusals: dict[MemberId, tuple[Watermark, int]] = {}  # how many under that mark
         self._compared: dict[MemberId, int] = {}
         """For each peer that can name term starts: the last term in which it did, or 0."""
-        self._unanswered: Counter[MemberId] = Counter()  # questions for them since its last marks
-        self._incarnations: dict[MemberId, int] = {}  # of each peer at its last marks
 
     @property
     def is_starting(self) -> bool:
@@ -158,7 +155,7 @@ class RollbackGuard:
         return True
 
     def expect_answer(self, peer: MemberId) -> None:
-        """Start the wait for a peer's answer again: its release does answer, but it may be slow."""
+        """Start the wait for a peer's answer again: it runs, but may be slow."""
         if self._awaited.get(peer):
             self._awaited[peer] = self._max_questions
 
@@ -185,7 +182,6 @@ class RollbackGuard:
         if not self._awaits_starts(m):
             return True
         self._deferred.append(m)
-        self._unanswered[m.src] += 1
         self._tell(m.src, nonce=self._process_id)
         return False
 
@@ -193,27 +189,13 @@ class RollbackGuard:
         """Return whether this is part of the log of a leader that has yet to name its starts."""
         if not isinstance(m, AppendEntries | InstallSnapshot) or m.term < self._st.term:
             return False
-        is_uncompared = self._compared.get(m.src, m.term) < m.term
-        if not is_uncompared or self._unanswered[m.src] >= MAX_UNANSWERED:
-            return False
-        # A leader whose heartbeats waited for that many questions would lose its term.
-        return type(m) is InstallSnapshot or not self._won_without_marks(m)
-
-    def _won_without_marks(self, m: Message) -> bool:
-        """Return whether a process that has sent no marks leads with this member's vote.
-
-        One that knows marks asks its voters first. So this one has gone back to before 0.6.0.
-        """
-        has_vote = m.term == self._st.term and self._st.voted_for == m.src
-        return has_vote and self._incarnations[m.src] != self._peers.incarnation(m.src)
+        return self._compared.get(m.src, m.term) < m.term
 
     def _check_leader(self, m: AppendEntries | InstallSnapshot, now_ms: int) -> None:
         if m.term >= self._st.term and (entry := self.table.commit_point.check_message(m)):
             self._stop_for(m, entry, now_ms)
 
     def _compare_starts(self, m: Watermarks, now_ms: int) -> None:
-        del self._unanswered[m.src]
-        self._incarnations[m.src] = self._peers.incarnation(m.src)
         if m.term_starts is None:
             self._compared.pop(m.src, None)
             return
@@ -238,9 +220,9 @@ class RollbackGuard:
         )
 
     def _hears_without_answer(self, message: Message, now_ms: int) -> bool:
-        """Return whether the sender has been silent for so long that it may run an older release.
+        """Return whether the sender has left the requests unanswered for long enough.
 
-        It may also have missed the requests. If so, it gets this one before the response to its
+        It may have missed them. If so, it gets this one before the response to its
         pre-vote, and answers before it asks for the vote.
         """
         if type(message) is RequestVote:
