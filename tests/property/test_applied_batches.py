@@ -131,6 +131,38 @@ def test_runs_equal_single_entries_and_the_release(machine, level, seed):
         assert fingerprint(whole) == RELEASED[level][seed]
 
 
+@pytest.mark.parametrize("max_bytes", [3000, 10**6])
+@pytest.mark.parametrize("seed", [0, 1])
+def test_frames_of_a_session_equal_single_entries(seed, max_bytes):
+    """The writes of a real frame share their `ack_below`. Some repeat, and results get evicted."""
+    rng, codec = random.Random(seed), EntryCodec()
+    frames = [[Command(encode_level(NEWEST.number), EntryType.LEVEL)]]
+    for _ in range(6):
+        session, sent = sum(map(len, frames)) + 1, 0
+        frames.append([Command(encode_open(SessionLimits(10**6, 3, max_bytes)), EntryType.SESSION)])
+        for _ in range(5):
+            ack_below = max(1, sent - rng.randrange(9))
+            sequences = [*range(sent + 1, (sent := sent + rng.choice([1, 2, 12, 30])) + 1)]
+            if rng.random() < 0.5:
+                sequences.insert(rng.randint(1, len(sequences)), rng.randint(1, sent))
+            put = encode_put(rng.choice(KEYS), bytes(rng.choice([9, 9000])))
+            frames.append(
+                [Command(put, EntryType.COMMAND, session, n, ack_below) for n in sequences]
+            )
+        frames.append([draw_bounds(rng)])
+    payloads = [
+        payload
+        for time_ms, frame in enumerate(frames)
+        for payload in codec.encode_all(frame, term=1, log_time_ms=time_ms)
+    ]
+    whole, single = Replica(KV()), Replica(KV())
+    for first_index, results, _ in apply_in_batches(whole, payloads, rng):
+        indices = range(first_index, first_index + len(results))
+        assert results == [single.apply(index, payloads[index - 1]).result for index in indices]
+        assert state_of(whole) == state_of(single)
+    assert whole.history.values == single.history.values
+
+
 def draw_calls(seed):
     """Return a log in which many commands go to a class or to a database, and some are refused."""
     rng, codec = random.Random(seed), EntryCodec()

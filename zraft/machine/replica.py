@@ -349,7 +349,9 @@ class Replica(ReplicaState):
         writes, results = plan
         if any(map(_SESSION_OF, batch)):
             gate = SessionGate(self.sessions)
-            states = batcher.apply_planned(gate.admit(first_index, batch, writes, results))
+            admitted = gate.admit(first_index, batch, writes, results)
+            states = batcher.apply_planned(admitted)
+            admitted.close()
             tables, known = gate.digests, gate.known
         else:
             states = batcher.apply_planned(writes)

@@ -25,10 +25,10 @@ multiplications. The hash covers use, acknowledgement and which results are stor
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import count, repeat, takewhile
-from operator import attrgetter
+from itertools import accumulate, count, groupby, repeat, takewhile
+from operator import attrgetter, length_hint
 from typing import NamedTuple, TypeVar
 
 from zraft.core.records import new_record
@@ -55,6 +55,8 @@ WITHDRAWN_TEXT = b"it was not applied, and was withdrawn when somebody asked wha
 EXPIRED_TEXT = b"the session is unknown, expired or closed, or its client needs this result no more"
 
 _RESULT = attrgetter("result")
+_SEQUENCE = attrgetter("sequence")
+_USE = attrgetter("log_time_ms", "session", "ack_below", "user")  # alike within a client's frame
 _CODES = frozenset(Code)
 
 
@@ -221,6 +223,29 @@ class SessionTable:
         if self.kept_bytes > self._max_bytes:
             self._evict()
 
+    def are_new(self, session: Session, sequences: list[int], kept: list[StoredResult]) -> bool:
+        """Return whether more commands like the one just kept would all run, and evict nothing."""
+        return (
+            session is self._newest
+            and min(sequences) >= session.ack_below
+            and len({*sequences}) == len(sequences)
+            and session.results.keys().isdisjoint(sequences)
+            and self.kept_bytes + _size_bytes(kept) <= self._max_bytes
+        )
+
+    def keep_all(
+        self, session: Session, sequences: list[int], kept: list[StoredResult]
+    ) -> list[int]:
+        """Do what `begin` and `keep` would for commands that `are_new`, without a step for each.
+
+        Returns the hash after each command, modulo 2^64.
+        """
+        session.results.update(zip(sequences, kept, strict=True))
+        self.kept_bytes += _size_bytes(kept)
+        digests = [*accumulate(map(session.weight.__mul__, sequences), initial=self.digest)]
+        self.digest = digests[-1] & MASK
+        return digests[1:]
+
     def _acknowledge(self, session: Session, ack_below: int) -> int:
         """Drop the results below `ack_below`; return the change of the hash.
 
@@ -318,22 +343,40 @@ class SessionGate:
 
     def admit(
         self, first_index: int, entries: list[Entry], commands: list[T], results: list[bytes]
-    ) -> Iterator[T]:
-        """Yield commands until one must not run. The caller must run each one that it takes."""
-        table, digests, ok = self._table, self.digests, Code.OK
-        outcomes = map(
-            new_record, repeat(StoredResult), zip(count(first_index), repeat(ok), results)
-        )
-        for entry, command, outcome in zip(entries, commands, outcomes, strict=False):
-            _, _, log_time_ms, session_id, sequence, ack_below, _ = entry
-            if session_id:
-                begun = table.begin(session_id, sequence, ack_below, log_time_ms, entry.user)
+    ) -> Generator[T, None, None]:
+        """Yield commands until one must not run.
+
+        The caller must run each one that it takes, and then close the generator.
+        """
+        table, digests = self._table, self.digests
+        fields = zip(count(first_index), repeat(Code.OK), results)
+        outcomes = [*map(new_record, repeat(StoredResult), fields)]
+        sequences = [*map(_SEQUENCE, entries)]
+        end = 0
+        for use, frame in groupby(map(_USE, entries[: len(commands)])):
+            log_time_ms, session_id, ack_below, user = use
+            start, end = end, end + len([*frame])
+            if not session_id:
+                digests += repeat(table.digest, end - start)
+                yield from commands[start:end]
+                continue
+            for at in range(start, end):
+                begun = table.begin(session_id, sequences[at], ack_below, log_time_ms, user)
                 if isinstance(begun, StoredResult):
                     self.known = begun
                     return
-                table.keep(begun, sequence, outcome)
-            digests.append(table.digest)
-            yield command
+                table.keep(begun, sequences[at], outcomes[at])
+                digests.append(table.digest)
+                yield commands[at]
+                rest = slice(at + 1, end)
+                if at == start < end - 1 and table.are_new(begun, sequences[rest], outcomes[rest]):
+                    waiting = iter(commands[rest])
+                    try:
+                        yield from waiting
+                    finally:  # also if the caller stops among them
+                        taken = slice(at + 1, end - length_hint(waiting))
+                        digests += table.keep_all(begun, sequences[taken], outcomes[taken])
+                    break
 
 
 def _size_bytes(results: Collection[StoredResult]) -> int:

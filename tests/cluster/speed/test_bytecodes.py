@@ -16,8 +16,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("linux")]
 BUDGETS = {  # on Python 3.11
     "write": 16_800,
     "writes": 1_140,
+    "session": 1_170,
     "read": 4_150,
-    "guarded": 2_320,
+    "guarded": 1_850,
     "idle": 17_400,  # for a heartbeat
 }
 SLACK = 1 if sys.version_info[:2] == (3, 11) else 1.3  # each version has its own instructions
