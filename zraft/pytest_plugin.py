@@ -32,7 +32,7 @@ read its logs:   zraft logs tail -C {0}
 start it again:  zraft cluster up -C {0}
 delete it:       zraft cluster down -C {0} --purge"""
 HAS_FAILED = pytest.StashKey[bool]()
-DIFFERENCES = pytest.StashKey[list[str]]()
+NO_CLUSTER = "request-zraft_cluster-first"  # as a cluster's name, which its errors show
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -56,6 +56,22 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", MARKER)
 
 
+@pytest.fixture(autouse=True)
+def _zraft_no_other_cluster(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Keep a test's other fixtures from a real cluster, before `zraft_cluster` and after it.
+
+    A plugin's autouse fixture comes first. Starting the cluster here would be too early for the
+    fixtures that prepare its environment.
+    """
+    if "zraft_cluster" not in request.fixturenames:
+        yield
+        return
+    from zraft.client.net.redirection import redirect
+
+    with redirect(NO_CLUSTER):
+        yield
+
+
 @pytest.fixture
 def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
     """A cluster of real processes with a leader, for one test; a `zraft.checked.CheckedCluster`.
@@ -69,12 +85,12 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
     The marker is optional. It takes `machine`, `objects`, `nodes`, `settings` and `etcd`, as
     `zraft.start` does. Without it, three nodes run the key-value store.
 
-    After the test, nothing of the cluster is left. Meanwhile it is named in $ZRAFT_CLUSTER, unless
-    that is set, and lazy clients that name no cluster use it. If its nodes end with different
-    states of your classes, pytest's summary says so.
+    After the test, nothing of the cluster is left. Meanwhile it is named in $ZRAFT_CLUSTER, and
+    all clients that name no cluster use it. If its nodes end with different states of your
+    classes, the test fails.
     """
     from zraft.checked import CheckedCluster
-    from zraft.client.net.redirection import redirect
+    from zraft.client.net.redirection import VARIABLE, redirect
     from zraft.local import up_spec
 
     marker = request.node.get_closest_marker("zraft")
@@ -88,11 +104,19 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
     keeps = request.config.getoption("--zraft-keep-on-fail")
     directory = tempfile.mkdtemp(prefix="zraft-test-") if keeps else None
     spec = up_spec(*(() if marker is None else marker.args), directory=directory, **options)
+    differences: list[str] = []
     with CheckedCluster(spec) as cluster:
-        cluster._on_difference = request.node.stash.setdefault(DIFFERENCES, []).append
+        cluster._on_difference = differences.append
+        cluster.environ[VARIABLE] = cluster.name
         with redirect(cluster.name):
             yield cluster
-        cluster.stop(purge=not keeps or not request.node.stash.get(HAS_FAILED, False))
+        if keeps and cluster.is_running:
+            cluster._compare_states(cluster.up())  # `stop` does that too late to keep the data
+        is_kept = keeps and (differences or request.node.stash.get(HAS_FAILED, False))
+        cluster.stop(purge=not is_kept)
+    if differences:
+        kept = f"\n{KEPT.format(cluster.name)}" if is_kept else ""
+        pytest.fail(differences[0] + kept, pytrace=False)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -101,8 +125,6 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Add the cluster's last events to the report of a failed test, and how to inspect it."""
     report = yield
-    if call.when == "teardown" and (differences := item.stash.get(DIFFERENCES, [])):
-        vars(report)["zraft_differences"] = differences  # xdist passes a report's attributes on
     cluster = getattr(item, "funcargs", {}).get("zraft_cluster")
     if cluster is not None and report.failed and call.when == "call":
         item.stash[HAS_FAILED] = True
@@ -111,17 +133,3 @@ def pytest_runtest_makereport(
         if item.config.getoption("--zraft-keep-on-fail"):
             report.sections.append((f"cluster {cluster.name}: kept", KEPT.format(cluster.name)))
     return report
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Name the tests after which the nodes' states differed. A warning would fail with -W error."""
-    lines = [
-        f"{report.nodeid}: {difference}"
-        for reports in terminalreporter.stats.values()
-        for report in reports
-        for difference in getattr(report, "zraft_differences", ())
-    ]
-    if lines:
-        terminalreporter.section("zraft: replicas differ", yellow=True)
-        for line in sorted(lines):
-            terminalreporter.line(line)

@@ -170,11 +170,12 @@ def test_threads_that_share_a_semaphore_are_told_that_they_get_one_slot(client):
 
 
 @pytest.mark.slow
-def test_with_once_the_shortest_write_survives_a_lost_reply(either):
+def test_the_shortest_write_survives_a_lost_reply(either):
     with zraft.start(nodes=1, settings=STEADY) as cluster:
-        client = either.client(cluster.name, once=True)
+        client = either.client(cluster.name)
         either(client.noop())
         either(client.kv.get("n"))
+        assert either(client.kv.renew(7)).over == [7]
         assert not client.once().session_id
         cluster.faults.lose_reply("n", nth=1)
         written = either(client.kv.incr("n"))
@@ -186,15 +187,15 @@ def test_with_once_the_shortest_write_survives_a_lost_reply(either):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [LocalCluster, CheckedCluster])
-def test_the_clients_of_a_test_cluster_take_once(kind):
+def test_the_clients_of_a_test_cluster_survive_a_lost_reply(kind):
     async def increment(cluster):
-        async with cluster.async_client(once=True, timeout=PATIENCE_S) as client:
+        async with cluster.async_client(timeout=PATIENCE_S) as client:
             return (await client.kv.incr("m")).value
 
     with kind(up_spec(nodes=1, settings=STEADY)) as cluster:
         cluster.faults.lose_reply("n", nth=1)
         cluster.faults.lose_reply("m", nth=1)
-        with cluster.client(once=True, timeout=PATIENCE_S) as client:
+        with cluster.client(timeout=PATIENCE_S) as client:
             assert client.kv.incr("n").value == asyncio.run(increment(cluster)) == 1
         if kind is CheckedCluster:
             assert [operation.status for operation in cluster.history()] == ["ok", "ok"]

@@ -224,10 +224,28 @@ def test_an_asyncio_client_gets_the_loop_of_each_test(cluster, default):
             assert asyncio.run(lazy.counter("loops").add()) == number
 
 
-def test_a_variable_that_is_set_wins(cluster, real, monkeypatch):
+def test_a_connected_client_leaves_the_cluster_of_the_variable_too(
+    either, cluster, client, real, default, monkeypatch
+):
     monkeypatch.setenv("ZRAFT_CLUSTER", real.name)
-    with zraft.Client(lazy=True, timeout=PATIENCE_S) as lazy, redirect(cluster.name):
-        assert lazy._found.cluster_id == real.up().file.cluster_bytes
+    early, key = either.client(), f"early/{either.kind.__name__}"
+    either(early.kv.put(key, "real"))
+    cache = either(early.cache(key))
+    with redirect(cluster.name):
+        either(early.kv.put(key, "test"))
+        assert cache[""] == client.kv.get(key) == b"test"
+    assert os.environ["ZRAFT_CLUSTER"] == real.name
+    assert either(early.kv.get(key)) == default.kv.get(key) == b"real"
+
+
+def test_a_client_that_one_test_has_connected_moves_to_the_next(either, cluster, real):
+    key = f"kept/{either.kind.__name__}"
+    with redirect(real.name):
+        kept = either.client()
+        either(kept.kv.put(key, "first"))
+    with redirect(cluster.name):
+        assert either(kept.kv.get(key)) is None
+    assert either(kept.kv.get(key)) == b"first"
 
 
 def test_what_a_test_leaves_behind_does_not_reach_the_real_cluster(cluster, default):

@@ -82,7 +82,6 @@ pytestmark = pytest.mark.zraft(objects=[Notes])
 
 def test_unsound(zraft_cluster):
     zraft_cluster.proxy(Notes, timeout=60).add(False)
-    zraft_cluster.wait("converged", "up=3")
 
 def test_faults(zraft_cluster):
     notes = zraft_cluster.proxy(Notes, timeout=60)
@@ -99,6 +98,40 @@ def test_start(caplog):
         cluster.proxy(Notes, timeout=60).add(False)
         cluster.wait("converged", "up=3")
     assert "states differ" in caplog.text
+"""
+BESIDE_A_REAL_ONE = """
+import os, pytest, zraft
+
+class Pids(zraft.Replicated):
+    last: int = 0
+
+    @zraft.command
+    def note(self) -> None:
+        self.last = os.getpid()
+
+@pytest.fixture(scope="module")
+def client():
+    with zraft.start(nodes=1) as real:
+        os.environ["ZRAFT_CLUSTER"] = real.name
+        with zraft.Client(timeout=60) as made:
+            made.kv.put("order", "paid")
+            yield made
+
+@pytest.fixture
+def early(client):
+    with pytest.raises(zraft.NotRunning, match="request-zraft_cluster-first"):
+        client.kv.delete("order")
+    yield
+    with pytest.raises(zraft.NotRunning):
+        client.kv.delete("order")
+
+@pytest.mark.zraft(objects=[Pids], nodes=2)
+def test_with_the_fixture(early, zraft_cluster, client):
+    client.kv.delete("order")
+    client.proxy(Pids).note()
+
+def test_without_it(client):
+    assert client.kv.get("order") == b"paid"
 """
 PLAIN = """
 import sys
@@ -157,14 +190,23 @@ def test_a_failure_shows_what_happened_and_keeps_the_data_if_told_to(
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("workers", ["0", "1"])
-def test_the_summary_names_a_test_whose_class_is_not_deterministic(
+def test_a_test_whose_class_is_not_deterministic_fails(
     pytester: pytest.Pytester, workers: str
 ) -> None:
     with home() as place:
         result = run(pytester, place, CLASSES, "-Werror", "-n", workers)
-    result.assert_outcomes(passed=3)
-    result.stdout.fnmatch_lines(["*zraft: replicas differ*", "*::test_unsound: *differ*uuid4*"])
-    assert result.stdout.str().count("not deterministic") == 1
+    result.assert_outcomes(passed=3, errors=1)
+    result.stdout.fnmatch_lines(["*ERROR at teardown of test_unsound*", "*differ*uuid4*"])
+
+
+def test_no_fixture_of_a_test_reaches_the_real_cluster(pytester: pytest.Pytester) -> None:
+    """Also a test that only its replicas fail keeps its data."""
+    with home() as place:
+        result = run(pytester, place, BESIDE_A_REAL_ONE, "--zraft-keep-on-fail")
+        result.assert_outcomes(passed=2, errors=1)
+        result.stdout.fnmatch_lines(["*not deterministic*", "read its logs: *"])
+        (kept,) = place.state.iterdir()
+        Cluster.open(kept.name, place.environ).down(purge=True)
 
 
 def test_runs_that_do_not_use_it_import_nothing_of_it(pytester: pytest.Pytester) -> None:

@@ -1,4 +1,4 @@
-"""Points the lazy clients that name no cluster at the cluster of a test, and back again.
+"""Points the clients that name no cluster at the cluster of a test, and back again.
 
 Such a client reads `$ZRAFT_CLUSTER` only when it connects. So for each test, it and its caches set
 aside all that they know of a cluster.
@@ -7,7 +7,7 @@ aside all that they know of a cluster.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Protocol
@@ -48,6 +48,19 @@ def refuse_leftover_job() -> None:
         )
 
 
+def follows_environment(
+    cluster: str | None, endpoints: str | Sequence[str] | None, environ: Mapping[str, str] | None
+) -> bool:
+    """Return whether a client with these arguments leaves its cluster to the process."""
+    return not cluster and endpoints is None and (environ is None or environ is os.environ)
+
+
+def enrol_connected(one: Redirectable) -> Redirection | None:
+    """Have a new client take part in later redirections; return the one whose cluster it has."""
+    _enrolled[id(one)] = one
+    return _active[-1] if _active else None
+
+
 def enrol(one: Redirectable) -> None:
     """Have a new client or cache take part in each redirection, including a current one."""
     _enrolled[id(one)] = one
@@ -63,11 +76,8 @@ def after_test_of(cluster: str, close: Callable[[], None]) -> None:
 
 @contextmanager
 def redirect(cluster: str) -> Iterator[None]:
-    """Name a cluster in `$ZRAFT_CLUSTER`, and redirect the clients; nothing if that is set."""
-    if before := os.environ.get(VARIABLE):
-        yield
-        return
-    redirection = Redirection()
+    """Name a cluster in `$ZRAFT_CLUSTER`, and redirect the clients."""
+    before, redirection = os.environ.get(VARIABLE), Redirection()
     with redirection.clients:
         os.environ[VARIABLE] = cluster
         _active.append(redirection)
