@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -92,8 +93,8 @@ def test_status_and_doctor_warn_of_the_servers_files(file, tmp_path, monkeypatch
         assert main(["cluster", "status", "--json"]) == NotRunning.exit_code
         found = json.JSONDecoder().raw_decode(capsys.readouterr().out)[0]["tls_warnings"]
         main(["cluster", "status"])
-        lines = capsys.readouterr().out.splitlines()
-        shown = [line[8:].rpartition(" (")[0] for line in lines if line.startswith("tls ")]
+        lines = capsys.readouterr().out
+        shown = re.findall(r"(?m)^\w+ (?:tls-files|certificate-expired): (.*)", lines)
         assert shown[also_expired:] == found
         checks = [one for one in check_clusters(os.environ) if one.verdict != "ok"]
         assert [(one.verdict, one.says) for one in checks] == [("warn", text) for text in found]
