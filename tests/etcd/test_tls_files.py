@@ -49,6 +49,7 @@ def files(tmp_path_factory):
         "empty": b"",
         "cut.pem": pem[:300],
         "utf16.pem": pem.decode().encode("utf-16"),
+        "unmarked.key": key.decode().encode("utf-16-be"),
         "base64.pem": base64.b64encode(pem),
         "indented.pem": b"".join(b"  " + line for line in pem.splitlines(keepends=True)),
         "damaged.pem": pem[:40] + pem[45:],
@@ -87,6 +88,7 @@ def settings_of(directory, **names):
         ("cert", "damaged.pem", "damaged"),
         ("ca", "cut.pem", "cut off"),
         ("cert", "utf16.pem", "UTF-16"),
+        ("key", "unmarked.key", "UTF-16BE"),
         ("cert", "base64.pem", "base64"),
         ("cert", "indented.pem", "indented"),
         ("ca", "der", "DER"),
@@ -148,7 +150,7 @@ def test_a_certificate_that_only_openssl_reads_gets_a_warning(files, tmp_path):
     der = certificates_in(str(files / "ca.pem"))[0].der.replace(b"\1\1\xff", b"\1\1\0")
     (tmp_path / "ca").write_text(ssl.DER_cert_to_PEM_cert(der))
     load_tls(settings := settings_of(files, ca=tmp_path / "ca"))
-    assert ["cannot be watched" in text for text in server_warnings(settings)] == [True]
+    assert ["not checked for expiry" in text for text in server_warnings(settings)] == [True]
 
 
 @pytest.mark.parametrize(("days", "text"), [(3, "expired on"), (-1, "is not valid before")])

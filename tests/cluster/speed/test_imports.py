@@ -17,6 +17,7 @@ pytestmark = pytest.mark.cluster
 NEVER = (
     "asyncio colorama pydantic rich ssl zraft.bench zraft.etcd zraft.lab zraft.testing zraft.web"
 )
+NEVER += " cryptography"
 CLASSES = "zoneinfo zraft.machine.load zraft.machine.objects.classes zraft.machine.objects.machine"
 CLASSES += " sqlite3 zraft.machine.durable zraft.node.server.user_code.databases.checkpoints"
 
@@ -43,6 +44,7 @@ def within(name, package):
 def test_a_plain_command(live):
     report = Shell(live).run("kv", "get", "none", expect=4).stderr.decode()
     others = "psutil structlog zraft.cluster.control zraft.core.raft zraft.node zraft.storage"
+    others += " tomli_w"
     check_imports(report, "zraft.client.sync.kv", f"{NEVER} {CLASSES} {others}")
 
 

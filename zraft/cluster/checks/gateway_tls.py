@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import codecs
+import json
 import os
 import re
 import ssl
@@ -111,8 +112,9 @@ def _examine(path: str, kind: str) -> Cause | None:
     labels = [label.decode() for label in _LABEL.findall(data)]
     if not data.strip():
         return "it is empty", f"give a {kind} in PEM form"
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return "it is UTF-16, and PEM must be ASCII", f"iconv -f UTF-16 -t ASCII {name}"
+    encoding = json.detect_encoding(data).upper().replace("-LE", "LE").replace("-BE", "BE")
+    if b"BEGIN" not in data and "BEGIN" in data.decode(encoding, errors="replace"):
+        return f"it is {encoding}, and PEM must be ASCII", f"iconv -f {encoding} -t ASCII {name}"
     if not labels:
         return _examine_other_format(data, name, kind)
     if not any(label.endswith(kind.upper()) for label in labels):
@@ -179,7 +181,10 @@ def server_warnings(
             yield f"{error.what}: {error.why}; try: {error.try_[0]}"
             return
         except ValueError:
-            yield f"{printable(path)} breaks the rules of X.509, so its expiry cannot be watched"
+            yield (
+                f"{printable(path)} is not checked for expiry: a certificate in it is not plain"
+                " X.509, such as a TRUSTED CERTIFICATE or one with faulty DER"
+            )
     chain, authorities = certificates_in(settings.cert), certificates_in(settings.ca)
     yield from _outside_their_time(chain, cert)
     yield from _outside_their_time(authorities, ca)

@@ -1,6 +1,7 @@
 """A streaming JSON reader with bounded memory: the standard decoder on a window of the text.
 
 The caller walks through the outer arrays and objects, and takes the values in them one at a time.
+ADR 5 says why ijson does not do this.
 """
 
 from __future__ import annotations

@@ -93,6 +93,8 @@ def test_exports_of_no_keys_are_whole():
         ('{"key":"a"}', "missing required field `value`"),
         ('{"key":"","value":""}', "empty key"),
         ('{"key":"a","value":"\\ud800"}', "line 1"),
+        ('{"key":"a","value":"\\ud800\\u0041"}', "line 1"),
+        ('{"key":"a","value":"","rev":' + "9" * 5000 + "}", "number is too long"),
         ('{"key":"a","value":"!","encoding":"base64"}', "not base64"),
         ('{"key":"a","value":"","left_ms":5}', 'needs "lease"'),
         ('{"key":"a","value":"1"}\n\n{"key":"b",}\n', "line 3: this is not valid JSON"),
