@@ -15,6 +15,8 @@ from zraft.etcd.rpc.messages import pb
 
 @pytest.fixture(scope="module")
 def members(cluster, tmp_path_factory):
+    if cluster.is_zraft:
+        cluster.admit_all_users()  # root runs Patroni as `nobody`
     with open_members(cluster.endpoints, tmp_path_factory.mktemp("patroni")) as members:
         yield members
 

@@ -125,10 +125,17 @@ class ZraftCluster(Cluster):
         self.urls = dict(zip(NODES, self._cluster.etcd_urls, strict=True))
         self._environ = environ
 
+    def admit_all_users(self) -> None:
+        """Serve clients under another uid without credentials, as etcd does."""
+        self._change("--etcd-insecure")
+
     def _use_tls(self, files: Path) -> None:
+        server = f"--etcd-cert={files}/server.pem", f"--etcd-key={files}/server.key"
+        self._change(*server, f"--etcd-ca={files}/ca.pem")
+
+    def _change(self, *flags: str) -> None:
         command = [sys.executable, "-m", "zraft", "cluster", "up", "-C", self._cluster.name]
-        command += [f"--etcd-cert={files}/server.pem", f"--etcd-key={files}/server.key"]
-        output_of([*command, f"--etcd-ca={files}/ca.pem"], env=self._environ)
+        output_of([*command, *flags], env=self._environ)
 
     def _kill(self, node: str) -> None:
         self._cluster.kill(node)

@@ -73,7 +73,14 @@ async def serving(
         report = _reporter(directory, file, node, stack)
         backend.users.on_refusal = GatewayAudit(node, report).on_refusal
         logins, is_ipc = Logins(backend.users, backend.cluster_id), file.transport == "ipc"
-        auth = Authenticator(monitor, limits, required, is_ipc=is_ipc, logins=logins)
+        auth = Authenticator(
+            monitor,
+            limits,
+            required,
+            is_ipc=is_ipc,
+            logins=logins,
+            owner_only=not settings.insecure,
+        )
         stack.callback(asyncio.create_task(backend.users.run()).cancel)
         stack.callback(asyncio.create_task(auth.run()).cancel)
         counts = make_counts([*methods, auth.method])

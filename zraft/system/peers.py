@@ -1,4 +1,4 @@
-"""Finds the local process at the other end of a connection."""
+"""Finds the local process at the other end of a connection, and its user."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import chain
+from typing import NamedTuple
 
 from zraft.system import IS_LINUX, processes
 
@@ -19,11 +20,17 @@ _SOCK_DIAG_BY_FAMILY = 20
 _REQUEST = 1
 _ALL = 0xFFFFFFFF  # as the states of a socket; as its cookie, it means "none"
 _HEADER = struct.Struct("=IHHII")
-_INODE_OFFSET = _HEADER.size + 68  # in the answer, an `inet_diag_msg`
+_ANSWER = struct.Struct("=xB62xII")  # of an `inet_diag_msg`: the state, the uid and the inode
+_LISTENING = 10
 _SOL_LOCAL, _LOCAL_PEERPID = 0, 2  # of macOS
 RECENT = 16
 
 Address = tuple[str, int]
+
+
+class _Socket(NamedTuple):
+    uid: int
+    inode: int
 
 
 class PeerProcesses:
@@ -36,7 +43,7 @@ class PeerProcesses:
         """Return the process that has the socket; None if it is remote, gone or another user's."""
         if IS_LINUX:
             try:
-                has_it = partial(_has_descriptor, target=f"socket:[{_inode(peer, local)}]")
+                has_it = partial(_has_descriptor, target=f"socket:[{_socket(peer, local).inode}]")
             except OSError:
                 return None
         else:
@@ -45,6 +52,18 @@ class PeerProcesses:
             if has_it(pid):
                 self._recent = [pid, *(one for one in self._recent if one != pid)][:RECENT]
                 return pid
+        return None
+
+    def uid_of(self, peer: Address, local: Address) -> int | None:
+        """Return the user who has the socket; None if it is remote or closed, or cannot be seen."""
+        if IS_LINUX:
+            with suppress(OSError):
+                return _socket(peer, local).uid
+        elif (pid := self.pid_of(peer, local)) is not None:
+            import psutil
+
+            with suppress(psutil.Error):
+                return psutil.Process(pid).uids().effective
         return None
 
 
@@ -90,7 +109,7 @@ def _has_descriptor(pid: int, target: str) -> bool:
     return False
 
 
-def _inode(source: Address, destination: Address) -> int:
+def _socket(source: Address, destination: Address) -> _Socket:
     """Ask the kernel for the socket with these addresses; see sock_diag(7)."""
     hosts = [host for host, _ in _unmapped(source, destination)]
     family = socket.AF_INET6 if ":" in hosts[0] else socket.AF_INET
@@ -108,7 +127,8 @@ def _inode(source: Address, destination: Address) -> int:
         answer = kernel.recv(4096, socket.MSG_DONTWAIT)
     if _HEADER.unpack_from(answer)[1] != _SOCK_DIAG_BY_FAMILY:
         raise ProcessLookupError("this host has no such socket")
-    (inode,) = struct.unpack_from("=I", answer, _INODE_OFFSET)
-    if not inode:
+    state, uid, inode = _ANSWER.unpack_from(answer, _HEADER.size)
+    # A closed socket reports uid 0. Once it is gone, a listener at its port may answer.
+    if not inode or state == _LISTENING:
         raise ProcessLookupError("the socket is closed")
-    return int(inode)
+    return _Socket(uid, inode)

@@ -112,6 +112,19 @@ def test_the_process_behind_a_connection_is_found():
         assert PeerProcesses().pid_of(accepted.getpeername(), accepted.getsockname()) == child.pid
 
 
+def test_the_user_behind_a_connection_is_known_only_while_its_socket_is_open():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()) as client,
+        server.accept()[0] as accepted,
+    ):
+        ends = accepted.getpeername(), accepted.getsockname()
+        assert PeerProcesses().uid_of(*ends) == os.geteuid()
+        client.close()
+        assert PeerProcesses().uid_of(*ends) is None
+        assert PeerProcesses().uid_of(ends[1], ("127.0.0.1", 1)) is None, "only a listener is there"
+
+
 def test_a_wait_ends_when_another_thread_adds_a_readable_descriptor():
     poller, (ours, theirs) = Poller(), socket.socketpair()
     with ours, theirs:

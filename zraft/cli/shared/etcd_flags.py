@@ -38,7 +38,8 @@ EtcdCa = Annotated[
 EtcdInsecure = Annotated[
     bool,
     typer.Option(
-        "--etcd-insecure", help="Allow a plain port on any address, where everyone has all rights."
+        "--etcd-insecure",
+        help="Give all rights to everyone who reaches the plain port, on any address.",
     ),
 ]
 

@@ -187,7 +187,7 @@ def enables_auth(backup: Backup) -> bool:
 
 
 def open_port_warnings(backup: Backup, cluster: ClusterFile, *, had_credentials: bool) -> list[str]:
-    """Return a warning if the restored etcd API serves to everyone what the backup protected."""
+    """Return a warning if the restored etcd API lacks the backup's credentials or TLS."""
     if not cluster.etcd_listen or cluster.settings["etcd"].get("insecure"):  # that has its own
         return []
     saved, now = (backup.origin.settings or {}).get("etcd", {}), recorded_config(cluster).etcd
@@ -196,8 +196,9 @@ def open_port_warnings(backup: Backup, cluster: ClusterFile, *, had_credentials:
     if needs_credentials(cluster, now) or not (had_credentials or lost_tls):
         return []
     warning = (
-        f"the backup had {'credentials' if had_credentials else 'TLS'}, but this etcd API serves"
-        f" all data without credentials; to protect it: zraft cluster up -C {cluster.name}"
+        f"the backup had {'credentials' if had_credentials else 'TLS'}, but this etcd API"
+        " serves only this user and root, without credentials; to admit its clients:"
+        f" zraft cluster up -C {cluster.name}"
         " --etcd-cert FILE --etcd-key FILE --etcd-ca FILE"
     )
     return [warning]

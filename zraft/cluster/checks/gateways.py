@@ -134,7 +134,7 @@ def forgotten_tls_warnings(before: ClusterFile, after: ClusterFile) -> list[str]
     port = "the port" if after.etcd_listen else "a later --etcd port"
     warning = (
         f"the etcd API's TLS files{' and CA' if old.get('ca') else ''} are forgotten: {port} is"
-        f" plain and checks no credentials, unless you give these again: {flags}"
+        f" plain and serves only this user and root, unless you give these again: {flags}"
     )
     return [warning]
 

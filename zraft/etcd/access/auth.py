@@ -4,7 +4,8 @@ The gateway has its host's key, so the node believes whom it names. A caller is 
 
     a row of the key table   its role covers all keys, and is enforced here. Its token is its login
     a user                   while authentication is enabled. Nodes check each of its requests
-    anonymous                on an open port. Nodes refuse it once authentication is enabled
+    anonymous                where no credential is required: the owner or root, or anyone with
+                             `etcd.insecure`. Nodes refuse it once authentication is enabled
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import binascii
+import os
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import lru_cache
@@ -51,6 +53,7 @@ from zraft.machine.rights import words
 from zraft.machine.rights.messages import ROOT
 from zraft.protocol.client import ANONYMOUS
 from zraft.protocol.node import GetKnown, KnownReply
+from zraft.system.peers import PeerProcesses
 from zraft.topology.keys import Role
 
 REFRESH_S = 1.0
@@ -63,8 +66,16 @@ AUTH_FAILED = (
     "etcdserver: authentication failed, invalid user ID or password",
 )
 SCRAPE_REFUSED = Code.UNAUTHENTICATED, "zraft: /metrics needs a certificate of the CA, or a token"
+NOT_THE_OWNER = (
+    Code.PERMISSION_DENIED,
+    (
+        "zraft: without authentication, this port serves only the cluster's owner and root:"
+        " enable authentication, or start the cluster with --etcd-insecure"
+    ),
+)
 
 _MISSING = {
+    NOT_THE_OWNER: "the uid of the cluster's owner",
     AUTH_FAILED: "the right name and password",
     USER_EMPTY: "credentials",
     INVALID_TOKEN: "a valid token",
@@ -120,8 +131,11 @@ class Authenticator:
         *,
         is_ipc: bool = False,
         logins: Logins | None = None,
+        owner_only: bool = False,
     ) -> None:
         """Unless credentials are `required` or authentication is enabled, all may do everything.
+
+        With `owner_only`, that holds only for this process's user and for root.
 
         Over ipc, so may every certificate of the CA until the first credential is added: before
         0.6.0, such a cluster could list none, and its clients must keep working.
@@ -142,6 +156,7 @@ class Authenticator:
         self._monitor = monitor
         self._limits = limits
         self._is_ipc = is_ipc
+        self._peers = PeerProcesses() if owner_only else None
         self._is_replaying = is_ipc  # over tcp, a node that starts has the table in known.json
         self._access: dict[str, Access] = {}
         self._labels: dict[str, str] = {}  # of the rows, by the same keys
@@ -229,10 +244,22 @@ class Authenticator:
             if is_probe and (await self._monitor.status()).leader is None:
                 raise RpcError(*NO_LEADER) from None
             raise
+        self.check_peer(exchange.connection)  # only now is it known whether authentication is on
         if caller.access < needed and not (caller.user and method.request_type in _ABOUT_ONESELF):
             raise RpcError(*PERMISSION_DENIED)
         call.user = caller.user
         return credential
+
+    def check_peer(self, connection: Connection) -> None:
+        """Raise RpcError if no credential is required, and the client runs as another user."""
+        if self.is_required or self._peers is None:
+            return
+        if connection.is_owners is None:
+            peer, local = map(connection.transport.get_extra_info, ("peername", "sockname"))
+            uid = self._peers.uid_of(peer[:2], local[:2]) if peer and local else None
+            connection.is_owners = uid in {0, os.geteuid()}
+        if not connection.is_owners:
+            raise RpcError(*NOT_THE_OWNER)
 
     @property
     def _has_users(self) -> bool:
@@ -361,7 +388,7 @@ class Authenticator:
         credential = _credential_of(exchange.connection, exchange.headers)
         if login is not None:  # a name that is no user's may be a password in the wrong field
             name = printable(login.name) if login.name in users.by_name else words.UNKNOWN
-        elif (caller := self._find(credential)) is None:
+        elif error.status == NOT_THE_OWNER or (caller := self._find(credential)) is None:
             name = words.NO_ONE if credential is _NO_CREDENTIAL else words.UNKNOWN
         elif caller.user:
             name, missing = words.user_name(users.by_id, caller.user), words.ROOT_ROLE
@@ -390,11 +417,12 @@ class Authenticator:
         return not self.is_required or is_user or key in self._access
 
     async def fail_when_revoked(
-        self, call: Call, credential: Credential, needed: Access
+        self, connection: Connection, call: Call, credential: Credential, needed: Access
     ) -> NoReturn:
         """Raise RpcError once a long call lacks this access, and tell it of its changing rights."""
         while True:
             changed, generation = self.long_calls.changed, self.long_calls.generation
+            self.check_peer(connection)
             call.user = self._require(credential, needed).user
             if self._logins is not None:
                 try:

@@ -169,6 +169,8 @@ class Connection(ABC):
         self.failed_logins = RateCounter()
         self.credential_key: str | int | None = None
         """Names the last valid credential that the client has shown."""
+        self.is_owners: bool | None = None
+        """Whether the client runs as the cluster's owner or as root; None until that matters."""
         tls = transport.get_extra_info("ssl_object")
         self.is_encrypted = tls is not None
         self.certificate: bytes | None = tls and tls.getpeercert(binary_form=True)

@@ -211,7 +211,7 @@ class Gateway:
             if self.interception.is_on:
                 unary = self.interception.unary(exchange, method)
             if method.waits:
-                async with self._guarded(method, call, credential):
+                async with self._guarded(exchange, method, call, credential):
                     stream.send(await unary(call, request))
                     self.running.remove(call)  # it has won, and ending the guards takes a turn
             elif isinstance(response := await unary(call, request), LongResponse):
@@ -251,7 +251,7 @@ class Gateway:
         """Run a stream that was admitted. If its token ends, tell Go's client to log in again."""
         try:
             async with self._guarded(
-                method, call, credential, requires_leader=call.requires_leader
+                exchange, method, call, credential, requires_leader=call.requires_leader
             ):
                 with self.strangers.expendable(exchange, call):
                     await self.interception.stream(exchange, method, call, stream)
@@ -292,6 +292,7 @@ class Gateway:
         is_login = method is self.auth.method
         try:
             if credential is not None:
+                self.auth.check_peer(exchange.connection)  # authentication may have ended meanwhile
                 self.auth.check_request(method, credential, request)
             elif is_login:
                 end = partial(self.running.end, call, TOO_MANY_REQUESTS)
@@ -306,6 +307,7 @@ class Gateway:
     @asynccontextmanager
     async def _guarded(
         self,
+        exchange: Exchange,
         method: Method,
         call: Call,
         credential: Credential | None,
@@ -320,7 +322,9 @@ class Gateway:
                 if requires_leader:
                     guards.append(tasks.create_task(self._fail_without_leader()))
                 if credential is not None:
-                    revoked = self.auth.fail_when_revoked(call, credential, method.access)
+                    revoked = self.auth.fail_when_revoked(
+                        exchange.connection, call, credential, method.access
+                    )
                     guards.append(tasks.create_task(revoked))
                 yield
                 for guard in guards:

@@ -72,6 +72,7 @@ class FastPath:
         assert method.plan is not None
         user = ANONYMOUS
         try:
+            gateway.auth.check_peer(connection)
             if self._has_token or gateway.auth.is_required:
                 user = gateway.auth.admit_at_once(connection, headers, method.access)
                 connection.charge_to(gateway.budget)
