@@ -74,10 +74,6 @@ def etcd_warnings(backup: EtcdBackup) -> list[str]:
     """Return what an operator should know before clients use the restored keys."""
     snapshot = backup.snapshot
     warnings = {
-        "etcd required authentication, and its users are left out: a client that could only read"
-        " may then write all keys. backup restore --with-users keeps their rights": (
-            snapshot.has_auth and not backup.has_users
-        ),
         "the file has no hash, so only its structure was checked": snapshot.sha256 is None,
         "one of the two meta pages is damaged, so etcd's last transaction may be missing": (
             not snapshot.has_both_metas

@@ -51,8 +51,11 @@ class EtcdBackup:
         progress: Callable[[str], None] = lambda _text: None,
         *,
         secret: bytes = b"",
+        only_with_auth: bool = False,
     ) -> None:
         """Read a whole file. With a `secret` for their tokens, the state has etcd's users too.
+
+        With `only_with_auth`, it has them only if etcd's authentication was enabled.
 
         Raises:
             CorruptLogError: it is damaged (exit 65).
@@ -67,12 +70,12 @@ class EtcdBackup:
             store.add_lease(lease, *(min(seconds * 1000, MAX_TTL_MS) for seconds in times_s))
         store.begin_at(snapshot.revision, NEWEST.number)
         self._replica = replica = Replica(store)
-        self.secret = secret
-        self.has_users = bool(secret)
+        self.secret = b"" if only_with_auth and not snapshot.has_auth else secret
+        self.has_users = bool(self.secret)
         self.roles_with_void_rights: list[str] = []
         """The roles that have lost a permission which permits nothing in etcd."""
-        if secret:
-            self._add_users(secret)
+        if self.has_users:
+            self._add_users(self.secret)
         level = Command(encode_level(NEWEST.number), EntryType.LEVEL)
         index = min(snapshot.restores, snapshot.revision // LEAP) * LEAP + 1  # see `revisions`
         replica.apply(index, EntryCodec().encode(level, term=1, log_time_ms=0))
@@ -147,7 +150,10 @@ class EtcdBackup:
                 raise ForeignDataError(
                     f"the users of {self.snapshot.path} cannot be restored",
                     why=f'at "{printable(name[:SHOWN_BYTES])}": {error}',
-                    try_="change that in etcd and save another snapshot, or leave out --with-users",
+                    try_=(
+                        "change that in etcd, and save another snapshot",
+                        "or leave out --with-users, for a snapshot from after etcdctl auth disable",
+                    ),
                 ) from None
 
     def _count(self, item: Item) -> None:

@@ -53,7 +53,7 @@ def read_source(
         from zraft.cluster.backup.etcd_backups import EtcdBackup
 
         etcd = EtcdBackup(
-            path, report.progress, secret=os.urandom(SECRET_BYTES) if with_users else b""
+            path, report.progress, secret=os.urandom(SECRET_BYTES), only_with_auth=not with_users
         )
     if not skip_hash_check:
         etcd.require_hash()

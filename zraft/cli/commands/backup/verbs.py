@@ -157,7 +157,7 @@ def _verify(run: CommandContext, path: Path, extract: Path | None, *, skip_hash_
         "zraft backup restore monday.zbak -C again -n 3 --yes",
         "zraft backup restore monday.zbak --with-settings --host 10.0.0.1",
         "zraft backup restore monday.zbak --with-settings --hosts hosts.toml",
-        "zraft backup restore snapshot.db --with-users --etcd 2379",
+        "zraft backup restore snapshot.db --etcd 2379",
         "zraft backup restore app.sqlite --object app:Shop",
     ],
     groups={
@@ -194,7 +194,9 @@ def restore(
     skip_hash_check: SkipHashCheck = False,
     with_users: Annotated[
         bool,
-        typer.Option("--with-users", help="Take the users, passwords and roles of etcd too."),
+        typer.Option(
+            "--with-users", help="Take etcd's users and roles even if its authentication was off."
+        ),
     ] = False,
     kind: Annotated[
         str | None,

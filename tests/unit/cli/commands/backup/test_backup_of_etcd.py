@@ -5,15 +5,18 @@ from __future__ import annotations
 import gzip
 import json
 import os
+import sys
 from pathlib import Path
 
 import pytest
 
 from tests.support.etcd_files import database, delete, lease, message, put, with_hash
 from zraft.cli.main import main
+from zraft.cli.output import Output
 from zraft.cli.render.etcd_snapshots import etcd_warnings
 from zraft.cluster.backup.etcd_backups import EtcdBackup
 from zraft.cluster.backup.restoring import resumed_revision
+from zraft.cluster.backup.sources import read_source
 from zraft.errors import Conflict, ForeignDataError
 from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import MAX_KEY_BYTES
@@ -62,12 +65,25 @@ def test_verify_says_what_is_taken_and_what_is_left_out(capsys):
 
 
 def test_a_copied_database_is_taken_on_request_with_its_warnings(capsys):
-    others = {"lease": [], "auth": [(b"authEnabled", b"\1")], "alarm": [(message(9, 2), b"")]}
+    others = {"lease": [], "alarm": [(message(9, 2), b"")]}
     FILE.write_bytes(bytes(4096) + database(**BUCKETS | others)[4096:])
     assert main(["backup", "verify", "snapshot.db", "--skip-hash-check"]) == 0
     said = capsys.readouterr().err
-    for words in ("no hash", "authentication", "CORRUPT", "meta pages", "the lease of 1 key"):
+    for words in ("no hash", "CORRUPT", "meta pages", "the lease of 1 key"):
         assert words in said
+
+
+@pytest.mark.parametrize("is_enabled", [False, True])
+def test_users_are_kept_unasked_if_etcd_required_a_login(is_enabled):
+    accounts = {
+        "auth": [(b"authEnabled", bytes([is_enabled]))],
+        "authUsers": [(b"root", encode_user(EtcdUser("root", b"", ["root"])))],
+    }
+    FILE.write_bytes(with_hash(database(**accounts)))
+    sections = dict(
+        read_source(FILE, Output(stdout=sys.stdout, stderr=sys.stderr, environ={})).etcd.sections()
+    )
+    assert ("users" in sections) == is_enabled
 
 
 REFUSALS = {
