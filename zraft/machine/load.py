@@ -24,6 +24,7 @@ from zraft.machine.objects.classes import Replicated
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.own_modules import is_given, is_own_module
 from zraft.system.import_guard import guard
+from zraft.system.search_path import refuse_if_skipped, search_in
 
 METHODS = ("apply", "query", "snapshot", "restore", "digest")
 _BY_SIGNAL = 128  # a command exits with this plus the number of the signal that ends it
@@ -57,7 +58,8 @@ def find_class(name: str, directories: Sequence[str], flag: str = "--state-machi
             try_=f"{flag} {EXAMPLES[flag]}",
         )
     directories = [*dict.fromkeys(filter(None, directories))]
-    sys.path += [directory for directory in directories if directory not in sys.path]
+    for directory in directories:
+        search_in(directory)
     module = _import(module_name, " or ".join(directories), f"{flag} {name}")
     return _find(module, module_name, class_name, flag)
 
@@ -87,6 +89,7 @@ def _import(module_name: str, directory: str, option: str) -> object:
             raise
         raise _import_failed(module_name, error) from error
     except ModuleNotFoundError as error:
+        refuse_if_skipped(error.name or "")
         if error.name is None or not f"{module_name}.".startswith(f"{error.name}."):
             raise _import_failed(module_name, error) from error
         if error.name == module_name and module_name.endswith(".py"):

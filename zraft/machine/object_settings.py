@@ -21,6 +21,7 @@ from zraft.machine.build import Build, imported_build
 from zraft.machine.load import directory_of, find_class, load_machine, make_machine
 from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import Replicated
+from zraft.system.search_path import search_in
 
 FLAG = "--object"
 
@@ -35,11 +36,23 @@ def directories_of(machine: Machine) -> list[str]:
     return [*filter(None, machine.directory.split(os.pathsep))]
 
 
+def _search(machine: Machine, *others: Path) -> list[str]:
+    """Let imports look in the classes' directories, and then in `others`; return all of them.
+
+    Nobody has named the `others` for these classes, so another user's modules there do not count.
+    """
+    named = directories_of(machine)
+    searched = [*named, *map(str, others)]
+    for directory in searched:
+        search_in(directory, is_named=directory in named)
+    return searched
+
+
 def load_objects(machine: Machine, *others: Path) -> list[type]:
     """Import and check the classes; look in the directories `others` too. Raises ConfigError."""
-    names, directories = split_names(machine.objects), directories_of(machine)
+    names = split_names(machine.objects)
     _check_distinct(names)
-    kinds = [_load(name, [*directories, *map(str, others)]) for name in dict.fromkeys(names)]
+    kinds = [_load(name, _search(machine, *others)) for name in dict.fromkeys(names)]
     for name, kind in zip(dict.fromkeys(names), kinds, strict=True):
         make_machine(kind, name)
     return kinds
@@ -94,7 +107,7 @@ def found_here(machine: Machine) -> Machine:
     """
     names = [*dict.fromkeys(split_names(machine.objects))]
     _check_distinct(names)
-    found = [_locate(name, [*directories_of(machine), str(Path.cwd())]) for name in names]
+    found = [_locate(name, _search(machine, Path.cwd())) for name in names]
     return _listing(machine, names, [one.directory for one in found]) if names else machine
 
 

@@ -10,7 +10,9 @@ directories telling a directory from another one that has taken its path
 filesystem  the interface of real and simulated disks; replacing a file atomically
 locks       locks on files that name their holder
 wakeups     descriptors by which one thread ends the wait of another
-peers       the process at the other end of a TCP connection
+peers       the process at the other end of a TCP connection, and its user
+owners      whether a file is another user's
+search_path adding a directory for imports, without other users' modules in it
 signals     signal delivery to an event loop, through a pipe
 interrupts  deferring terminating signals, and recognizing what a handler has raised
 commands    tying a user's command to this process, and receiving signals on its behalf

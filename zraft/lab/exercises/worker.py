@@ -25,6 +25,7 @@ from typing import Any
 import msgspec
 
 from zraft.lab.exercises.arguments import RESULTS, Argument
+from zraft.system.search_path import search_in
 
 FILENAME = "<answer>"
 CALL_CPU_S = 1  # a call needs microseconds
@@ -97,7 +98,7 @@ class Runner:
 
 def _load(source: Source, module: ModuleType) -> Outcome:
     module.__file__ = source.path
-    sys.path.append(str(Path(source.path).parent))
+    search_in(str(Path(source.path).parent))
     if (line := _line_of_empty_function(source)) is not None:
         return Outcome(error="blank", line=line)
     try:

@@ -43,6 +43,7 @@ from zraft.node.worker.channel import Channel, Hello, Outcome, Setup
 from zraft.node.worker.trial import Trial
 from zraft.node.worker.variables import ModuleVariables
 from zraft.protocol.client import Code
+from zraft.system import search_path
 from zraft.transport.poller import Poller
 
 RETRY_MS = 10_000  # after a worker could not be started
@@ -80,7 +81,9 @@ class WorkerHandle:
         self.attempt: Attempt = self._trial.run
         self.problem = ""
         """Why there is no worker, as it was last reported; empty if there is one."""
-        self._setup = Setup([*map(os.fsencode, sys.path)], {**classes})
+        # The worker adds the classes' directories itself, with the check of their files' owners.
+        entries = [os.fsencode(entry) for entry in sys.path if entry not in search_path.added]
+        self._setup = Setup(entries, {**classes})
         self._build = build
         self._poller = poller
         self._report = report

@@ -18,7 +18,7 @@ class DatabaseClient(BaseDatabaseClient):
         cls, settings_dict: dict[str, Any], parameters: list[str]
     ) -> tuple[list[str], None]:
         """Return the command. The program `zraft` itself need not be on the PATH."""
-        command = [sys.executable, "-m", "zraft", "sqlite", "shell", settings_dict["NAME"]]
+        command = [sys.executable, "-P", "-m", "zraft", "sqlite", "shell", settings_dict["NAME"]]
         if cluster := settings_dict["OPTIONS"].get("cluster"):
             command += ["-C", cluster]
         return [*command, *parameters], None

@@ -45,6 +45,7 @@ class CampaignWorker:
         self.process = subprocess.Popen(
             [
                 sys.executable,
+                "-P",
                 "-m",
                 "zraft.testing.sim.worker",
                 "--time-s",

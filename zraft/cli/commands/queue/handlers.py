@@ -18,6 +18,7 @@ import zraft
 from zraft.cli.output import Output
 from zraft.client.values.job_handlers import signature_of
 from zraft.errors import ControlError, did_you_mean
+from zraft.system.search_path import refuse_if_skipped, search_in
 
 Handler = Callable[[Any], Any]
 
@@ -31,11 +32,12 @@ def import_handler(spec: str, out: Output) -> Handler:
             f'"{spec}" is not MODULE:FUNCTION',
             try_="app.tasks:send    # for the function send in ./app/tasks.py",
         )
-    sys.path.insert(0, str(Path.cwd()))
+    search_in(str(Path.cwd()), is_first=True)
     try:
         module = import_module(module_name)
     except (Exception, SystemExit) as error:  # noqa: BLE001  # a module may raise anything
         missing = error.name if isinstance(error, ModuleNotFoundError) else None
+        refuse_if_skipped(missing or "")
         if missing and f"{module_name}.".startswith(f"{missing}."):
             raise ControlError(
                 f'there is no module "{module_name}"',

@@ -29,7 +29,7 @@ class Driver:
         self.counts = Counts()
         self._buffer = b""
         self._process = subprocess.Popen(
-            [sys.executable, "-m", module, msgspec.json.encode(spec).decode()],
+            [sys.executable, "-P", "-m", module, msgspec.json.encode(spec).decode()],
             env=dict(environ),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
