@@ -106,7 +106,7 @@ groups:
             If the node's host is up, run `zraft node restart {{ $labels.to }} -C {{ $labels.cluster }}` there;
             if its data is unusable, `zraft node replace {{ $labels.to }} -C {{ $labels.cluster }} --yes`.
             If the host is permanently lost, get a code with `zraft cluster invite -C {{ $labels.cluster }}`, and run
-            `zraft cluster join CODE --host ADDRESS --replace {{ $labels.to }} -C {{ $labels.cluster }}` on a new machine.
+            `echo CODE | zraft cluster join - --host ADDRESS --replace {{ $labels.to }} -C {{ $labels.cluster }}` on a new machine.
             Without one, `zraft node remove {{ $labels.to }} -C {{ $labels.cluster }} --yes` makes the cluster smaller.
 
       - alert: ZraftNodeStuck

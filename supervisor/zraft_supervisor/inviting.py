@@ -126,7 +126,7 @@ class PendingOffer:
                 why="none of its name servers returned an address",
                 try_=(
                     f"there: getent hosts {self.host}",
-                    "zraft cluster join CODE --host ADDRESS    with an IP address, or another name",
+                    "echo CODE | zraft cluster join - --host ADDRESS    an IP, or another name",
                 ),
             )
         first = self._address.first_port
@@ -136,7 +136,7 @@ class PendingOffer:
             why="a firewall is in between, or the address only works on the new machine itself",
             try_=(
                 f"open ports {first}–{first + PORTS_PER_CLUSTER - 1} between the hosts",
-                "zraft cluster join CODE --host ADDRESS    with an address that others reach",
+                "echo CODE | zraft cluster join - --host ADDRESS    one that others reach",
             ),
         )
 

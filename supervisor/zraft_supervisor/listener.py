@@ -290,7 +290,7 @@ def _copied_host(endpoint: str) -> CopiedHostError:
         why="this directory may be a copy of another host's",
         try_=(
             "delete this directory, if it was copied from there; the original is not affected",
-            "zraft cluster join CODE    makes this machine a host of its own",
+            "echo CODE | zraft cluster join -    makes this machine a host of its own",
         ),
         exit_code=EXIT_LOCKED,
     )

@@ -119,7 +119,8 @@ class Platform:
         """Do what these lines say; return the output of the last command in a container."""
         said = ""
         for line in lines:
-            if inside := re.search(r" exec (?:-i )?zraft-(\d) (?:-- )?zraft (.*)", line):
+            line = re.sub(r"^echo (\S+) \| (.* exec -[iT] .* join) -", r"\2 \1", line)
+            if inside := re.search(r" exec (?:-[iT] )?zraft-(\d) (?:-- )?zraft (.*)", line):
                 command, _, file = inside[2].replace("/dev/stdin < ", "").partition(" > ")
                 said = self.zraft(int(inside[1]), command)
                 if file:

@@ -63,7 +63,8 @@ def test_systemd():
         steps = recipe("Run zraft as a systemd service")
         up, join = (line.partition("bin/zraft ")[2] for line in steps[-2:])
         site.zraft(0, up.replace("10.0.0.1", "zraft-0"))
-        site.zraft(1, f"{join} --host zraft-1")  # all routes on loopback begin at one address
+        assert (steps[-1][:9], join) == ("echo zr1:", "cluster join -")
+        site.zraft(1, f"{JOIN} --host zraft-1")  # all routes on loopback begin at one address
         check_voters(site, 2)
 
 

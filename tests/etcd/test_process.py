@@ -131,7 +131,7 @@ def test_up_turns_it_on_and_off_while_the_nodes_run():
             refused = cli(live, "cluster", "up", "--etcd", *words)
             assert (refused.returncode, text in refused.stderr) == (code, True), refused.stderr
 
-        assert "every user of this machine" in cli(live, "cluster", "up", "--etcd", "0").stdout
+        assert "only this user and root" in cli(live, "cluster", "up", "--etcd", "0").stdout
         url = cli(live, "cluster", "status", "--etcd-urls").stdout.strip()
         assert put(url)
         assert cli(live, "cluster", "up", "--etcd").returncode == 0  # keeps its ports

@@ -17,7 +17,7 @@ AT_LENGTH = os.environ.get("ZRAFT_TEST_AT_LENGTH") == "1"
 ELECTED_MS = 20_000
 PATIENT = {"ZRAFT_SUPERVISOR_CRASH_LIMIT": "1000", "ZRAFT_SUPERVISOR_BACKOFF_MAX_MS": "100"}
 """For tests that kill the same node again and again."""
-INVITATION = re.compile(r"zraft (cluster join \S+)")
+INVITATION = re.compile(r"echo (\S+) \| zraft cluster join -")
 
 
 class HostCluster:
@@ -111,10 +111,10 @@ def give_access(cluster: HostCluster, machine: Host, role: str = "client") -> No
 
 
 def invitation_in(printed: str) -> str:
-    """Return the command that joins, from what `up` or `invite` printed."""
+    """Return the arguments that join, from what `up` or `invite` printed."""
     found = INVITATION.search(printed)
     assert found is not None, printed
-    return found[1]
+    return f"cluster join {found[1]}"
 
 
 @contextmanager

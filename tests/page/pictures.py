@@ -35,7 +35,7 @@ def record(place: Path) -> dict[str, Any]:
         live.leader()
         clock.pause(MERGE_MS)
         zraft = str(Path(sys.executable).with_name("zraft"))
-        words = [zraft, "dashboard", "export", str(file), "-C", NAME]
+        words = [zraft, "dashboard", "export", str(file), "--values", "-C", NAME]
         subprocess.run(words, env=live.environ, check=True)
     recording: dict[str, Any] = json.loads(packed_in(file.read_text()))
     return recording

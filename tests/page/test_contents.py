@@ -155,7 +155,7 @@ def test_a_read_only_link_and_the_metrics_get_none_of_its_data(host):
 
 
 def test_an_export_has_none_of_its_data(host, tmp_path):
-    host.run("dashboard", "export", tmp_path / "page.html")
+    host.run("dashboard", "export", tmp_path / "page.html", "--values")
     recording = packed_in((tmp_path / "page.html").read_text())
     for text in (b"hidden value", b"example.org", b"cannot parse", b"hermes", b"secret"):
         assert text not in recording

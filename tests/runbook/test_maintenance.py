@@ -125,7 +125,7 @@ def test_nodes_and_hosts_are_replaced():
         site.c.power_off()
         with pytest.raises(Unavailable) as refused:
             cluster.replace_node("n3")
-        assert "cluster join CODE --replace n3" in str(refused.value)
+        assert "cluster join - --replace n3" in str(refused.value)
         assert "node remove n3" in str(refused.value)
         invite, join = recipe("Replace a lost host")
         site.run([invite])

@@ -86,7 +86,7 @@ def test_images_from_before_a_replacement_or_a_rekey_are_told_the_way_back() -> 
             shutil.rmtree(home)
             shutil.move(c.files / "image", home)
             c.sh("zraft cluster up --timeout 2s || true")
-            assert "cluster join CODE --replace n3" in c.sh(attempt, expect=exit_code)
+            assert "cluster join - --replace n3" in c.sh(attempt, expect=exit_code)
             c.sh(f"zraft cluster down --here --purge --yes && {join}")
 
 

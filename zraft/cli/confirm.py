@@ -18,7 +18,7 @@ def confirm(run: CommandContext, what: str, *, flag: str, again: str) -> None:
     Raises:
         ControlError: the answer is no, or there is no terminal to ask at.
     """
-    _need_terminal(run, what, f"{again} {flag}{run.suffix}")
+    _need_terminal(run, what, f"{again} {flag}{run.safe_suffix}")
     _ask(run, f"{what}? [y/N] ")
     if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
         raise ControlError("nothing was done", why="you answered no")
@@ -26,7 +26,7 @@ def confirm(run: CommandContext, what: str, *, flag: str, again: str) -> None:
 
 def confirm_by_name(run: CommandContext, what: str, *, flag: str, again: str) -> None:
     """Like `confirm`, but the user has to type the name of the cluster."""
-    _need_terminal(run, what, f"{again} {flag}{run.suffix}")
+    _need_terminal(run, what, f"{again} {flag}{run.safe_suffix}")
     _ask(run, f"{what}\nType the name of the cluster to continue: ")
     if sys.stdin.readline().strip() != run.cluster:
         raise ControlError("nothing was done", why=f'the cluster is called "{run.cluster}"')

@@ -25,6 +25,7 @@ from zraft.cli.guesses import by_spelling, equivalent, for_flag
 from zraft.cli.held_warnings import why_with_warnings
 from zraft.cli.output import MODES, Output
 from zraft.cli.parameters import add_parsers, convert_directly
+from zraft.cli.stdout import STDOUT_PATHS, make_file_private, reserved_stdout
 from zraft.cli.words import flags_behind_program, switch_before, with_lists_joined
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import printable
@@ -95,6 +96,7 @@ def _parameters(function: Callable[..., None]) -> list[Any]:
 
 GLOBAL_FLAGS = _parameters(_global_flags)
 
+_NAME_A_CLUSTER = ("ZRAFT_CLUSTER", "ZRAFT_ACCESS_FILE")
 _FOR_THIS_MACHINE = (
     "backup restore",
     "cluster down",
@@ -107,6 +109,12 @@ _FOR_THIS_MACHINE = (
     "host ",
 )
 """The commands that make, run or delete this machine's part of a cluster."""
+
+PRINT_STORED_DATA = re.compile(
+    r"zraft (?:call|sql|trace|logs \w+|kv (?:get|scan|ls|watch|txn|cas|incr)|lease (?:show|list)"
+    r"|queue (?:show|list)|sqlite shell|snapshot show|node inspect)"
+)
+"""The commands whose output is private. Others print data only at times, and see to it then."""
 
 
 def _with_global_flags(own: list[Any]) -> list[Any]:
@@ -137,19 +145,26 @@ class CommandContext(typer.Context):
         self.no_input = "no_input" in self.given or sys.stdin is None or not sys.stdin.isatty()
         timeout = self.given.get("timeout")
         self._timeout_ms = None if timeout is None else parse_duration_ms(timeout, "--timeout")
-        if self.given.get("cluster") == "" and not hasattr(self.command, "list_commands"):
-            self._on_empty_cluster()
+        if not hasattr(self.command, "list_commands"):  # a verb, so all flags are known
+            self._refuse_empty_choice()
 
-    def _on_empty_cluster(self) -> None:
-        """Refuse a purge with `-C ""`. Scripts may rely on its meaning for other commands."""
-        if self.params.get("purge"):
-            raise ControlError(
-                "-C is empty; nothing was deleted",
-                why="a variable of a script may be unset",
-                try_="name the cluster to delete; zraft cluster list shows all",
-            )
-        if self.command_path != "zraft run":  # which makes a cluster of its own
-            self.out.early_warning(f'-C is empty, so this uses the cluster "{self.cluster}"')
+    def _refuse_empty_choice(self) -> None:
+        """Refuse an empty flag or variable that chooses the cluster: the default is another one."""
+        flag = self.given.get("cluster")
+        variables = ["ZRAFT_HOME"]
+        if flag is None:  # the first of these that is set decides
+            variables += [name for name in _NAME_A_CLUSTER if name in self.environ][:1]
+        if flag == "":
+            empty, way_out = "-C", 'name the cluster, or write -C "${NAME:-default}"'
+        elif empty := next((name for name in variables if self.environ.get(name) == ""), ""):
+            way_out = f"give it a value, or use the default: unset {empty}"
+        else:
+            return
+        raise ControlError(
+            f"{empty} is empty; nothing was done",
+            why="a variable of a script may be unset, and the default may be the wrong cluster",
+            try_=way_out,
+        )
 
     def _choose_cluster(self) -> str:
         name: str = self.given.get("cluster") or selected_cluster(self.environ)
@@ -292,12 +307,15 @@ class ZraftCommand(typer.core.TyperCommand):
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command. Its errors get advice on lost contact, and `-C NAME` in commands."""
+        if PRINT_STORED_DATA.fullmatch(ctx.command_path):
+            make_file_private(ctx.out.stdout)
         # The output of a user's own command stays where it is, and a prompt needs its terminal.
-        if ctx.out.machine and not ctx.params.get("program") and not ctx.out.is_terminal:
-            from zraft.cli.stdout import STDOUT_PATHS, reserved_stdout
-
-            if STDOUT_PATHS.isdisjoint(map(str, ctx.params.values())):  # it would open stderr
-                ctx.with_resource(reserved_stdout(ctx.out))
+        if (
+            ctx.out.machine
+            and not (ctx.params.get("program") or ctx.out.is_terminal)
+            and STDOUT_PATHS.isdisjoint(map(str, ctx.params.values()))  # it would open stderr
+        ):
+            ctx.with_resource(reserved_stdout(ctx.out))
         try:
             code = super().invoke(ctx)
             if not code:

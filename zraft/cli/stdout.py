@@ -1,16 +1,25 @@
-"""Keeping standard output for a command's result, while a user's modules run in this process."""
+"""Guards standard output: against other users, and against the prints of a user's modules."""
 
 from __future__ import annotations
 
 import atexit
 import os
+import stat
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
+from typing import IO, Any
 
 from zraft.cli.output import Output
 
 STDOUT_PATHS = frozenset({"/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"})
+
+
+def make_file_private(file: IO[Any]) -> None:
+    """Let only its owner read a file that gets stored data or a secret, if it is a regular one."""
+    with suppress(OSError):  # it has no descriptor, or is another user's
+        if stat.S_ISREG(mode := os.fstat(file.fileno()).st_mode):
+            os.fchmod(file.fileno(), mode & stat.S_IRWXU)
 
 
 @contextmanager

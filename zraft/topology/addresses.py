@@ -104,7 +104,7 @@ def address_taken(name: str, address: str) -> MembershipRefused:
     return MembershipRefused(
         f"{name} is at {address} already",
         why="if this machine has lost its data, its node must be replaced",
-        try_=f"zraft cluster join CODE --replace {name}",
+        try_=f"echo CODE | zraft cluster join - --replace {name}",
     )
 
 

@@ -21,10 +21,14 @@ from zraft.topology.paths import ACCESS_FILE_CLUSTER, DEFAULT_CLUSTER, selected_
 # These are not compiled here, because most programs never give advice.
 HARMFUL = (
     r"zraft (?:cluster (?:down|restart|deploy)|node (?:stop|kill|pause|restart|remove|replace)"
-    r"|host rekey|(?:key|lease) revoke|(?:kv|user|role) delete|kv compact)\b"
+    r"|host rekey|(?:key|lease|user|role) revoke|(?:kv|user|role) delete|kv (?:compact|rm|import)"
+    r"|user (?:passwd|disable-auth)|sqlite drop|queue (?:purge|cancel|retry))\b"
 )
-"""The commands that stop, delete or rekey something."""
-_NOUNS = "cluster|node|host|kv|lease|key|user|role|fault|snapshot|backup|logs|config"
+"""The commands that stop, delete, overwrite or rekey something."""
+_NOUNS = (
+    "cluster|node|host|kv|lease|key|user|role|fault|snapshot|backup|logs|config"
+    "|sqlite|queue|call|sql|lock|elect|trace|dashboard"
+)
 _COMMAND = (
     r"(?:^|then:? )zraft(?= )(?! doctor [/_D])"  # with a directory, doctor needs no name
     rf"|(?<![\w./-])(?<!\ba )(?<!the )zraft(?= (?:-C|{_NOUNS})\b)"

@@ -91,7 +91,7 @@ def test_the_verdict_names_the_operation_and_explains_the_bug(place):
     (marked,) = [line for line in done.stdout.splitlines() if "cannot be placed" in line]
     assert 'get → "old"' in marked
     assert SCHEDULES["reply-before-sync"].explanation in " ".join(done.stdout.split())
-    assert "zraft dashboard export failed.html --from" in done.stdout
+    assert "zraft dashboard export failed.html --values --from" in done.stdout
     assert "n2 loses power" in done.stderr
 
 

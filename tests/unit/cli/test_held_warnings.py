@@ -11,14 +11,15 @@ import pytest
 from tests.cluster.in_process import run_in_process
 from zraft.cli.output import Output
 
-WARNING = 'warning: -C is empty, so this uses the cluster "default"'
-WORDS = ["cluster", "list", "--json", "-C", ""]
+WARNING = "warning: early"
+WORDS = ["cluster", "list", "--json"]
 PROGRAM = """
 import signal, sys
 from zraft.cli.main import main
 from zraft.cli.output import Output
 
-def result(*_):
+def result(out, *_):
+    out.early_warning("early")
     {}
 
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # under nohup, it would be ignored
@@ -28,7 +29,8 @@ sys.exit(main())
 
 
 def end_with(error, monkeypatch, tmp_path):
-    def result(*_):
+    def result(out, *_):
+        out.early_warning("early")
         raise error
 
     monkeypatch.setattr(Output, "result", result)

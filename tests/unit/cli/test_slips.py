@@ -8,7 +8,11 @@ import pytest
 
 from tests.cluster.in_process import run_in_process
 from tests.cluster.supervised import home
+from zraft.cli.confirm import confirm
+from zraft.cli.options import CommandContext
 from zraft.cli.output import Output
+from zraft.errors import ControlError
+from zraft.topology.advice import Advisor
 
 
 @pytest.fixture
@@ -28,22 +32,52 @@ def run(place, line, expect, stdin=b""):
 
 
 @pytest.mark.parametrize(
-    "line", ["cluster down -C ''", "-C '' cluster down", "node remove n1 --cluster="]
+    "line",
+    [
+        "cluster down -C '' --purge --yes",
+        "-C '' queue purge mail --yes",
+        "kv delete --prefix a --cluster=",
+    ],
 )
-def test_a_purge_refuses_an_empty_name(place, line):
-    assert "-C is empty; nothing was deleted" in run(place, f"{line} --purge --yes", 2)
+def test_an_empty_name_is_refused(place, line):
+    assert "-C is empty; nothing was done" in run(place, line, 2)
     assert (place.state / "default").is_symlink()
 
 
-def test_other_commands_warn_once(place):
-    assert run(place, "-C '' cluster list", 0).count("-C is empty") == 1
-    assert "is empty" not in run(place, "-C '' cluster list -C other", 0)
+def test_only_the_last_name_counts(place):
+    run(place, "-C '' cluster list -C other", 0)
 
 
-def test_with_json_a_failure_has_its_warning_inside_the_document(place):
-    error = json.loads(run(place, "--json kv get key -C ''", 3))["error"]
-    assert error["why"].endswith('warning: -C is empty, so this uses the cluster "default"')
-    assert "warning: -C is empty" in run(place, "--json cluster list -C ''", 0)
+@pytest.mark.parametrize("variable", ["ZRAFT_CLUSTER", "ZRAFT_ACCESS_FILE", "ZRAFT_HOME"])
+def test_an_empty_variable_is_refused_if_it_would_choose_the_cluster(place, variable):
+    environ = {**place.environ, "XDG_STATE_HOME": str(place.base), variable: ""}
+    done = run_in_process(["cluster", "down", "--purge", "--yes"], environ)
+    assert done.returncode == 2
+    assert f"unset {variable}" in done.stderr.decode()
+    assert (place.state / "default").is_symlink()
+    named = run_in_process(["cluster", "list", "-C", "other"], environ)
+    assert named.returncode == (2 if variable == "ZRAFT_HOME" else 0)
+
+
+@pytest.mark.parametrize("line", ["queue purge mail", "sqlite drop shop", "kv rm --prefix a"])
+def test_advice_that_deletes_data_names_the_cluster_of_a_variable(line):
+    advisor = Advisor("prod", is_selected=True)
+    assert (
+        advisor.complete(f"if it is lost: zraft {line}") == f"if it is lost: zraft -C prod {line}"
+    )
+
+
+def test_the_command_that_confirms_names_the_cluster_of_a_variable(place):
+    environ = {**place.environ, "ZRAFT_CLUSTER": "prod"}
+    with pytest.raises(ControlError) as refusal:
+        confirm(run_of("prod", environ), "Go on", flag="--yes", again="zraft backup restore x")
+    assert refusal.value.try_ == ("zraft backup restore x --yes -C prod",)
+
+
+def run_of(cluster, environ):
+    context = object.__new__(CommandContext)
+    context.cluster, context.environ, context.no_input = cluster, environ, True
+    return context
 
 
 @pytest.mark.parametrize(("ok", "before"), [(True, ["warning: early"]), (False, [])])

@@ -15,7 +15,9 @@ SHOP = Advisor("shop")
 PASSED_ON = {
     "zraft/cli/commands/cluster/lifecycle.py:down",
     "zraft/cli/commands/kv/admin.py:compact",
+    "zraft/cli/commands/kv/txn_parts.py:add_operation",
     "zraft/cli/render/node_faults.py:explain_node_fault",
+    "zraft/cli/shared/users.py:_explained",
     "zraft/client/engine/outcomes.py",
     "zraft/client/engine/outcomes.py:_full",
     "zraft/cluster/access/credentials.py:revoke_command",
@@ -41,11 +43,13 @@ MENTIONS = {
     "supervisor/zraft_supervisor/control.py:stopped_meanwhile",
     "zraft/cli/commands/key/verbs.py",
     "zraft/cli/commands/node/lifecycle.py",
+    "zraft/cli/commands/queue/verbs.py",
     "zraft/cli/main.py",
     "zraft/cluster/health/problems/notes.py:_progress_note",
     "zraft/cluster/health/memory.py:shortage",
     "zraft/etcd/methods.py",
     "zraft/events/catalog.py",
+    "zraft/sqlite/store/errors.py:damaged",
 }
 """Where a command is explained, and not advised for any cluster."""
 

@@ -20,7 +20,7 @@ from zraft.cli.commands.sim.verbs import DEFAULT_TIME, Break, Nodes, Time, simul
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, GroupWithDefault, command, noun
-from zraft.cli.stdout import STDOUT_PATHS
+from zraft.cli.stdout import STDOUT_PATHS, make_file_private
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
 from zraft.inputs.text import install_hint, printable, quoted
 from zraft.web.tokens import Permission, read_tokens
@@ -80,6 +80,7 @@ def page_url(run: CommandContext, right: Permission) -> str:
     Raises:
         Unavailable: it does not start in time (exit 6).
     """
+    make_file_private(run.out.stdout)  # the URL has a token
     address = run.cluster_file().http_address
     began_ms = clock.now_ms()
     timeout_ms = run.timeout_ms(START_TIMEOUT_MS)
@@ -149,7 +150,7 @@ def open_(
     "dashboard export",
     examples=[
         "zraft dashboard export run.html",
-        "zraft dashboard export run.html --since 30s --no-values",
+        "zraft dashboard export run.html --since 30s --values",
         "zraft dashboard export failed.html --from runs/NAME",
         "zraft dashboard export seed.html --from 42",
     ],
@@ -173,9 +174,14 @@ def export(
         str | None,
         typer.Option("--since", metavar="TIME", help="Record only the last 30s, 5m …"),
     ] = None,
-    no_values: Annotated[
-        bool, typer.Option("--no-values", help="Leave out all keys and values.")
-    ] = False,
+    values: Annotated[
+        bool | None,
+        typer.Option(
+            "--values/--no-values",
+            help="Include keys and values (default: only those of a simulation).",
+            show_default=False,
+        ),
+    ] = None,
     time: Time = DEFAULT_TIME,
     nodes: Nodes = None,
     broken: Break = None,
@@ -194,31 +200,41 @@ def export(
         recording = _record_script(from_, broken, since)
     elif (time, nodes, broken) == (DEFAULT_TIME, None, None):
         recording = _record_logs(run, from_, last_ms)
+        if values is None:
+            run.out.hint("To include keys and values: --values")
+            values = False
     else:
         raise ControlError(
             "--time, --nodes and --break are for a seed",
             why="only a simulated run can be repeated",
             try_=f"zraft dashboard export {quoted(file)} --from 42",
         )
-    if no_values:
+    if values is False:
         recording.drop_values()
-    _write_page(run, file, recording)
+    _write_page(run, file, recording, is_private=bool(values))
     return EXIT_OK
 
 
-def _write_page(run: CommandContext, file: str, recording: PageRecording) -> None:
+def _write_page(
+    run: CommandContext, file: str, recording: PageRecording, *, is_private: bool
+) -> None:
     """Write the recording as one HTML file, and print a summary."""
     from zraft.web.export import one_file
 
     page = one_file(recording).encode()
     if _is_stdout(file):
+        if is_private:
+            make_file_private(run.out.stdout)
         run.out.stdout.buffer.write(page)
         run.out.stdout.buffer.flush()
         for note in _notes(recording):
             run.out.message(note)
         return
     try:
-        Path(file).write_bytes(page)
+        with Path(file).open("wb") as target:
+            if is_private:
+                make_file_private(target)
+            target.write(page)
     except (FileNotFoundError, IsADirectoryError, NotADirectoryError, PermissionError) as error:
         raise ControlError(
             f"{printable(file)} cannot be written",

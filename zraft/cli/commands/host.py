@@ -338,7 +338,7 @@ def keys(
     Give the whole file to each of them: zraft host run --hosts FILE. Then bootstrap the cluster
     with zraft cluster up on the first one. With --into, that host does so by itself, for a day.
     """
-    from zraft.cli.commands.key.verbs import make_stdout_private
+    from zraft.cli.stdout import make_file_private
     from zraft.cluster.access.ports import LAST_FIRST_PORT
     from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
 
@@ -358,7 +358,7 @@ def keys(
         "hosts": [{"name": host.name, "key": host.key} for host in file.hosts],
         "file": text,
     }
-    make_stdout_private(run)
+    make_file_private(run.out.stdout)
     run.out.result(document, lambda: run.out.value(text.rstrip("\n")))
     return EXIT_OK
 

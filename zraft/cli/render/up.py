@@ -12,7 +12,7 @@ from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, join_and, plural
 from zraft.inputs.text import quoted
 from zraft.topology.addresses import host_and_port
-from zraft.topology.paths import ClusterFile
+from zraft.topology.paths import ACCESS_FILE_CLUSTER, ClusterFile
 
 if TYPE_CHECKING:
     from zraft.cluster.checks.settings import Difference
@@ -116,7 +116,7 @@ def _etcd_text(file: ClusterFile, *, has_auth: bool | None = False) -> str:
     first, *others = sorted(file.etcd_address(member.name) for member in file.members)
     where = host_and_port(*first) + (f"-{others[-1][1]}" if others else "")
     settings = recorded_config(file).etcd
-    who = "every user of this machine can read and write there"
+    who = "only this user and root can read and write there"
     if has_auth:
         who = "authentication is enabled, so each user has the rights of its roles"
     elif settings.insecure:
@@ -175,7 +175,13 @@ def _print_invitation(run: CommandContext, result: UpResult, invitation: str) ->
             f"{' '.join(names)} now listen on {run.cluster_file().host}, encrypted"
             f" · all on one machine: join others, then remove {spare}"
         )
-    run.out.line(f"  zraft cluster join {quoted(invitation)}{run.suffix}")
+    run.out.line(f"  {join_command(run, invitation)}")
+
+
+def join_command(run: CommandContext, code: str) -> str:
+    """Return the command for another machine. `echo` is built in, so `ps` shows no code."""
+    suffix = "" if run.cluster == ACCESS_FILE_CLUSTER else run.safe_suffix
+    return f"echo {quoted(code)} | zraft cluster join -{suffix}"
 
 
 def _print_next(run: CommandContext, result: UpResult, file: ClusterFile) -> None:

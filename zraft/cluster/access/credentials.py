@@ -64,7 +64,7 @@ class JoinCode(NamedTuple):
         if flag := _JOIN_FLAG.search(_CODE.sub("", words)):
             raise ControlError(
                 f"the text with the join code also has {flag[0]}, which would have no effect there",
-                try_=f"zraft cluster join CODE {flag[0]} …",
+                try_=f"echo CODE | zraft cluster join - {flag[0]} …",
             )
         address, _, keys = found.pop().rpartition(":")
         try:

@@ -77,7 +77,7 @@ def check_host(cluster: ClusterFile) -> None:
             why="it runs on other machines, and this one has a key to reach it",
             try_=(
                 f"zraft cluster status -C {cluster.name}",
-                "zraft cluster join CODE -C NAME    makes this machine a host of it",
+                "echo CODE | zraft cluster join - -C NAME    makes this machine a host of it",
             ),
         )
 

@@ -487,6 +487,7 @@ class MembershipOperation:
         if old == current or self._owner is not None:
             return _new_member_id()
         if all(former.member_id != old for former in self._cluster.file.former):
+            join = f"echo CODE | zraft cluster join - --replace {name} -C {self._cluster.name}"
             raise Conflict(
                 f'"{name}" is now a different member; nothing was done',
                 why=f"this machine's {name} was replaced by another machine's,"
@@ -494,7 +495,7 @@ class MembershipOperation:
                 try_=(
                     "the same command on that machine",
                     f"if there is none: zraft cluster down --here --purge -C {self._cluster.name}",
-                    f"then: zraft cluster join CODE --replace {name} -C {self._cluster.name}",
+                    f"then: {join}",
                 ),
             )
         return current
@@ -517,7 +518,7 @@ class MembershipOperation:
                 try_=(
                     f"on {self._owner.name}: zraft cluster up {suffix}    if it still exists",
                     f"zraft cluster invite {suffix}    if it is gone; then, on a new machine:",
-                    f"zraft cluster join CODE --replace {name} {suffix}",
+                    f"echo CODE | zraft cluster join - --replace {name} {suffix}",
                     f"zraft node remove {name} {suffix}    to go on without it",
                 ),
             ) from error

@@ -223,7 +223,7 @@ class JoinOperation:
             why=f'"{file.name}" is in {self._directory}',
             try_=(
                 f"zraft cluster down{here} --purge -C {file.name}    deletes it first",
-                "zraft cluster join CODE -C NAME    keeps it, and gives the other one a name",
+                "echo CODE | zraft cluster join - -C NAME    keeps it, and names the other one",
             ),
         )
 
@@ -253,7 +253,7 @@ class JoinOperation:
                 try_=(
                     f"zraft host rekey -C {file.name}    finishes one that was interrupted",
                     f"otherwise: zraft cluster down --here --purge -C {file.name}",
-                    f"then: zraft cluster join CODE --replace {node.name} -C {file.name}",
+                    f"then: echo CODE | zraft cluster join - --replace {node.name} -C {file.name}",
                 ),
             )
         if listed is None:
@@ -307,7 +307,7 @@ class JoinOperation:
                     f"cannot reach this process at {host}; nothing was changed",
                     why="another process answered at that address, or none did",
                     try_=(
-                        "zraft cluster join CODE --host ADDRESS    with an address of this machine",
+                        "echo CODE | zraft cluster join - --host ADDRESS    one of this machine",
                         f"if {self._directory} is a copy of another host's: delete it",
                     ),
                     exit_code=75,
@@ -357,7 +357,7 @@ class JoinOperation:
                 try_=(
                     "on another host: zraft cluster status    names that node",
                     f"kill {pids}    if the other hosts have a quorum without it",
-                    "then: zraft cluster join CODE --replace NODE",
+                    "then: echo CODE | zraft cluster join - --replace NODE",
                 ),
             )
 

@@ -84,7 +84,7 @@ class TokenLedger:
                 try_=(
                     "on another host: zraft cluster status, and zraft cluster invite",
                     "zraft cluster down --here --purge    only if that host has shown a quorum",
-                    f"zraft cluster join CODE --replace {name}    after that",
+                    f"echo CODE | zraft cluster join - --replace {name}    after that",
                 ),
             )
         return False

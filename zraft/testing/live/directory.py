@@ -31,7 +31,7 @@ def make_directory(root: Path, title: str, seed: int | None = None) -> Path:
     for number in range(1000):
         path = root / (f"{name}-{number}" if number else name)
         with contextlib.suppress(FileExistsError):
-            path.mkdir()
+            path.mkdir(0o700)  # it gets keys and values
             return path.resolve()
     raise AssertionError("a thousand runs in one second")
 

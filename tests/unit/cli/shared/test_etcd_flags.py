@@ -23,7 +23,7 @@ from zraft_supervisor.layout import ClusterDirs
 
 RESTORE = "backup restore b.zbak -n 1 --yes"
 TLS = "--etcd-cert tls.pem --etcd-key tls.key --etcd-ca tls.pem"
-OPEN = "serves all data without credentials"
+OPEN = "serves only this user and root, without credentials"
 
 
 def record(spec, environ, _progress):
@@ -69,7 +69,7 @@ def test_a_restore_takes_the_flags_for_tls_and_says_who_has_access(zraft, flags)
 
 def test_a_restore_warns_of_a_port_that_is_more_open_than_the_backup(zraft):
     said = zraft(f"{RESTORE} --etcd 0")
-    assert "every user of this machine" in said
+    assert "only this user and root" in said
     assert f"the backup had credentials, but this etcd API {OPEN}" in said
     assert "host code" not in said
 

@@ -40,14 +40,22 @@ def export(place: Path, *words: str) -> dict[str, Any]:
     return recording
 
 
+def test_values_need_a_flag_and_make_the_page_private(tmp_path: Path) -> None:
+    write_logs(logs := tmp_path / "gone")
+    assert not export(tmp_path, "--from", str(logs))["values"]
+    (tmp_path / "run.html").chmod(0o644)
+    assert export(tmp_path, "--from", str(logs), "--values")["values"]
+    assert (tmp_path / "run.html").stat().st_mode & 0o777 == 0o600
+
+
 def test_old_logs_of_another_machine(tmp_path: Path) -> None:
     """Only the last boot counts, because each has a clock of its own."""
     write_logs(tmp_path / "gone")
-    told = export(tmp_path, "--from", str(tmp_path / "gone"))
+    told = export(tmp_path, "--from", str(tmp_path / "gone"), "--values")
     assert (told["cluster"], told["names"]) == ("gone", ["n1", "n2"])
     events = [(event["event"], event["t"]) for event in told["events"][1:]]
     assert events == [("node.ready", 0), ("node.ready", 0), ("role.changed", 199)]
-    ends = export(tmp_path, "--from", str(tmp_path / "gone"), "--since", "100ms")
+    ends = export(tmp_path, "--from", str(tmp_path / "gone"), "--since", "100ms", "--values")
     assert [event["event"] for event in ends["events"][1:]] == ["role.changed"]
 
 
@@ -60,7 +68,7 @@ def test_a_checked_run_begins_with_what_was_wrong(tmp_path: Path) -> None:
     read |= {"invoke": 30_000_000, "return": 100_000_000}
     (tmp_path / "history.jsonl").write_text(f"{json.dumps(write)}\n{json.dumps(read)}\n")
     (tmp_path / "run.json").write_text('{"not_linearizable": ["k"], "crashes": []}')
-    told = export(tmp_path, "--from", str(tmp_path))
+    told = export(tmp_path, "--from", str(tmp_path), "--values")
     assert told["at"] == 99
     assert [3, 1, "k=secret"] in told["events"][0]["entries"]
     assert [event["event"] for event in told["events"]][-2:] == ["run.failed", "role.changed"]
@@ -73,7 +81,7 @@ def test_a_checked_run_of_the_store_begins_with_what_was_wrong_too(tmp_path: Pat
     lines: list[Line] = [put("c", (10, 20), "a", "1", 2), heard("w", (30, 100), (1, 2))]
     write_store_history(tmp_path / "history.jsonl", lines)
     (tmp_path / "run.json").write_text('{"not_linearizable": [], "crashes": []}')
-    told = export(tmp_path, "--from", str(tmp_path))
+    told = export(tmp_path, "--from", str(tmp_path), "--values")
     assert told["at"] == 99
     (failed,) = [event for event in told["events"] if event["event"] == "run.failed"]
     assert failed["text"].startswith("missed: w received revisions 2 to 2, but not a = 1")
@@ -128,7 +136,7 @@ def test_a_wrong_source_is_explained(
 def test_stdout_gets_the_page_and_nothing_else(tmp_path, capfd, monkeypatch, name):
     write_logs(tmp_path / "gone")
     monkeypatch.chdir(tmp_path)
-    assert main(["dashboard", "export", name, "--from", "gone"]) == 0
+    assert main(["dashboard", "export", name, "--from", "gone", "--values"]) == 0
     out, err = capfd.readouterr()
     assert out.rstrip().endswith("</html>")
     assert json.loads(packed_in(out))["names"] == ["n1", "n2"]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from zraft.cli.options import CommandContext
 from zraft.cli.render.backups import INPUT_COPY
-from zraft.cli.stdout import reserved_stdout
+from zraft.cli.stdout import make_file_private, reserved_stdout
 from zraft.errors import ControlError, StorageError, ZraftError
 
 DASH = "-"
@@ -25,6 +25,8 @@ def writes_stdout(run: CommandContext, file: str) -> bool:
             why=f"that {'has the JSON result' if run.out.machine else 'is a terminal'}",
             try_=("give a file's name", "zraft backup save - > FILE"),
         )
+    if file == DASH:
+        make_file_private(run.out.stdout)
     return file == DASH
 
 

@@ -114,4 +114,6 @@ def _write(out: Output, result: BrokenResult, directory: Path) -> None:
         out.line(f"control    zraft check run --break {result.bug} --control")
     out.line(f"run saved  {directory}")
     if _exit_code(result) == EXIT_CHECK_FAILED:
-        out.line(f"see it     zraft dashboard export failed.html --from {quoted(directory)}")
+        out.line(
+            f"see it     zraft dashboard export failed.html --values --from {quoted(directory)}"
+        )

@@ -431,6 +431,8 @@ def _write_run(out: Output, result: RunResult, directory: Path) -> None:
         out.line("clock faults end leases early, so locks and jobs were judged by their tokens")
     out.line(f"run saved  {directory}")
     if _exit_code(result) == EXIT_CHECK_FAILED:
-        out.line(f"see it     zraft dashboard export failed.html --from {quoted(directory)}")
+        out.line(
+            f"see it     zraft dashboard export failed.html --values --from {quoted(directory)}"
+        )
     for shortfall in result.shortfalls:
         out.line(f"proves too little {out.paint('?', 'yellow')}  {shortfall}")

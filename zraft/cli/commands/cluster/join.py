@@ -18,6 +18,8 @@ from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and, plural
+from zraft.cli.render.up import join_command
+from zraft.cli.stdout import make_file_private
 from zraft.cluster.health.voters import may_fail
 from zraft.errors import ControlError
 from zraft.inputs.files import STDIN, name_of, read_text
@@ -77,12 +79,10 @@ def invite(
 
     def human() -> None:
         whom = f"up to {plural(uses, 'new machine')}" if uses and uses > 1 else "the new machine"
-        # In a pipe, the code is the last word: scripts cut it out, or give the line to `join -`.
-        suffix = run.suffix if run.out.stdout.isatty() else ""
-        also = f", with{run.suffix}" if run.suffix != suffix else ""
-        run.out.message(f"On {whom}, within {lasts}{also}:")
-        run.out.line(f"  zraft cluster join {quoted(code)}{suffix}")
+        run.out.message(f"On {whom}, within {lasts}:")
+        run.out.line(f"  {join_command(run, code)}")
 
+    make_file_private(run.out.stdout)
     run.out.result(document, human)
     return EXIT_OK
 
@@ -91,8 +91,8 @@ def invite(
     app,
     "cluster join",
     examples=[
-        "zraft cluster join zr1:10.0.0.1:21000:Jq3…",
-        "zraft cluster join zr1:10.0.0.1:21000:Jq3… --replace n2",
+        "echo zr1:10.0.0.1:21000:Jq3… | zraft cluster join -",
+        "zraft cluster join - --replace n2 < code.txt",
     ],
 )
 def join(
@@ -100,7 +100,9 @@ def join(
     code: Annotated[
         list[str],
         typer.Argument(
-            metavar="CODE", help="The code from zraft cluster invite; - reads it from stdin."
+            metavar="CODE",
+            help="- reads the code of zraft cluster invite from stdin. As an argument, other users"
+            " can see it in ps.",
         ),
     ],
     host: Annotated[

@@ -40,6 +40,7 @@ from zraft.cli.shared.hosts import (
     key_removed_if_refused,
     wait_for_hosts,
 )
+from zraft.cli.stdout import make_file_private
 from zraft.errors import ControlError, NotRunning, Unavailable, ZraftError
 
 if TYPE_CHECKING:
@@ -369,6 +370,7 @@ def first_invitation(run: CommandContext) -> str:
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.join import INVITATION_MS, invite
 
+    make_file_private(run.out.stdout)
     cluster = Cluster.open(run.cluster, run.environ)
     try:
         return str(invite(cluster, for_ms=INVITATION_MS, uses=0, timeout_ms=INVITE_TIMEOUT_MS))

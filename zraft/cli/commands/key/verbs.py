@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import stat
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -12,6 +10,7 @@ import typer
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Cell
+from zraft.cli.stdout import make_file_private
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.topology.keys import Role, user_role
@@ -124,7 +123,7 @@ def add(
         "key": access.key_pair.public.hex(),
         "file": text,
     }
-    make_stdout_private(run)
+    make_file_private(run.out.stdout)
     run.out.result(document, lambda: run.out.value(text.rstrip("\n")))
     revoke_it = revoke_command(label, run.safe_suffix)
     may = f"act as the user {user}" if user else MAY[Role(role)]
@@ -149,7 +148,7 @@ def etcd_credential(
         return listed_certificate(run, certificate)
     if common_name is not None:
         return listed_name(run, common_name, run.timeout_ms(TIMEOUT_MS))
-    make_stdout_private(run)
+    make_file_private(run.out.stdout)
     return new_password(label)
 
 
@@ -181,16 +180,6 @@ def add_etcd_credential(
     if is_ipc and len(known.keys) == 1:
         run.out.message("Other certificates of the CA are refused unless you add them, too.")
     return EXIT_OK
-
-
-def make_stdout_private(run: CommandContext) -> None:
-    """Make a file that the shell opened for our output readable for this user only."""
-    try:
-        descriptor = run.out.stdout.fileno()
-        if stat.S_ISREG(os.fstat(descriptor).st_mode):
-            os.fchmod(descriptor, 0o600)
-    except OSError:  # no descriptor, or another user's file: leave its mode unchanged
-        return
 
 
 @command(app, "key list", examples=["zraft key list", "zraft key list --json"])

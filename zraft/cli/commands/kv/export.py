@@ -46,6 +46,7 @@ from zraft.cli.shared.values import (
     key_fields,
     write_bytes,
 )
+from zraft.cli.stdout import make_file_private
 from zraft.client.values.arguments import read_level
 from zraft.errors import Unsupported
 from zraft.inputs.text import printable
@@ -100,6 +101,8 @@ def export(
     bounds = Bounds(prefix, exact, end)
     out = run.out
     file = "-" if file == "/dev/stdout" else file  # or the summary would follow the keys there
+    if file == "-":
+        make_file_private(out.stdout)
     shares_terminal = file == "-" and out.stdout.isatty()
     with (
         bounds.advising("kv export"),

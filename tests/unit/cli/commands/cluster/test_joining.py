@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import os
+from contextlib import redirect_stdout
 from pathlib import Path
 
 import pytest
@@ -103,22 +104,22 @@ def test_a_piped_invitation_may_name_its_cluster(home, capsys, monkeypatch, flag
         raise Unavailable("it stops here")
 
     monkeypatch.setattr("zraft.cluster.provision.join.JoinOperation", record)
-    monkeypatch.setattr("sys.stdin", io.StringIO(f"  zraft cluster join {code} -C prod\n"))
+    monkeypatch.setattr("sys.stdin", io.StringIO(f"echo {code} | zraft cluster join - -C prod\n"))
     assert main(["cluster", "join", "-", *flags]) == 6
     assert asked == [code]
     assert ("-C prod in the text has no effect" in capsys.readouterr().err) == warns
 
 
-@pytest.mark.parametrize(("is_terminal", "ending"), [(True, "CODE -C prod\n"), (False, "CODE\n")])
-def test_in_a_pipe_an_invitation_ends_with_its_code(home, capsys, monkeypatch, is_terminal, ending):
-    """Scripts take its last word, and the `join -` of 0.5.0 refuses a text with -C."""
+def test_an_invitation_names_its_cluster_and_keeps_its_code_from_other_users(home, monkeypatch):
     monkeypatch.setattr("zraft.cluster.control.Cluster.open", lambda *_: None)
     monkeypatch.setattr("zraft.cluster.provision.join.invite", lambda *_, **__: "CODE")
-    monkeypatch.setattr("sys.stdout.isatty", lambda: is_terminal)
-    assert main(["cluster", "invite", "-C", "prod"]) == 0
-    said = capsys.readouterr()
-    assert said.out.endswith(ending)
-    assert "-C prod" in said.out + said.err
+    monkeypatch.setenv("ZRAFT_CLUSTER", "prod")  # the other machine lacks this
+    file = home / "code.txt"
+    with file.open("w") as stdout, redirect_stdout(stdout):
+        file.chmod(0o644)
+        assert main(["cluster", "invite"]) == 0
+    assert file.read_text() == "  echo CODE | zraft cluster join - -C prod\n"
+    assert file.stat().st_mode & 0o777 == 0o600
 
 
 @pytest.mark.parametrize("flags", [["-n", "99"], ["--config", "missing.toml"]])

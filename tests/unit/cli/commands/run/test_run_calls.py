@@ -193,7 +193,7 @@ def save_run(directory, *, values=True):
 
 def test_the_page_has_the_calls_and_opens_at_the_fault(tmp_path):
     save_run(tmp_path)
-    page = export(tmp_path, "--from", str(tmp_path))
+    page = export(tmp_path, "--from", str(tmp_path), "--values")
     rows = [(one["number"], one["t"], one["key"], "follows_gap" in one) for one in page["calls"]]
     assert rows == [
         (1, 49, "balance", False),
@@ -204,7 +204,7 @@ def test_the_page_has_the_calls_and_opens_at_the_fault(tmp_path):
     assert (page["total_calls"], page["at"], page["values"]) == (5, 49, True)
     events = [event["event"] for event in page["events"]]
     assert events[-3:] == ["node.ready", "call.touched", "role.changed"]
-    recent = export(tmp_path, "--from", str(tmp_path), "--since", "110ms")
+    recent = export(tmp_path, "--from", str(tmp_path), "--since", "110ms", "--values")
     assert [one["number"] for one in recent["calls"]] == [5]
 
 
@@ -214,14 +214,14 @@ def test_no_values_leaves_the_calls_without_their_keys(tmp_path, in_the_run):
     with (tmp_path / "logs" / "n2" / "log.jsonl").open("a") as log:
         log.write(line(9, "fault.injected", 600, node="n2", rule='lose-reply writes on "balance"'))
     assert ("balance" not in (tmp_path / "calls.json").read_text()) == in_the_run
-    page = export(tmp_path, "--from", str(tmp_path), *([] if in_the_run else ["--no-values"]))
+    page = export(tmp_path, "--from", str(tmp_path), *(["--values"] if in_the_run else []))
     assert (len(page["calls"]), page["values"]) == (4, False)
     assert "balance" not in json.dumps(page)
 
 
 def test_a_run_of_an_earlier_version_has_no_calls_and_claims_no_keys(tmp_path):
     write_logs(tmp_path / "logs")
-    page = export(tmp_path, "--from", str(tmp_path))
+    page = export(tmp_path, "--from", str(tmp_path), "--values")
     assert (page["names"], page["values"], "calls" in page) == (["n1", "n2"], False, False)
 
 
@@ -234,5 +234,5 @@ def test_a_recording_of_0_6_0_opens_at_its_lost_lease(tmp_path):
        "lease": 161, "outcome": "ok", "fault": "expire", "effect": "was ended at revision 9"}],
      "pauses": [{"kind": "pause-program", "nodes": [], "what": "pause pid 7 (sh) for 300ms",
        "began_ns": 90000000, "until_ms": 390, "hits": null}]}""")
-    page = export(tmp_path, "--from", str(tmp_path))
+    page = export(tmp_path, "--from", str(tmp_path), "--values")
     assert (page["at"], page["calls"][0]["subject"]) == (49, 'the lock "ticket"')
