@@ -75,7 +75,7 @@ def measure(case: Case, place: Place, seconds: float, settings: Settings | None 
 
     with (
         open_cluster(place, NODES, settings=settings) as cluster,
-        Client(NAME, environ=place.environ()) as client,
+        Client(NAME, environ=place.environ(), once=False) as client,
     ):
         pids = [row.pid for row in cluster.table().values() if row.pid is not None]
         before_s = cpu_seconds(pids)

@@ -98,7 +98,7 @@ def handover(plan: Plan) -> Result:
     with open_cluster(place, DEFAULT_NODES) as cluster, plan.timed(title):
         for _ in range(plan.rounds):
             leader = cluster.wait_for(SETTLED, timeout_ms=STEP_MS).leader
-            with Client(NAME, environ=place.environ(), timeout=TIMEOUT_S) as client:
+            with Client(NAME, environ=place.environ(), timeout=TIMEOUT_S, once=False) as client:
                 _add_wait(result, title, place, PlainWriter(client), f"node stop {leader}")
             (started,) = cluster.act("start", [leader])
             assert started.failure is None, started.failure

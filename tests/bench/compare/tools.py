@@ -33,7 +33,7 @@ def logs(plan: Plan) -> Result:
     settings = {**STEADY, "logging": {"trace": "full", "rotate_files": 100}}
     with (
         open_cluster(plan.place, 5, settings=settings),
-        Client(NAME, environ=plan.place.environ()) as client,
+        Client(NAME, environ=plan.place.environ(), once=False) as client,
         ClusterLoad(NAME, environ=plan.place.environ()) as load,
     ):
         commands["`trace` of the oldest request"] = f"trace {client.kv.put('k', 'v').request_id}"
