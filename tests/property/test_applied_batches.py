@@ -132,7 +132,7 @@ def test_runs_equal_single_entries_and_the_release(machine, level, seed):
 
 
 @pytest.mark.parametrize("max_bytes", [3000, 10**6])
-@pytest.mark.parametrize("seed", [0, 1])
+@pytest.mark.parametrize("seed", range(4))
 def test_frames_of_a_session_equal_single_entries(seed, max_bytes):
     """The writes of a real frame share their `ack_below`. Some repeat, and results get evicted."""
     rng, codec = random.Random(seed), EntryCodec()
@@ -143,12 +143,17 @@ def test_frames_of_a_session_equal_single_entries(seed, max_bytes):
         for _ in range(5):
             ack_below = max(1, sent - rng.randrange(9))
             sequences = [*range(sent + 1, (sent := sent + rng.choice([1, 2, 12, 30])) + 1)]
-            if rng.random() < 0.5:
+            if rng.random() < 0.3:
                 sequences.insert(rng.randint(1, len(sequences)), rng.randint(1, sent))
             put = encode_put(rng.choice(KEYS), bytes(rng.choice([9, 9000])))
             frames.append(
                 [Command(put, EntryType.COMMAND, session, n, ack_below) for n in sequences]
             )
+            if rng.random() < 0.1:
+                resolve = encode_op(SessionOp.RESOLVE)
+                frames.append(
+                    [Command(resolve, EntryType.SESSION, session, sent + rng.randrange(3))]
+                )
         frames.append([draw_bounds(rng)])
     payloads = [
         payload
@@ -159,7 +164,13 @@ def test_frames_of_a_session_equal_single_entries(seed, max_bytes):
     for first_index, results, _ in apply_in_batches(whole, payloads, rng):
         indices = range(first_index, first_index + len(results))
         assert results == [single.apply(index, payloads[index - 1]).result for index in indices]
-        assert state_of(whole) == state_of(single)
+        assert whole.sessions.kept_bytes == single.sessions.kept_bytes
+        for session in single.sessions if rng.random() < 0.3 else ():  # a look ends the runs
+            asked = session.session_id, rng.randint(1, session.highest_sequence() + 1)
+            found = single.sessions.find(*asked)
+            assert not found or whole.sessions.has_any(asked[0], asked[1:])
+            assert whole.sessions.find(*asked) == found
+    assert state_of(whole) == state_of(single)
     assert whole.history.values == single.history.values
 
 

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import accumulate, count, groupby, repeat, takewhile
+from itertools import accumulate, count, groupby, islice, repeat, takewhile
 from operator import attrgetter, length_hint
 from typing import NamedTuple, TypeVar
 
@@ -51,6 +51,7 @@ T = TypeVar("T")
 RESULT_OVERHEAD_BYTES = 200  # roughly what a kept result costs besides its bytes
 CHUNK_BYTES = 64 << 10
 SWEEP_MS = 1000
+MIN_RUN = 8  # fewer commands are cheaper one by one
 WITHDRAWN_TEXT = b"it was not applied, and was withdrawn when somebody asked what became of it"
 EXPIRED_TEXT = b"the session is unknown, expired or closed, or its client needs this result no more"
 
@@ -58,6 +59,7 @@ _RESULT = attrgetter("result")
 _SEQUENCE = attrgetter("sequence")
 _USE = attrgetter("log_time_ms", "session", "ack_below", "user")  # alike within a client's frame
 _CODES = frozenset(Code)
+_OK = Code.OK  # faster than through the class
 
 
 class StoredResult(NamedTuple):
@@ -71,6 +73,17 @@ class StoredResult(NamedTuple):
 EXPIRED = StoredResult(0, Code.SESSION_EXPIRED, EXPIRED_TEXT)
 
 
+class Run(NamedTuple):
+    """The results of successful commands with consecutive sequences, at consecutive indices.
+
+    Most are acknowledged before anybody asks for them, and so never need a `StoredResult`.
+    """
+
+    sequence: int
+    first_index: int
+    results: list[bytes]
+
+
 @dataclass(slots=True, eq=False)
 class Session:
     """One session. All times are log time."""
@@ -82,9 +95,25 @@ class Session:
     results: dict[int, StoredResult] = field(default_factory=dict)  # by sequence
     weight: int = 0  # factor for the session's numbers in the hash
     owner: int = 0
+    runs: list[Run] = field(default_factory=list)  # later results, with ever higher sequences
 
     def __post_init__(self) -> None:
         self.weight = (self.session_id + self.owner * MULTIPLIER) * MULTIPLIER & MASK
+
+    def highest_sequence(self) -> int:
+        """Return the highest sequence that has a stored result, or 0."""
+        if not self.runs:
+            return max(self.results, default=0)
+        sequence, _, results = self.runs[-1]
+        return sequence + len(results) - 1
+
+    def all_results(self) -> dict[int, StoredResult]:
+        """Return `results`, after moving those of `runs` there."""
+        for sequence, index, results in self.runs:
+            kept = map(new_record, repeat(StoredResult), zip(count(index), repeat(_OK), results))
+            self.results.update(zip(count(sequence), kept))
+        self.runs.clear()
+        return self.results
 
 
 class SessionTable:
@@ -108,11 +137,15 @@ class SessionTable:
         session = self._table.get(session_id)
         if session is None or sequence < session.ack_below or ANONYMOUS < user != session.owner:
             return None
+        if session.runs and sequence <= session.highest_sequence():
+            session.all_results()
         return session.results.get(sequence)
 
     def has_any(self, session_id: int, sequences: Iterable[int]) -> bool:
         """Return False if `find` finds none of these sequences."""
         session = self._table.get(session_id)
+        if session is not None and session.runs:
+            return min(sequences) <= session.highest_sequence()
         return session is not None and not session.results.keys().isdisjoint(sequences)
 
     # Changes by applied entries
@@ -161,7 +194,7 @@ class SessionTable:
         """Return a request's outcome. If it was not applied, withdraw it permanently."""
         if sequence < session.ack_below:
             return Resolution(WriteOutcome.FORGOTTEN)
-        kept = session.results.get(sequence)
+        kept = session.all_results().get(sequence)
         if kept is None:
             self._mix(session, sequence)
             self.keep(session, sequence, StoredResult(index, Code.WITHDRAWN, WITHDRAWN_TEXT))
@@ -206,6 +239,8 @@ class SessionTable:
         session.used_ms = log_time_ms
         if ack_below > session.ack_below:
             change += self._acknowledge(session, ack_below)
+        if session.runs:
+            session.all_results()
         found: Session | StoredResult = session
         if sequence < session.ack_below:
             found = EXPIRED
@@ -223,28 +258,35 @@ class SessionTable:
         if self.kept_bytes > self._max_bytes:
             self._evict()
 
-    def are_new(self, session: Session, sequences: list[int], kept: list[StoredResult]) -> bool:
-        """Return whether more commands like the one just kept would all run, and evict nothing."""
-        return (
-            session is self._newest
-            and min(sequences) >= session.ack_below
-            and len({*sequences}) == len(sequences)
-            and session.results.keys().isdisjoint(sequences)
-            and self.kept_bytes + _size_bytes(kept) <= self._max_bytes
-        )
+    def begin_run(
+        self, use: tuple[int, int, int, int], sequences: list[int], results: list[bytes]
+    ) -> Session | None:
+        """Return the session in which all these commands are to run, without an eviction.
 
-    def keep_all(
-        self, session: Session, sequences: list[int], kept: list[StoredResult]
-    ) -> list[int]:
-        """Do what `begin` and `keep` would for commands that `are_new`, without a step for each.
-
-        Returns the hash after each command, modulo 2^64.
+        `use` is their log time, session, `ack_below` and user. None: each must `begin` by itself.
         """
-        session.results.update(zip(sequences, kept, strict=True))
-        self.kept_bytes += _size_bytes(kept)
-        digests = [*accumulate(map(session.weight.__mul__, sequences), initial=self.digest)]
+        log_time_ms, session_id, ack_below, user = use
+        session, first = self._table.get(session_id), sequences[0]
+        if (
+            session is None
+            or first < max(ack_below, session.ack_below, session.highest_sequence() + 1)
+            or sequences != [*range(first, first + len(sequences))]
+            or self.kept_bytes + _run_bytes(results) > self._max_bytes
+            or self.use(session_id, log_time_ms, user) is None
+        ):
+            return None
+        if ack_below > session.ack_below:
+            self._mix(session, self._acknowledge(session, ack_below))
+        return session
+
+    def keep_run(self, session: Session, run: Run) -> list[int]:
+        """Store the results after `begin_run`; return the hash after each one, modulo 2^64."""
+        session.runs.append(run)
+        self.kept_bytes += _run_bytes(run.results)
+        changes = islice(count(session.weight * run.sequence, session.weight), len(run.results))
+        _, *digests = accumulate(changes, initial=self.digest)
         self.digest = digests[-1] & MASK
-        return digests[1:]
+        return digests
 
     def _acknowledge(self, session: Session, ack_below: int) -> int:
         """Drop the results below `ack_below`; return the change of the hash.
@@ -256,6 +298,13 @@ class SessionTable:
         dropped = [*takewhile(ack_below.__gt__, results)]
         self.kept_bytes -= _size_bytes([*map(results.pop, dropped)])
         change = (ack_below - session.ack_below << 20) - sum(dropped)
+        while session.runs and not results and session.runs[0].sequence < ack_below:
+            sequence, index, kept = session.runs.pop(0)
+            size = min(len(kept), ack_below - sequence)
+            self.kept_bytes -= _run_bytes(kept[:size])
+            change -= sum(range(sequence, sequence + size))
+            if size < len(kept):
+                session.runs.insert(0, Run(ack_below, index + size, kept[size:]))
         session.ack_below = ack_below
         return change
 
@@ -267,7 +316,7 @@ class SessionTable:
         del self._table[session.session_id]
         if session is self._newest:
             self._newest = None
-        self.kept_bytes -= _size_bytes(session.results.values())
+        self.kept_bytes -= _size_bytes(session.all_results().values())
         self._mix(session, -_number(session))
 
     def _mix(self, session: Session, change: int) -> None:
@@ -286,7 +335,7 @@ class SessionTable:
         """
         head = pack([len(self), self._max_bytes, self.digest])
         frozen = [
-            (s.session_id, s.ttl_ms, s.used_ms, s.ack_below, [*s.results.items()], s.owner)
+            (s.session_id, s.ttl_ms, s.used_ms, s.ack_below, [*s.all_results().items()], s.owner)
             for s in self
         ]
         return _chunks(head, frozen)
@@ -348,44 +397,49 @@ class SessionGate:
 
         The caller must run each one that it takes, and then close the generator.
         """
-        table, digests = self._table, self.digests
-        fields = zip(count(first_index), repeat(Code.OK), results)
-        outcomes = [*map(new_record, repeat(StoredResult), fields)]
-        sequences = [*map(_SEQUENCE, entries)]
-        end = 0
-        for use, frame in groupby(map(_USE, entries[: len(commands)])):
+        table, digests, end = self._table, self.digests, 0
+        for use, frame in groupby(entries[: len(commands)], _USE):
+            sequences = [*map(_SEQUENCE, frame)]
             log_time_ms, session_id, ack_below, user = use
-            start, end = end, end + len([*frame])
+            start, end = end, end + len(sequences)
             if not session_id:
                 digests += repeat(table.digest, end - start)
                 yield from commands[start:end]
                 continue
-            for at in range(start, end):
-                begun = table.begin(session_id, sequences[at], ack_below, log_time_ms, user)
+            if end - start >= MIN_RUN and (
+                session := table.begin_run(use, sequences, results[start:end])
+            ):
+                waiting = iter(commands[start:end])
+                try:
+                    yield from waiting
+                finally:  # also if the caller stops among them
+                    taken = results[start : end - length_hint(waiting)]
+                    digests += table.keep_run(
+                        session, Run(sequences[0], first_index + start, taken)
+                    )
+                continue
+            for at, sequence in enumerate(sequences, start):
+                begun = table.begin(session_id, sequence, ack_below, log_time_ms, user)
                 if isinstance(begun, StoredResult):
                     self.known = begun
                     return
-                table.keep(begun, sequences[at], outcomes[at])
+                outcome = new_record(StoredResult, (first_index + at, _OK, results[at]))
+                table.keep(begun, sequence, outcome)
                 digests.append(table.digest)
                 yield commands[at]
-                rest = slice(at + 1, end)
-                if at == start < end - 1 and table.are_new(begun, sequences[rest], outcomes[rest]):
-                    waiting = iter(commands[rest])
-                    try:
-                        yield from waiting
-                    finally:  # also if the caller stops among them
-                        taken = slice(at + 1, end - length_hint(waiting))
-                        digests += table.keep_all(begun, sequences[taken], outcomes[taken])
-                    break
 
 
 def _size_bytes(results: Collection[StoredResult]) -> int:
     return sum(map(len, map(_RESULT, results))) + len(results) * RESULT_OVERHEAD_BYTES
 
 
+def _run_bytes(results: list[bytes]) -> int:
+    return sum(map(len, results)) + len(results) * RESULT_OVERHEAD_BYTES
+
+
 def _number(session: Session) -> int:
     """Return the factor for a session's weight in the hash of the table."""
-    return session.used_ms + 1 + (session.ack_below - 1 << 20) + sum(session.results)
+    return session.used_ms + 1 + (session.ack_below - 1 << 20) + sum(session.all_results())
 
 
 def _chunks(
