@@ -127,7 +127,7 @@ MODULES = {
     "node": ("node.lifecycle", "node.membership", "node.leadership"),
     "kv": ("kv.verbs",),
     "queue": ("queue.verbs", "queue.work"),
-    "sqlite": ("sqlite.verbs", "sqlite.shell"),
+    "sqlite": ("sqlite.verbs", "sqlite.shell", "sqlite.undo"),
     "fault": ("fault.links", "fault.nodes", "fault.calls", "fault.active", "fault.crashes"),
     "call": ("shell.call",),
     "sql": ("shell.sql",),

@@ -102,6 +102,29 @@ def test_an_earlier_state_names_its_commits_and_overwrites_no_file_unasked(zraft
         assert db.execute("SELECT * FROM t").fetchall() == [(1,)]
 
 
+def test_a_listed_commit_is_shown_and_then_undone_once(zraft):
+    shell, undo = (partial(zraft, "sqlite", verb, "erred") for verb in ("shell", "undo"))
+    assert 'no database "erred"' in undo(expect=4)
+    shell("CREATE TABLE t (k INTEGER PRIMARY KEY); INSERT INTO t VALUES (1), (2), (9)")
+    shell("DELETE FROM t WHERE k < 9; INSERT INTO t VALUES (10)")
+    listed = json.loads(undo("--limit", "2", "--json"))
+    time, writer = listed["commits"][0]["time"], listed["commits"][0]["writer"]
+    assert (listed["more"], writer.split()[1]) == (True, str(os.getpid()))
+    assert undo("-o", "plain").splitlines()[1] == f"{time}\t4096\t{writer}"
+    assert "--yes needs --at" in undo("--yes", expect=2)
+    asked = undo("--at", time, expect=2)
+    assert "t: bring back 2 rows" in asked
+    assert f"erred --at {time} --yes" in asked
+    assert rows(zraft, "erred", "SELECT k FROM t") == [[9], [10]]
+    done = json.loads(undo("--at", time, "--yes", "--json"))
+    assert done["tables"] == [{"name": "t", "inserts": 2, "updates": 0, "deletes": 0}]
+    assert rows(zraft, "erred", "SELECT k FROM t") == [[1], [2], [9], [10]]
+    refusal = undo("--at", time, "--yes", expect=5)
+    assert 'table "t", row k = 1' in refusal
+    assert f"good.db --before {time}" in refusal
+    assert "--at: cannot read" in undo("--at", "noon", expect=2)
+
+
 @pytest.mark.parametrize(("end", "encoding"), [("\n", "utf-8"), ("\r\n", "utf-16")])
 def test_a_dump_loads_exactly(zraft, end, encoding):
     text, name = "a;\r\n.quit\r-- 'größe'\n", f"dump-{encoding}"

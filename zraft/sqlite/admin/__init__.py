@@ -10,6 +10,7 @@ scrubbing    erases what that file has left of deleted rows
 local_files  opens and checks a file
 pinned       reads a whole snapshot, which outlasts compaction meanwhile
 past         finds earlier commits and states in the store's history
+undo/        reverses one commit
 statements   runs the SQL of the shell
 failures     SQLite's errors as zraft's, with advice and an exit code
 """

@@ -8,10 +8,9 @@ from typing import Any, NamedTuple
 from zraft.errors import ControlError
 from zraft.sqlite.admin.catalog import exists
 from zraft.sqlite.admin.failures import NoSuchDatabase, explained
+from zraft.sqlite.admin.local_files import heed_signals
 from zraft.sqlite.connecting import open_in
 from zraft.sqlite.store.database import StoredDatabase
-
-PROGRESS_STEPS = 10_000
 
 _SETTING = re.compile(r"PRAGMA\b[^=]*=", re.IGNORECASE)
 
@@ -33,8 +32,7 @@ class Statements:
             self._connection = open_in(
                 database.cluster, self._name, timeout=wait_s, isolation_level=None
             )
-        # This lets Python handle Ctrl-C. Through the DB-API, that would become an SQL error.
-        self._connection._db.set_progress_handler(lambda: False, PROGRESS_STEPS)
+        heed_signals(self._connection._db)  # through the DB-API, Ctrl-C would become an SQL error
 
     @property
     def in_transaction(self) -> bool:

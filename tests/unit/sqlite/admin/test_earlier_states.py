@@ -124,16 +124,17 @@ def test_the_recent_commits_are_those_that_follow_a_state_in_the_history(story, 
     story.commit_without_stamp(30)
     story.commit(40, "UPDATE t SET v = zeroblob(600000)")
     size = site.head().size
+    story.commit(45, "DELETE FROM t")
     story.drop()
     story.commit(50, "CREATE TABLE t AS SELECT 0 AS v")
     story.commit(60)
 
     def listed(limit):
         commits, total = recent_commits(database_in(site.process(), "db"), limit)
-        return [(number, stamp and stamp.time_us, size) for number, stamp, size in commits], total
+        return [(stamp and stamp.time_us, size) for stamp, size in commits], total
 
-    commits = [(2, 20, 4096), (3, None, 4096), (4, 40, size), (2, 60, 4096)]
-    assert (listed(0), listed(2)) == ((commits, 4), (commits[2:], 4))
+    commits = [(20, 4096), (None, 4096), (40, size), (45, size + 4096), (60, 4096)]
+    assert (listed(9), listed(2)) == ((commits, 5), (commits[3:], 5))
 
 
 def test_a_large_commit_counts_from_its_deciding_write_and_a_failed_one_never(story, site):

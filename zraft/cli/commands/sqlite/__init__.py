@@ -2,6 +2,7 @@
 
 verbs     import, export, list and drop
 before    the flag `--before` of an export, and what it prints
+undo      list the recent commits, or reverse one
 shell     run SQL
 opening   finds APSW and the database
 """

@@ -1,4 +1,4 @@
-"""The flag `--before` of `zraft sqlite export`, and the commits that it shows for a check."""
+"""The flag `--before` of `zraft sqlite export`, and the times and commits that `undo` shares."""
 
 from __future__ import annotations
 
@@ -23,42 +23,44 @@ Before = Annotated[
 ]
 
 
-def parse_before(text: str) -> int:
-    """Return the time of the flag, in microseconds since 1970."""
+def parse_time(flag: str, text: str) -> int:
+    """Return the time of a flag, in microseconds since 1970."""
     try:
         return parse_time_us(text, clock.wall_time_ns() // 1000)
     except ValueError as error:
         raise ControlError(
-            f'--before: cannot read "{excerpt(text)}" as a time',
+            f'{flag}: cannot read "{excerpt(text)}" as a time',
             why=str(error),
-            try_="--before 10min   or   --before 14:05   or   --before '2027-01-31 14:05 +01:00'",
+            try_=f"{flag} 10min   or   {flag} 14:05   or   {flag} '2027-01-31 14:05 +01:00'",
         ) from None
+
+
+def commit_fields(stamp: Stamp | None) -> dict[str, str] | None:
+    """Return a commit for the JSON."""
+    return stamp and {"time": format_time(stamp.time_us), "writer": stamp.writer}
+
+
+def commit_text(stamp: Stamp | None) -> str:
+    """Return a commit for the text."""
+    return f"{format_time(stamp.time_us)} by {stamp.writer}" if stamp else "none"
 
 
 def fields_of(period: Period) -> dict[str, object]:
     """Return what the flag adds to the JSON."""
-
-    def commit(stamp: Stamp | None) -> dict[str, str] | None:
-        return stamp and {"time": format_time(stamp.time_us), "writer": stamp.writer}
-
     return {
-        "last_commit": commit(period.last_commit),
-        "next_commit": commit(period.next_commit),
+        "last_commit": commit_fields(period.last_commit),
+        "next_commit": commit_fields(period.next_commit),
         "dropped": period.is_dropped,
     }
 
 
 def lines_of(period: Period) -> list[str]:
     """Return what the flag adds to the text."""
-
-    def commit(stamp: Stamp | None) -> str:
-        return f"{format_time(stamp.time_us)} by {stamp.writer}" if stamp else "none"
-
     drop = "then a drop, whose time is unknown: the file has the last state before it"
     hint = "so this is the present state; to undo its last commit, give that commit's time"
     return [
-        f"last commit in the file: {commit(period.last_commit)}",
+        f"last commit in the file: {commit_text(period.last_commit)}",
         *([drop] if period.is_dropped else []),
-        f"first commit left out:   {commit(period.next_commit)}",
+        f"first commit left out:   {commit_text(period.next_commit)}",
         *([] if period.next_commit or period.is_dropped else [hint]),
     ]

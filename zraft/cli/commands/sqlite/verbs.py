@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from zraft.cli.commands.sqlite.before import Before, fields_of, lines_of, parse_before
+from zraft.cli.commands.sqlite.before import Before, fields_of, lines_of, parse_time
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 app = noun(
     "sqlite",
-    "Import, export, list, drop and query the databases of zraft.sqlite."
+    "Import, export, list, drop and query the databases of zraft.sqlite, and undo a commit."
     " For a zraft.Database, use zraft sql.",
     [
         "zraft sqlite import shop db.sqlite3",
@@ -102,7 +102,7 @@ def export(
     from zraft.sqlite.admin.catalog import exists
     from zraft.sqlite.admin.exporting import check_target, export_file
 
-    path, before_us = _path(file), None if before is None else parse_before(before)
+    path, before_us = _path(file), None if before is None else parse_time("--before", before)
     with opened(run, name) as database:
         if check_target(path) and not yes and (before or exists(database)):
             # The exact time, because a duration means a later one when the command is repeated.

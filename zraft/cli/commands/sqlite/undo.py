@@ -1,0 +1,139 @@
+"""`zraft sqlite undo`: list the recent commits, or reverse one."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from zraft.cli.commands.sqlite.before import commit_fields, commit_text, parse_time
+from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
+from zraft.cli.commands.sqlite.verbs import app
+from zraft.cli.confirm import confirm
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import CommandContext, command
+from zraft.cli.shared.values import command_line
+from zraft.errors import ControlError
+from zraft.inputs.text import escape_controls, plural
+from zraft.inputs.times import format_time
+from zraft.inputs.units import rounded_size
+from zraft.system.interrupts import exit_on_signals
+
+if TYPE_CHECKING:
+    from zraft.sqlite.admin.undo.reversal import Reversal
+
+_COUNTS = ("inserts", "updates", "deletes")
+
+
+@command(
+    app,
+    "sqlite undo",
+    examples=[
+        "zraft sqlite undo shop",
+        "zraft sqlite undo shop --at 2027-01-31T14:05:12.873002+01:00",
+    ],
+)
+def undo(
+    run: CommandContext,
+    name: Name,
+    at: Annotated[
+        str | None,
+        typer.Option("--at", metavar="TIME", help="Undo the first commit at or after this time."),
+    ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
+    limit: Annotated[
+        int, typer.Option("--limit", metavar="N", min=1, help="List at most N commits.")
+    ] = 20,
+) -> int:
+    """Reverse one commit, wholly or not at all. Without --at, list the recent commits.
+
+    The application can go on, and its later commits stay. The commit must be in the store's
+    history, which by default lasts for at most an hour.
+    """
+    need_apsw()
+    if at is not None:
+        _reverse(run, name, parse_time("--at", at), yes=yes)
+    elif yes:
+        raise ControlError(
+            "--yes needs --at; nothing was undone",
+            try_=f"{command_line('sqlite undo', name)}{run.suffix}    lists the recent commits",
+        )
+    else:
+        _list(run, name, limit)
+    return EXIT_OK
+
+
+def _list(run: CommandContext, name: str, limit: int) -> None:
+    from zraft.sqlite.admin.catalog import exists
+    from zraft.sqlite.admin.failures import NoSuchDatabase, explained
+    from zraft.sqlite.admin.past import recent_commits
+
+    out = run.out
+    with opened(run, name) as database, out.working("reading the history"):
+        with explained(name, "nothing was listed"):
+            found, total = recent_commits(database, limit)
+        if not (found or exists(database)):
+            raise NoSuchDatabase(name)
+    commits: list[dict[str, Any]] = [
+        {"time": None, "writer": None, **(commit_fields(stamp) or {}), "size_bytes": size}
+        for stamp, size in found
+    ]
+
+    def human() -> None:
+        if not commits:
+            out.message(f'the store\'s history has no commit of "{name}" that could be undone')
+            return
+        size = str if out.mode == "plain" else rounded_size
+        rows = [[x["time"] or "-", size(x["size_bytes"]), x["writer"] or "-"] for x in commits]
+        out.table(["TIME", "SIZE", "WRITER"], rows)
+        if total > limit:
+            out.message(f"these are the last {limit}; --limit {total} lists all")
+        out.hint(f"{command_line('sqlite undo', name, at='TIME')}{run.suffix} shows one, and asks")
+
+    fields = {"name": name, "commits": commits, "more": total > limit}
+    out.result({"schema": "zraft.sqlite.commits/1", "ok": True, **fields}, human)
+
+
+def _reverse(run: CommandContext, name: str, time_us: int, *, yes: bool) -> None:
+    from zraft.sqlite.admin.undo.reversal import Reversal
+
+    with (
+        opened(run, name) as database,
+        exit_on_signals(),
+        closing(Reversal(database, time_us, run.out, turn_timeout_s(run))) as reversal,
+    ):
+        tables = _tables(reversal)
+        lines = [f"commit: {commit_text(reversal.commit)}", *map(_line, tables)]
+        if not yes:
+            again = command_line("sqlite undo", name, at=format_time(reversal.commit.time_us))
+            if not run.no_input:
+                run.out.write_err("".join(f"{escape_controls(line)}\n" for line in lines))
+            try:
+                confirm(run, f'Undo this commit of "{name}"', flag="--yes", again=again)
+            except ControlError as error:
+                if run.no_input:  # within the error, because with --json, stderr is one document
+                    error.why = "\n".join([error.why, *lines])
+                raise
+        reversal.apply()
+    fields = {"name": name, "commit": commit_fields(reversal.commit), "tables": tables}
+    shown = [f'OK  undid a commit of "{name}"', *(map(escape_controls, lines) if yes else ())]
+    document = {"schema": "zraft.sqlite.undo/1", "ok": True, **fields}
+    run.out.result(document, lambda: run.out.lines(shown))
+
+
+def _tables(reversal: Reversal) -> list[dict[str, Any]]:
+    """Return the numbers of rows. An index of another table's rows has none."""
+    changes: dict[str, object] = {change.name: change for change in reversal.changes}
+    for table in reversal.virtual_tables:
+        changes[table.name] = None if table.has_external_content else table.rows
+    return [
+        {"name": name, **{count: getattr(change, count, None) for count in _COUNTS}}
+        for name, change in sorted(changes.items())
+    ]
+
+
+def _line(table: dict[str, Any]) -> str:
+    verbs = zip(("bring back", "change back", "delete"), _COUNTS, strict=True)
+    parts = [f"{verb} {plural(table[count], 'row')}" for verb, count in verbs if table[count]]
+    return f"  {table['name']}: {', '.join(parts) or 'update the index'}"
