@@ -308,11 +308,11 @@ def test_the_syntax_of_another_tool_gets_advice(zraft, client, line, code, advic
     assert contents(client) == {b"tmp/a": b"1"}
 
 
-def test_an_irregular_transaction_runs_and_warns_even_if_quiet(zraft, client):
+def test_an_empty_transaction_warns_and_an_ambiguous_one_changes_nothing(zraft, client):
     assert "is empty" in zraft("kv", "txn", "-q", stdin=b"# nothing today\n").stderr
-    done = zraft("kv", "txn", "-q", stdin=b'put a name="Ada L" 0\nput b caf\xe9\n')
-    assert "it runs as: put a 'name=Ada L'" in done.stderr
-    assert contents(client) == {b"a": b"name=Ada L", b"b": b"caf\xe9"}
+    for line, cause in [(b'put b name="Ada L"', "is ambiguous"), (b"put b caf\xe9", "UTF-8")]:
+        assert cause in zraft("kv", "txn", stdin=b"put a 1\n" + line, expect=2).stderr
+    assert contents(client) == {}
 
 
 @pytest.mark.parametrize("key", ["my key$(exit 9)", "-x", "it's\n\x1b[2J\udce9"])

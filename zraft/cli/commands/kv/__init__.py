@@ -13,7 +13,6 @@ bounds       --exact and --end: one key or a range instead of a prefix
 listing      paged reads of a prefix at one revision
 txn_text     the parser of zraft's transaction format
 txn_words    its shell-like quoting
-txn_loose    the second reading of a line that it refuses
 txn_etcdctl  the parser of etcdctl's transaction format
 txn_parts    operands, limits and errors that both parsers share
 dumps        readers for the exports of zraft, etcdctl and consul

@@ -76,10 +76,12 @@ def txn(
         raise usage_error(f'--format: no format "{format_}"', FORMATS, format_)
     if file == STDIN and not run.no_input:
         run.out.hint("type the transaction, then press Ctrl-D")
-    text = read_text(file, what="the transaction", limit_bytes=MAX_TEXT_BYTES, keep_bytes=True)
-    wanted = parse_txn(
-        text, encoding=encoding, format_=format_, name=name_of(file), warn=run.out.warning
-    )
+    text = read_text(file, what="the transaction", limit_bytes=MAX_TEXT_BYTES)
+    wanted = parse_txn(text, encoding=encoding, format_=format_, name=name_of(file))
+    if not any(wanted):
+        run.out.warning(
+            f"{name_of(file)}: the transaction is empty: it has no condition and no operation"
+        )
     source = "FILE" if file == STDIN else file
     again = command_line("kv txn", source, format=format_, encoding=encoding)
     with writing(run, at, request_id, again) as (kv, target):

@@ -182,11 +182,6 @@ def failure_block_line(lines: Iterable[str]) -> int | None:
     return first_lines[2] if len(first_lines) == 2 else None
 
 
-def has_prompt(lines: Iterable[str]) -> bool:
-    """Return whether a line was copied from the prompts of `etcdctl txn -i`."""
-    return any(_PROMPT.fullmatch(line.strip()) for line in lines)
-
-
 def _is_remark(line: str) -> bool:
     """Return whether a line is a comment, or a prompt that was copied from `etcdctl txn -i`."""
     return line.startswith("#") or _PROMPT.fullmatch(line) is not None

@@ -12,25 +12,16 @@
         end
     end                             the last one may be left out
 
-`txn_etcdctl` reads etcdctl's format. What is irregular but ran in 0.4.3 gives a warning: parts out
-of order, a missing `end`, an empty transaction, and the lines that `txn_loose` reads.
+`txn_etcdctl` reads etcdctl's format. A text that has two readings is refused.
 """
 
 from __future__ import annotations
 
 import io
-import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import NamedTuple
 
-from zraft.cli.commands.kv.txn_etcdctl import (
-    EtcdctlParser,
-    begins_with_compare,
-    failure_block_line,
-    has_prompt,
-)
-from zraft.cli.commands.kv.txn_loose import loose_statements
+from zraft.cli.commands.kv.txn_etcdctl import EtcdctlParser, begins_with_compare, failure_block_line
 from zraft.cli.commands.kv.txn_parts import (
     RELATIONS,
     BadLine,
@@ -42,7 +33,6 @@ from zraft.cli.commands.kv.txn_parts import (
 from zraft.cli.commands.kv.txn_words import Word, split_words
 from zraft.cli.shared.values import excerpt, lease_id
 from zraft.errors import ControlError, did_you_mean
-from zraft.inputs.text import quoted
 from zraft.machine.kv.commands import (
     MAX_DEPTH,
     MAX_RAISED_OPERATIONS,
@@ -61,7 +51,6 @@ from zraft.machine.kv.commands import (
     prefix_end,
 )
 
-MAX_WARNINGS = 10
 FORMATS = ("zraft", "etcdctl")
 TARGETS = {
     "value": Target.VALUE,
@@ -79,7 +68,6 @@ ON_PREFIX: dict[str, Callable[[bytes, bytes], Operation]] = {
 OPERATIONS = ("put", *ON_KEY, *ON_PREFIX)
 PARTS = ("if", "then", "else", "end")
 
-_NOT_UTF_8 = re.compile("[\udc80-\udcff]")
 _QUOTING = "quote a word that contains spaces or begins with #"
 _ETCDCTL = "for etcdctl's format, add --format etcdctl"
 
@@ -95,7 +83,6 @@ def parse_txn(
     encoding: str | None = None,
     format_: str | None = None,
     name: str = "standard input",
-    warn: Callable[[str], None] = lambda _text: None,
 ) -> Txn:
     """Return the transaction; ControlError names the line that is wrong.
 
@@ -103,55 +90,35 @@ def parse_txn(
         encoding: of the values.
         format_: one of `FORMATS`. Without it, only a compare of etcdctl selects that format.
         name: the name of the input in messages.
-        warn: gets the warnings about a transaction that is returned.
     """
     operands = Operands(to_bytes, encoding)
     has_compare = begins_with_compare(_lines(text))
-    doubts: list[Doubt] = []
     parser: Parser | EtcdctlParser
     if format_ == "etcdctl" or (format_ is None and has_compare):
         parser = EtcdctlParser(operands, begins_with_compare=has_compare)
     else:
-        parser = Parser(operands, doubts)
+        parser = Parser(operands)
     number = 0
     try:
         if format_ is None and (number := failure_block_line(_lines(text)) or 0):
-            choose = "add --format etcdctl or --format zraft"
-            if has_prompt(_lines(text)):
-                raise BadLine(
-                    "this block is ambiguous: etcdctl would skip it, and zraft would run it", choose
-                )
-            doubts.append(Doubt(number, f"this block runs, but etcdctl would skip it; {choose}"))
-        for number, line in enumerate(_lines(text), 1):
+            raise BadLine(
+                "this block is ambiguous: etcdctl would skip it, and zraft would run it",
+                "add --format etcdctl or --format zraft",
+            )
+        for number, line in enumerate(_lines(text), 1):  # noqa: B007  # the error names it
             parser.read(line)
-            if _NOT_UTF_8.search(line):
-                doubts.append(Doubt(number, "this line is not UTF-8; its bytes stay as they are"))
-        txn = parser.finish()
+        return parser.finish()
     except BadLine as error:
         raise ControlError(
             f"{name}, line {number} of the transaction: {error.what}",
             why="nothing was sent",
             try_=tuple(filter(None, (error.advice, "zraft kv txn --help"))),
         ) from None
-    for doubt in sorted(doubts)[:MAX_WARNINGS]:
-        warn(f"{name}, line {doubt.line} of the transaction: {doubt.text}")
-    if len(doubts) > MAX_WARNINGS:
-        warn(f"{name}: the first {MAX_WARNINGS} of {len(doubts):,} warnings are shown")
-    if not any(txn):
-        warn(f"{name}: the transaction is empty: it has no condition and no operation")
-    return txn
 
 
 def _lines(text: str) -> Iterator[str]:
     """Yield the lines. `str.splitlines` would also cut a value at U+2028 or a form feed."""
     return (line.removesuffix("\n") for line in io.StringIO(text, newline=None))
-
-
-class Doubt(NamedTuple):
-    """A line that runs, but perhaps not as its writer meant."""
-
-    line: int
-    text: str
 
 
 @dataclass
@@ -160,7 +127,6 @@ class OpenTxn:
 
     part: str
     first_line: int
-    repeats_else: bool = False
     compares: list[Compare] = field(default_factory=list)
     then: list[Operation] = field(default_factory=list)
     otherwise: list[Operation] = field(default_factory=list)
@@ -179,10 +145,8 @@ class OpenTxn:
 class Parser:
     """Reads a transaction in zraft's format line by line."""
 
-    def __init__(self, operands: Operands, doubts: list[Doubt] | None = None) -> None:
-        """`doubts` collects what deserves a warning."""
+    def __init__(self, operands: Operands) -> None:
         self._operands = operands
-        self._doubts = [] if doubts is None else doubts
         self._outermost = OpenTxn("", 1)
         self._open = [self._outermost]
         self._lines = 0
@@ -191,48 +155,20 @@ class Parser:
     def read(self, line: str) -> None:
         """Take the next line."""
         self._lines += 1
-        try:
-            words = split_words(line)
-            statement = self._statement(words) if words else None
-        except BadLine as refusal:
-            self._read_loosely(line, refusal)
-        else:
-            if statement is not None:
-                self._take(statement)
+        if words := split_words(line):
+            self._take(self._statement(words))
 
     def finish(self) -> Txn:
         """Return the transaction."""
-        while len(self._open) > 1:
-            nested = self._open[-1]
-            if nested.repeats_else:
-                raise BadLine(
-                    f'the nested "if" of line {nested.first_line} has no "end"',
-                    'without it, the second "else" would belong to the nested transaction too',
-                )
-            self._doubts.append(
-                Doubt(nested.first_line, 'this nested "if" has no "end", so it takes all the rest')
+        if len(self._open) > 1:
+            raise BadLine(
+                f'the nested "if" of line {self._open[-1].first_line} has no "end"',
+                'write "end" after the last line that belongs to it',
             )
-            self._begin_part(nested, "end")
         return self._outermost.txn
 
-    def _read_loosely(self, line: str, refusal: BadLine) -> None:
-        """Take a line in its second reading, or raise the refusal of the first."""
-        statements = loose_statements(line)
-        if statements is None:
-            raise refusal
-        for words in statements:
-            try:
-                statement = self._statement([Word(word, is_bare=False) for word in words])
-            except BadLine:
-                raise refusal from None
-            self._take(statement)
-            spelled = " ".join(quoted(excerpt(word)) for word in words)
-            self._doubts.append(
-                Doubt(self._lines, f"this line is ambiguous; it runs as: {spelled}")
-            )
-
     def _statement(self, words: list[Word]) -> str | Compare | Operation:
-        """Return the part, condition or operation that the words are, and change nothing."""
+        """Return the part, condition or operation that the words are."""
         first = words[0].text
         if not self._open:
             raise BadLine(f'"{excerpt(first)}" after the end', "send one transaction at a time")
@@ -263,11 +199,12 @@ class Parser:
             if len(self._open) == MAX_DEPTH:
                 raise BadLine(f"transactions are nested at most {MAX_DEPTH} deep")
             self._open.append(OpenTxn("if", self._lines))
+        elif current.part and PARTS.index(part) <= PARTS.index(current.part):
+            raise BadLine(
+                f'"{part}" cannot follow "{current.part}"',
+                'write each part once, in the order if, then, else; close a nested one with "end"',
+            )
         else:
-            if current.part and PARTS.index(part) <= PARTS.index(current.part):
-                order = f'"{part}" after "{current.part}"'
-                self._doubts.append(Doubt(self._lines, f'{order} adds to the part "{part}"'))
-                current.repeats_else |= part == "else"
             current.part = part
 
     def _add(self, current: OpenTxn, operation: Operation) -> None:

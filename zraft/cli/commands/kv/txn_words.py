@@ -2,8 +2,8 @@ r"""Splits a line of a transaction into words, which are quoted as in a shell.
 
 A shell would read `{"a":1}` as `{a:1}` and `C:\temp` as `C:temp`, and the writer rarely means that.
 A word that may be of this kind is refused here, so every word that is accepted means what it means
-in a shell; `txn_loose` then takes a closer look. (`shlex` cannot tell how a word was written, and
-its time is quadratic in the length of a word.)
+in a shell. (`shlex` cannot tell how a word was written, and its time is quadratic in the length of
+a word.)
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from zraft.cli.commands.kv.txn_parts import MAX_WORDS, BadLine
 from zraft.cli.shared.values import MAX_EXCERPT, excerpt
 from zraft.inputs.text import quoted
 
-QUOTED_PIECE = r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]++|\\.)*+)"|\\(?P<escaped>.)"""
-SHELL_SYNTAX = frozenset(" \t!\"#$&'()*,;<>?[\\]^`{|}~")  # what `printf %q` escapes
+_QUOTED_PIECE = r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]++|\\.)*+)"|\\(?P<escaped>.)"""
+_SHELL_SYNTAX = frozenset(" \t!\"#$&'()*,;<>?[\\]^`{|}~")  # what `printf %q` escapes
 
 _BLANKS = re.compile(r"[ \t]*")
-_PIECE = re.compile(rf"""(?P<bare>[^ \t'"\\]+)|{QUOTED_PIECE}""")
+_PIECE = re.compile(rf"""(?P<bare>[^ \t'"\\]+)|{_QUOTED_PIECE}""")
 _ESCAPED_IN_QUOTES = re.compile(r'\\(["\\])')
 _PATH = re.compile(r"[\w/.+@%#-]+")
 _TYPOGRAPHIC_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e"
@@ -37,24 +37,24 @@ class Word(NamedTuple):
 def split_words(line: str) -> list[Word]:
     """Return the words of a line, up to a `#` that begins a word."""
     words: list[Word] = []
-    position = after_blanks(line, 0)
+    position = _after_blanks(line, 0)
     while position < len(line) and line[position] != "#":
         if len(words) == MAX_WORDS:
             raise BadLine("the line has too many words", "quote a value that contains spaces")
         word, end = _word(line, position)
         words.append(word)
-        position = after_blanks(line, end)
+        position = _after_blanks(line, end)
     return words
 
 
-def after_blanks(line: str, position: int) -> int:
+def _after_blanks(line: str, position: int) -> int:
     """Return where the blanks at a position end."""
     blanks = _BLANKS.match(line, position)
     assert blanks is not None, "it also matches no blank"
     return blanks.end()
 
 
-def text_of(piece: re.Match[str]) -> str:
+def _text_of(piece: re.Match[str]) -> str:
     """Return a piece of a word without its quoting."""
     text = piece[piece.lastgroup or ""]
     return _ESCAPED_IN_QUOTES.sub(r"\1", text) if piece.lastgroup == "double" else text
@@ -71,13 +71,13 @@ def _word(line: str, start: int) -> tuple[Word, int]:
         if kind == "bare":
             has_punctuation |= not _PATH.fullmatch(text)
         elif kind == "escaped":
-            stray_backslash |= text not in SHELL_SYNTAX
+            stray_backslash |= text not in _SHELL_SYNTAX
         else:
             has_quotes = True
             # As in it's or 5"x7": after a letter, only double quotes around a space are quoting.
             follows_letter = before == "bare" and texts[-1][-1].isalnum()
             stray_quote |= follows_letter and (kind == "single" or " " not in text)
-        texts.append(text_of(piece))
+        texts.append(_text_of(piece))
         end, before = piece.end(), kind
     if line[end : end + 1] == "\\":
         raise BadLine("the line ends with a backslash", _QUOTE_IT)

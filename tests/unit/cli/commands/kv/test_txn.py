@@ -1,4 +1,4 @@
-"""The text of `zraft kv txn` is read as it was meant, or its line gets a warning or a refusal."""
+"""The text of `zraft kv txn` is read as it was meant, or is refused with its line."""
 
 from __future__ import annotations
 
@@ -28,11 +28,6 @@ def refusal(text, **options):
     return str(caught.value)
 
 
-def with_warnings(text, **options):
-    warnings = []
-    return parse_txn(text, warn=warnings.append, **options), "\n".join(warnings)
-
-
 @pytest.mark.parametrize(
     ("written", "value"),
     [
@@ -56,60 +51,7 @@ def with_warnings(text, **options):
     ],
 )
 def test_words_mean_what_they_mean_in_a_shell(written, value):
-    assert with_warnings(f"put a {written}\r\n") == (Txn([], [Put(b"a", value.encode())], []), "")
-
-
-@pytest.mark.parametrize(
-    ("written", "value"),
-    [
-        ('name="Ada L"', "name=Ada L"),
-        ("name='Ada'", "name=Ada"),
-        ('"db1":5432', "db1:5432"),
-        ('user"7"', "user7"),
-        ("""'{"n":'1'}'""", '{"n":1}'),
-        (r"a\=b", "a=b"),
-        ("\u201cmine\u201d", "\u201cmine\u201d"),
-        ("mine\u00a0", "mine\u00a0"),
-        ("port 0", "port"),
-        ("1# one", "1"),
-        ("'a b'#two words", "a b"),
-        ("1 \f", "1"),
-    ],
-)
-def test_a_line_that_only_a_shell_would_read_runs_with_a_warning(written, value):
-    txn, warning = with_warnings(f"get b\nput a {written}", name="my.txn")
-    assert txn.then == [Get(b"b"), Put(b"a", value.encode())]
-    where, _, spelled = warning.partition(": this line is ambiguous; it runs as: ")
-    assert where == "my.txn, line 2 of the transaction"
-    assert not value.isascii() or with_warnings(f"get b\n{spelled}") == (txn, "")
-
-
-A, B = Get(b"a"), Get(b"b")
-NEW = Compare(Target.VERSION, Relation.EQUAL, b"a", 0)
-
-
-@pytest.mark.parametrize(
-    ("text", "txn", "line", "cause"),
-    [
-        ("else\nget a\nthen\nget b", Txn([], [B], [A]), 3, '"then" after "else"'),
-        ("get a\nthen\nget b", Txn([], [A, B], []), 2, '"then" after "then"'),
-        ("if\nif\nversion a = 0", Txn([NEW], [], []), 2, '"if" after "if"'),
-        ("then\nif\nthen\nget a\nelse\nget b", Txn([], [Txn([], [A], [B])], []), 2, 'no "end"'),
-        ("if\nversion a = 0_0#new", Txn([NEW], [], []), 2, "runs as: version a = 0"),
-        ("\nget a\n\nget b", Txn([], [A, B], []), 4, "etcdctl would skip it"),
-        ("get caf\udce9", Txn([], [Get(b"caf\xe9")], []), 1, "not UTF-8"),
-    ],
-)
-def test_an_irregular_layout_runs_with_a_warning(text, txn, line, cause):
-    found, warning = with_warnings(text)
-    assert found == txn
-    assert f"line {line} of the transaction" in warning
-    assert cause in warning
-
-
-def test_only_the_first_warnings_are_shown():
-    *shown, last = with_warnings("get a" + "\nthen" * 1000)[1].splitlines()
-    assert (len(shown), last) == (10, "standard input: the first 10 of 1,000 warnings are shown")
+    assert parse_txn(f"put a {written}\r\n") == Txn([], [Put(b"a", value.encode())], [])
 
 
 def test_a_hash_in_a_key_is_part_of_the_key():
@@ -131,6 +73,12 @@ def test_a_hash_in_a_key_is_part_of_the_key():
         r"C:\temp\new",
         r"^a\.b",
         'x="a b"c#d',
+        'name="Ada L"',
+        '"db1":5432',
+        'user"7"',
+        r"a\=b",
+        "\u201cmine\u201d",
+        "mine\u00a0",
     ],
 )
 def test_a_word_that_a_shell_would_change_by_surprise_is_refused(written):
@@ -151,8 +99,8 @@ def test_a_lease_follows_the_value(rest):
 
 
 @pytest.mark.parametrize("text", ['put a "port" 0', "put a port --lease 0"])
-def test_lease_zero_needs_no_warning_where_it_cannot_be_a_word_of_the_value(text):
-    assert with_warnings(text) == (Txn([], [Put(b"a", b"port")], []), "")
+def test_lease_zero_is_accepted_where_it_cannot_be_a_word_of_the_value(text):
+    assert parse_txn(text) == Txn([], [Put(b"a", b"port")], [])
 
 
 def test_encoding_decodes_values_and_leaves_keys():
@@ -183,7 +131,15 @@ def test_encoding_decodes_values_and_leaves_keys():
         ("if\nversion a < " + "9" * 20, "not a number"),
         ("if\nversion a < " + "9" * 5000, "not a number"),
         ("if\nversion a > -1", "not a number"),
-        ("if\nthen\nif\nthen\nget a\nelse\nget b\nelse\nget c", 'line 3 has no "end"'),
+        ("put a up 0", "not a lease id"),
+        ("put a 1# one", "not a lease id"),
+        ("if\nversion a = 1_000", "not a number"),
+        ("then\nif\nthen\nget a\nput b always", 'line 2 has no "end"'),
+        ("if\nthen\nif\nthen\nget a\nelse\nget b\nelse", '"else" cannot follow "else"'),
+        ("else\nget a\nthen", '"then" cannot follow "else"'),
+        ("get a\nthen", '"then" cannot follow "then"'),
+        ("if\nif", '"if" cannot follow "if"'),
+        ("\nput a ok\n\nput b failed", "etcdctl would skip it"),
         ("delete job#1 --prefix", "--format etcdctl"),
         ("if\nthen\n" * 8 + "if", "at most 8 deep"),
         ("put a 1\ndelete a", "changes a key twice"),
@@ -201,10 +157,8 @@ def test_a_mistake_is_refused_with_its_line_and_cause(text, cause):
 
 
 @pytest.mark.parametrize("text", ["", "\n\n", "# nothing\n", "if\nthen\nend"])
-def test_an_empty_transaction_runs_with_a_warning(text):
-    txn, warning = with_warnings(text)
-    assert txn == Txn([], [], [])
-    assert "is empty" in warning
+def test_a_transaction_may_be_empty(text):
+    assert parse_txn(text) == Txn([], [], [])
 
 
 @pytest.mark.slow
@@ -255,8 +209,8 @@ def test_blocks_without_compares_need_a_format():
     assert "line 5 of the transaction: this block is ambiguous" in refusal(prompted)
     assert parse_txn(text, format_="etcdctl") == Txn([], [ok], [failed])
     for ours in (text.lstrip(), "# two puts\n" + text, "\nthen" + text):
-        assert with_warnings(ours) == (Txn([], [ok, failed], []), "")
-    assert with_warnings(text, format_="zraft") == (Txn([], [ok, failed], []), "")
+        assert parse_txn(ours) == Txn([], [ok, failed], [])
+    assert parse_txn(text, format_="zraft") == Txn([], [ok, failed], [])
 
 
 @pytest.mark.parametrize(
