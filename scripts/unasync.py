@@ -16,7 +16,15 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 SOURCE, TARGET = Path("zraft/client/aio"), Path("zraft/client/sync")
-HAND_WRITTEN = {"__init__.py", "client.py", "background.py", "jobs.py", "stopping.py", "workers.py"}
+HAND_WRITTEN = {
+    "__init__.py",
+    "background.py",
+    "client.py",
+    "jobs.py",
+    "starting.py",
+    "stopping.py",
+    "workers.py",
+}
 
 REPLACEMENTS = [
     (re.compile(pattern, re.MULTILINE), replacement)

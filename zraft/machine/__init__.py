@@ -25,7 +25,6 @@ load          imports a machine by its name
 locate        finds the importable name of a machine's class
 object_settings   names and loads the classes beside the store
 table         a dict that grows without long pauses
-tuples        base classes for results that were tuples in 0.1.0
 kv/           the key-value store
 rights/       users, roles, and their rights on key ranges
 objects/      replicated Python classes

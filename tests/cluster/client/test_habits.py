@@ -143,22 +143,21 @@ def test_habits_that_do_not_hold_raise(either, c):
         (TypeError, lambda: c.kv.watch("a", "b")),
         (TypeError, lambda: "k" in c.kv),
         (TypeError, lambda: either(c.kv.incr("rate")) > 10),
-        (RuntimeWarning, lambda: either(c.kv.incr("rate")) == 1),
-        (RuntimeWarning, lambda: bool(either(c.kv.compare_and_set("rate", expect=None, set="")))),
+        (zraft.NotHeld, lambda: c.kv.put("k", "v", lease=c.lease(ttl=1).id)),
     ]:
         with pytest.raises(error):
             either(habit())
 
 
-def test_a_transaction_warns_of_its_truth_once_it_has_failed(client):
+def test_a_transaction_is_as_true_as_its_conditions_once_it_has_run(client):
     with client.kv.txn() as t:
         t.check(t.version("missing") >= 0, t.lease("missing") <= 0)
     assert t
     with client.kv.txn() as t:
         t.check(t.version("missing") >= 1)
-        assert t
-    with pytest.warns(RuntimeWarning, match=r"t\.result\.succeeded"):
-        assert t
+        with pytest.raises(TypeError, match="no outcome yet"):
+            bool(t)
+    assert not t
 
 
 def test_threads_that_share_a_semaphore_are_told_that_they_get_one_slot(client):

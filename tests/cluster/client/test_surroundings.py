@@ -256,7 +256,7 @@ def test_what_a_test_leaves_behind_does_not_reach_the_real_cluster(cluster, defa
             lease.begin()
             until(lambda: job.is_leading)
         until(lambda: not job.is_running)
-        lease.id = kept.lease.id  # the ids of two clusters may be equal
+        lease._id = kept.lease.id  # the ids of two clusters may be equal
         lease.end()
         assert default.lock("kept").holder().token == kept.token
 

@@ -1,7 +1,7 @@
 """The asyncio client and its recipes.
 
-Every module but `client`, `jobs`, `stopping` and `workers` is also the source of its blocking twin:
-run `scripts/unasync.py` after a change.
+Every module but `client`, `jobs`, `starting`, `stopping` and `workers` is also the source of its
+blocking twin: run `scripts/unasync.py` after a change.
 
     client        `AsyncClient`: the client core on an event loop
     factories     the methods that make recipes, proxies and watched queries
@@ -9,6 +9,7 @@ run `scripts/unasync.py` after a change.
     caller        the interface through which `kv` sends requests
     kv            the key-value API
     watching      the loop behind `kv.watch` and `kv.changes`
+    starting      beginning a watch before its loop
     stopping      ending a watch from outside its loop
     proxies       proxies of replicated classes
     watched_queries  the loop behind `client.watch`

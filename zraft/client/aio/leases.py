@@ -36,8 +36,7 @@ class AsyncLease:
 
         It should be several times as long as an election and any pause of this process.
         """
-        self.id = 0
-        """The lease id, for `kv.put(..., lease=id)`."""
+        self._id = 0
         self._client = client
         self._ttl = ttl
         self._redirection = client._redirection
@@ -45,6 +44,16 @@ class AsyncLease:
         self._hold: HeldLease | None = None
         self._renewal: Job | None = None
         self._guard: Job | None = None
+
+    @property
+    def id(self) -> int:
+        """The lease id, for `kv.put(..., lease=id)`. NotHeld until the lease has begun."""
+        if not self._id:  # to the store, 0 means no lease, so the key would never expire
+            raise NotHeld(
+                "the lease has no id, because it has not begun",
+                try_="with client.lease(ttl=10) as lease:",
+            )
+        return self._id
 
     @property
     def lost(self) -> asyncio.Event:
@@ -132,7 +141,7 @@ class AsyncLease:
         ttl_ms, sent_ms = to_ttl_ms(self._ttl), clock.now_ms()
         kv = self._client.idempotent().kv
         self._redirection = self._client._redirection
-        self.id = (await kv.grant(self._ttl, reserve=reserve, timeout=timeout)).lease
+        self._id = (await kv.grant(self._ttl, reserve=reserve, timeout=timeout)).lease
         if self._lost.is_set():  # by an earlier block, whose workers must still find it set
             self._lost = self._client.make_event()
         return self._start(HeldLease(self.id, ttl_ms, sent_ms, self._lost))

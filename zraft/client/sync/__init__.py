@@ -1,7 +1,7 @@
 """The blocking client and its recipes.
 
-Only `client`, `background`, `jobs`, `stopping` and `workers` are edited here. `scripts/unasync.py`
-generates the other modules from `zraft.client.aio`.
+Only `client`, `background`, `jobs`, `starting`, `stopping` and `workers` are edited here.
+`scripts/unasync.py` generates the other modules from `zraft.client.aio`.
 
     client        `Client`: the API on a driver, in each process
     background    the thread that renews leases and updates caches between calls
@@ -10,6 +10,7 @@ generates the other modules from `zraft.client.aio`.
     caller        the interface through which `kv` sends requests
     kv            the key-value API
     watching      the loop behind `kv.watch` and `kv.changes`
+    starting      beginning a watch before its loop
     stopping      ending a watch from outside its loop
     proxies       proxies of replicated classes
     watched_queries  the loop behind `client.watch`

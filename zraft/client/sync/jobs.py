@@ -84,7 +84,7 @@ class LeaderJob:
         if self._is_working:
             if hold := self._election._hold():
                 hold.ask_to_stop()
-        elif (lease := self._election._lease) is not None and lease.id:
+        elif (lease := self._election._lease) is not None and lease._id:
             lease.lost.set()
             if can_wait and not lease._is_elsewhere:
                 with suppress(RequestError, ControlError):  # then the candidate finds `lost` set

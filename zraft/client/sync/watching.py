@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from zraft import clock
 from zraft.client.sync.caller import Caller
+from zraft.client.sync.starting import started
 from zraft.client.engine.nodes import WATCH_MS
 from zraft.client.engine.timers import NEVER_MS
 from zraft.client.values.arguments import to_timeout_ms
@@ -34,6 +35,21 @@ def follow_changes(
 
     Without `progress`, an idle watch yields seldom, and so costs nothing.
     """
+    changes = _follow(caller, position, within, timeout, at, keep_waiting, progress)
+    changes = changes if position.waits else started(changes)
+    return (result for result in changes if result is not None)
+
+
+def _follow(
+    caller: Caller,
+    position: WatchPosition,
+    within: float | None,
+    timeout: float | None,
+    at: str | None,
+    keep_waiting: bool,
+    progress: bool,
+) -> Iterator[ChangesResult | None]:
+    """Also yield None after each attempt in vain, so that an outage cannot hang `started`."""
     ends_ms = NEVER_MS if within is None else clock.now_ms() + to_timeout_ms(within)
     timeout_ms = to_timeout_ms(caller.timeout if timeout is None else timeout)
     is_first = True
@@ -44,11 +60,14 @@ def follow_changes(
         try:
             # Many callers want only the next change, so the first request asks for one answer.
             if is_first or not position.waits:
-                is_first = False
+                is_first, is_start = False, not position.waits
                 answer = caller.call(
                     request, Consistency.LINEARIZABLE, timeout=timeout_s, at=at, wait_ms=wait_ms
                 )
+                answered_ms = clock.now_ms()
                 yield position.take(store_result(decode_changes_result, answer))
+                if is_start:  # the program's loop begins only now, and `within` is its time
+                    is_first, ends_ms = True, ends_ms + clock.now_ms() - answered_ms
                 continue
             wait_ms = max(wait_ms, left_ms - timeout_ms)  # its timeout must end with the watch
             answers = caller.subscribe(
@@ -59,4 +78,5 @@ def follow_changes(
         except (Unavailable, Busy):
             if not keep_waiting:
                 raise
+            yield None
             caller.sleep(min(RETRY_MS, max(0, ends_ms - clock.now_ms())) / 1000)

@@ -28,7 +28,6 @@ from zraft.machine.kv.commands import (
     Txn,
     prefix_end,
 )
-from zraft.machine.tuples import true_with_warning
 from zraft.protocol.entries import MAX_U64
 
 
@@ -47,9 +46,9 @@ class _Condition(Compare):
     __slots__ = ()
 
     def __bool__(self) -> bool:
-        return true_with_warning(
-            "in `and`, `or`, `not`, `if` and `a < x < b`, every condition",
-            "t.check(a, b) for both, and t.otherwise.txn() for an alternative",
+        raise TypeError(
+            "only the cluster can evaluate a condition, so `and`, `or`, `not`, `if` and `a < x < b`"
+            " cannot: use t.check(a, b) for both, and t.otherwise.txn() for an alternative"
         )
 
 
@@ -107,7 +106,7 @@ class KeyAttribute:
         return self.compare(relation, bound + step)
 
     def __bool__(self) -> bool:
-        return true_with_warning("every attribute of a key", "t.check(t.version(key) > 0)")
+        raise TypeError("only the cluster knows a key's attribute: use t.check(t.version(key) > 0)")
 
     __hash__ = None  # type: ignore[assignment]  # equality makes a condition
 
@@ -225,13 +224,16 @@ class Conditions:
         self.txn = Txn(self._compares, self.then.operations, self.otherwise.operations)
         """The transaction as built so far."""
 
+    def __bool__(self) -> bool:
+        raise TypeError("this transaction has no outcome yet: test its result after it has run")
+
     def check(self, *conditions: Compare) -> None:
         """Add conditions. The branch `then` runs only if all conditions are true.
 
             t.check(t.value("state") == "open", t.version("job/1") == 0)
 
-        Only the cluster can evaluate a condition, so do not combine conditions with `and`, `or` or
-        `not`. For an alternative, nest a transaction with `t.otherwise.txn()`.
+        Only the cluster can evaluate a condition, so `and`, `or` and `not` raise TypeError.
+        For an alternative, nest a transaction with `t.otherwise.txn()`.
 
         Args:
             *conditions: comparisons of `value`, `version`, `created`, `modified` or `lease`.

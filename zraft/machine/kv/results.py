@@ -22,12 +22,12 @@ including `total`, covers only the keys before it, and the next query starts the
 Each starts with the store's revision after the command, or at the time of the query. Arrays grow at
 the end only. Malformed bytes raise DecodeError.
 
-The client returns these classes, after recording which node answered (`Answer`).
+The client returns these classes, after recording which node answered (`Answer`). A result that
+means "no" or "nothing" is false.
 """
 
 from __future__ import annotations
 
-import warnings
 from typing import Any, Literal, NamedTuple
 
 import msgpack
@@ -48,7 +48,6 @@ from zraft.machine.kv.commands import (
     is_number,
 )
 from zraft.machine.kv.history import TXN_OPERATIONS
-from zraft.machine.tuples import EntryResult, TupleResult, true_with_warning
 from zraft.protocol.client import Answer
 from zraft.protocol.entries import MAX_U64
 
@@ -77,79 +76,69 @@ class KeyValue(NamedTuple):
     lease: int = 0
 
 
-class PutResult(TupleResult, frozen=True):
+class PutResult(Answer, frozen=True):
     """The result of a put; `revision` is also the key's `mod_revision`."""
-
-    _tuple_fields = ("revision",)
 
     revision: int
 
 
-class DeleteResult(TupleResult, frozen=True):
+class DeleteResult(Answer, frozen=True):
     """The result of a delete: the number of deleted keys."""
-
-    _tuple_fields = ("revision", "deleted")
 
     revision: int
     deleted: int
 
     def __bool__(self) -> bool:
-        return self.deleted > 0 or true_with_warning("a delete of no key", "result.deleted")
+        return self.deleted > 0
 
 
-class CasResult(TupleResult, frozen=True):
+class CasResult(Answer, frozen=True):
     """The result of a cas. After a failure, `current` is the key, or None if it is absent."""
-
-    _tuple_fields = ("revision", "succeeded", "current")
 
     revision: int
     succeeded: bool
     current: KeyValue | None
 
     def __bool__(self) -> bool:
-        return self.succeeded or true_with_warning("a failed compare", "result.succeeded")
+        return self.succeeded
 
 
 class IncrResult(Answer, frozen=True):
-    """The number that a key holds after an increment."""
+    """The number that a key holds after an increment. The result equals that number."""
 
     revision: int
     value: int
 
     def __bool__(self) -> bool:
-        return self.value != 0 or true_with_warning("an incr that reached 0", "result.value")
+        return self.value != 0
 
     def __eq__(self, other: object) -> bool:
-        _warn_if_number(other)
+        if isinstance(other, int | float):  # as in `if incr(key) == 1`, which works with Redis
+            return self.value == other
         return Answer.__eq__(self, other)
 
     def __ne__(self, other: object) -> bool:
-        _warn_if_number(other)
-        return Answer.__ne__(self, other)
+        return not self == other
 
-    __hash__ = Answer.__hash__
-
-
-def _warn_if_number(other: object) -> None:
-    if isinstance(other, int):  # as in `if incr(key) == 1`, which works with Redis
-        text = "the result of incr equals no number; use result.value"
-        warnings.warn(text, RuntimeWarning, stacklevel=3)
+    def __hash__(self) -> int:
+        return hash(self.value)
 
 
-class GetResult(EntryResult, frozen=True):
+class GetResult(Answer, frozen=True):
     """A key, or None if it does not exist."""
 
     revision: int
     item: KeyValue | None
 
+    def __bool__(self) -> bool:
+        return self.item is not None
 
-class RangeResult(TupleResult, frozen=True):
+
+class RangeResult(Answer, frozen=True):
     """A page of a range. `total` counts the keys of the whole range; `more` if pages follow.
 
     If `rest` is not empty, the page and `total` cover only the keys before it.
     """
-
-    _tuple_fields = ("revision", "items", "total", "more")
 
     revision: int
     items: list[KeyValue]
@@ -158,7 +147,7 @@ class RangeResult(TupleResult, frozen=True):
     rest: bytes = b""
 
     def __bool__(self) -> bool:
-        return bool(self.items) or true_with_warning("an empty page", "result.items")
+        return bool(self.items)
 
 
 class CompactResult(Answer, frozen=True):
@@ -188,7 +177,7 @@ class RenewResult(Answer, frozen=True):
     over: list[int]
 
     def __bool__(self) -> bool:
-        return not self.over or true_with_warning("a failed renewal", "not result.over")
+        return not self.over
 
 
 class RevokeResult(Answer, frozen=True):
@@ -215,7 +204,7 @@ class LeaseFactsResult(Answer, frozen=True):
     facts: LeaseFacts | None
 
     def __bool__(self) -> bool:
-        return self.facts is not None or true_with_warning("an expired lease", "result.facts")
+        return self.facts is not None
 
 
 class LeaseSummary(NamedTuple):
@@ -265,7 +254,7 @@ class ChangesResult(Answer, frozen=True):
     previous: list[KeyValue | None] = []  # noqa: RUF012  # msgspec copies it
 
     def __bool__(self) -> bool:
-        return bool(self.events) or true_with_warning("a result without events", "result.events")
+        return bool(self.events)
 
 
 class LevelResult(Answer, frozen=True):
@@ -287,7 +276,7 @@ class TimeResult(NamedTuple):
     is_held: bool
 
 
-class TxnResult(TupleResult, frozen=True):
+class TxnResult(Answer, frozen=True):
     """The branch that ran, and one response for each of its operations.
 
     A put gives None, or the replaced `KeyValue` if it was requested; a delete the number of deleted
@@ -297,15 +286,13 @@ class TxnResult(TupleResult, frozen=True):
     deleted range still has keys, which happens only while a member runs a version before 0.5.0.
     """
 
-    _tuple_fields = ("revision", "succeeded", "responses")
-
     revision: int
     succeeded: bool
     responses: list[Response]
     more: bool = False
 
     def __bool__(self) -> bool:
-        return self.succeeded or true_with_warning("a failed transaction", "result.succeeded")
+        return self.succeeded
 
 
 Response = int | KeyValue | RangeResult | TxnResult | None

@@ -93,12 +93,12 @@ def test_scan_and_count_show_one_revision(node):
 
 
 @pytest.mark.slow
-def test_pages_show_the_present_unless_they_are_pinned(node):
+def test_pages_show_one_revision_unless_they_are_not_pinned(node):
     move = with_token(node)
     node.after_read = lambda: node.reads in {1, 4} and move()
-    assert tokens(item for page in node.kv.pages("k/") for item in page.items) == []
-    pinned = node.kv.pages("k/", pinned=True)
-    assert tokens(item for page in pinned for item in page.items) == [b"k/!"]
+    newest = node.kv.pages("k/", pinned=False)
+    assert tokens(item for page in newest for item in page.items) == []
+    assert tokens(item for page in node.kv.pages("k/") for item in page.items) == [b"k/!"]
 
 
 def test_a_scan_starts_again_after_a_compaction(node):
@@ -150,7 +150,7 @@ def test_a_lease_with_many_long_keys_is_read_in_pages(node):
     keys = [b"%0*d" % (MAX_KEY_BYTES, number) for number in range(1100)]
     for key in keys:
         node.kv.put(key, "", lease=lease)
-    for options, count in (({}, 1000), ({"limit": None}, 1100), ({"limit": 0}, 0)):
+    for options, count in (({}, 1100), ({"limit": 1000}, 1000), ({"limit": 0}, 0)):
         facts = node.kv.lease(lease, **options).facts
         assert (facts.total, facts.keys) == (1100, keys[:count])
     node.rewrite = lambda query: pack([LEASES, unpack(query)[1]])  # as 0.4.3 reads it
@@ -230,9 +230,9 @@ def test_a_scan_succeeds_at_its_tenth_attempt_and_a_count_needs_one(node):
 
 
 @pytest.mark.parametrize("count", [1001, 4000])
-def test_a_lease_lists_a_thousand_keys_and_counts_all(node, count):
+def test_a_lease_lists_all_its_keys(node, count):
     lease = node.kv.grant(60).lease
     for number in range(count):
         node.store.apply(encode_set(Set(b"%d" % number, b"", lease)))
     facts = node.kv.lease(lease).facts
-    assert (len(facts.keys), facts.total) == (1000, count)
+    assert (len(facts.keys), facts.total) == (count, count)

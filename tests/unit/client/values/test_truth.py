@@ -1,4 +1,4 @@
-"""No result that means "no", and no condition, passes for true in silence."""
+"""No result that means "no", and no condition, passes for true."""
 
 import operator
 
@@ -14,16 +14,17 @@ EVENT = zraft.Event("put", b"k", b"v", 2, 2, 1, 0)
 APPLIED, WITHDRAWN = zraft.WriteOutcome.APPLIED, zraft.WriteOutcome.WITHDRAWN
 
 YES_AND_NO = [
-    (zraft.CasResult, (2, True, None), (2, False, ITEM), "succeeded"),
-    (zraft.TxnResult, (2, True, []), (2, False, []), "succeeded"),
-    (zraft.DeleteResult, (2, 1), (2, 0), "deleted"),
-    (zraft.IncrResult, (2, -1), (2, 0), "value"),
-    (zraft.RangeResult, (2, [ITEM], 1, False), (2, [], 0, False), "items"),
-    (zraft.RenewResult, (2, []), (2, [7]), "over"),
-    (zraft.LeaseFactsResult, (2, zraft.LeaseFacts(1, 1, 0, [])), (2, None), "facts"),
-    (zraft.ChangesResult, (2, [EVENT], 2), (2, [], 2), "events"),
-    (zraft.ResolveResult, (APPLIED, 5, Code.OK, b""), (WITHDRAWN, 0, Code.OK, b""), "fate"),
-    (zraft.ResolveResult, (APPLIED, 5, Code.OK, b""), (APPLIED, 5, Code.INVALID, b""), "code"),
+    (zraft.GetResult, (2, ITEM), (2, None)),
+    (zraft.CasResult, (2, True, None), (2, False, ITEM)),
+    (zraft.TxnResult, (2, True, []), (2, False, [])),
+    (zraft.DeleteResult, (2, 1), (2, 0)),
+    (zraft.IncrResult, (2, -1), (2, 0)),
+    (zraft.RangeResult, (2, [ITEM], 1, False), (2, [], 0, False)),
+    (zraft.RenewResult, (2, []), (2, [7])),
+    (zraft.LeaseFactsResult, (2, zraft.LeaseFacts(1, 1, 0, [])), (2, None)),
+    (zraft.ChangesResult, (2, [EVENT], 2), (2, [], 2)),
+    (zraft.ResolveResult, (APPLIED, 5, Code.OK, b""), (WITHDRAWN, 0, Code.OK, b"")),
+    (zraft.ResolveResult, (APPLIED, 5, Code.OK, b""), (APPLIED, 5, Code.INVALID, b"")),
 ]
 ALWAYS_YES = [  # a failure raises
     zraft.Answer(),
@@ -35,28 +36,31 @@ ALWAYS_YES = [  # a failure raises
 ]
 
 
-@pytest.mark.parametrize(("kind", "yes", "no", "attribute"), YES_AND_NO)
-def test_a_no_stays_true_but_warns_at_the_line_that_asks(kind, yes, no, attribute):
+@pytest.mark.parametrize(("kind", "yes", "no"), YES_AND_NO)
+def test_a_no_is_false(kind, yes, no):
     assert kind(*yes)
-    with pytest.warns(RuntimeWarning, match=rf"use .*result\.{attribute}") as caught:
-        assert kind(*no)
-    assert [warning.filename for warning in caught] == [__file__]
+    assert not kind(*no)
+
+
+def test_a_forgotten_outcome_is_neither_true_nor_false():
+    with pytest.raises(TypeError, match="may or may not"):
+        bool(zraft.ResolveResult(zraft.WriteOutcome.FORGOTTEN, 0, Code.OK, b""))
 
 
 def test_every_exported_result_is_judged_here():
     assert all(ALWAYS_YES)
-    assert [bool(zraft.GetResult(2, item)) for item in (ITEM, None)] == [True, False]
-    judged = {zraft.GetResult, *map(type, ALWAYS_YES), *(row[0] for row in YES_AND_NO)}
+    judged = {*map(type, ALWAYS_YES), *(row[0] for row in YES_AND_NO)}
     names = [name for name in zraft.__all__ if name.endswith(("Result", "Answer"))]
     assert {getattr(zraft, name) for name in names} == judged
 
 
-def test_an_incr_that_is_compared_with_a_number_warns():
+def test_the_result_of_incr_equals_its_number():
     first, same, other = zraft.IncrResult(2, 1), zraft.IncrResult(2, 1), zraft.IncrResult(3, 2)
     assert (first == same, first != other, len({first, same, other})) == (True, True, 2)
-    for compare in (operator.eq, operator.ne):
-        with pytest.warns(RuntimeWarning, match=r"result\.value"):
-            assert compare(first, 1) is compare(0, 1)
+    assert [(one == 1, one != 1, one in {1, 5}) for one in (first, other)] == [
+        (True, False, True),
+        (False, True, False),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -71,8 +75,13 @@ def test_an_incr_that_is_compared_with_a_number_warns():
     ],
 )
 def test_python_cannot_evaluate_a_condition_and_says_so(habit):
-    with pytest.warns(RuntimeWarning, match=r"use t\.check\("):
+    with pytest.raises(TypeError, match=r"use t\.check\("):
         habit(zraft.Conditions())
+
+
+def test_a_transaction_that_has_not_run_is_neither_true_nor_false():
+    with pytest.raises(TypeError, match="no outcome yet"):
+        bool(zraft.Conditions())
 
 
 @pytest.mark.parametrize("compare", [operator.le, operator.ge])

@@ -100,7 +100,6 @@ class Listing:
             # One key beyond the limit: at a past revision, `more` may count keys that were deleted.
             limit=None if self._limit is None else self._limit + 1,
             keys_only=self._keys_only,
-            pinned=True,
             at=self._at,
             **self._options._asdict(),
         ):

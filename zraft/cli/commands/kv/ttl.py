@@ -33,7 +33,7 @@ def ttl(run: CommandContext, key: Key, at: At = None) -> int:
             if result.item is None:
                 raise NotFound(f'no key "{excerpt(key)}"')
             lease = result.item.lease
-            facts = client.kv.lease(lease, at=target).facts if lease else None
+            facts = client.kv.lease(lease, limit=0, at=target).facts if lease else None
             if facts or not lease:
                 break  # otherwise the lease expired between the two reads, and the key has changed
     document = {

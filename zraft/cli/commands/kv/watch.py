@@ -102,14 +102,14 @@ def watch(
                 next(client.kv.changes(bounds.keys(), at=target, keep_waiting=True))
             before = ReadOptions(max(1, from_revision - 1) if from_revision else 0)
             watcher.report_present(Listing(client.kv, bounds.keys(), before, target))
-        changes = client.kv.changes(
-            bounds.keys(),
-            from_revision=watcher.following or None,
-            within=within_ms / 1000 or None,
-            at=target,
-            keep_waiting=keep_waiting,
-        )
         try:
+            changes = client.kv.changes(
+                bounds.keys(),
+                from_revision=watcher.following or None,
+                within=within_ms / 1000 or None,
+                at=target,
+                keep_waiting=keep_waiting,
+            )
             for revision, events in watcher.revisions(changes, bounds):
                 watcher.report(revision, events)
                 if once:

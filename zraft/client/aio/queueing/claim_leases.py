@@ -20,7 +20,7 @@ class AsyncClaimLease(AsyncKeyLease):
         """End this part, and return the next one. The renewals go on."""
         assert self._hold is not None, "the lease was granted"
         heir = AsyncClaimLease(self._client, self._ttl)
-        heir.id, heir._redirection = self.id, self._redirection
+        heir._id, heir._redirection = self._id, self._redirection
         heir._hold, heir._renewal = self._hold, self._renewal
         heir._watch, heir._guard = self._watch, self._guard
         self._hold.set_only(heir._lost)

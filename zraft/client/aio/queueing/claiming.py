@@ -206,7 +206,7 @@ class AsyncClaimant:
     async def _own_lease(self) -> AsyncKeyLease:
         if self._lease is None:
             self._lease = self._new_lease()
-        if not self._lease.id:
+        if not self._lease._id:
             await self._lease.grant(timeout=self._wait.request_timeout())
         return self._lease
 
