@@ -16,11 +16,11 @@ from zraft.client.aio.factories import AsyncFactories
 from zraft.client.net.threads import make_event
 from zraft.client.sync.factories import Factories
 from zraft.client.values.results import CallResult
-from zraft.errors import Full, InvalidCommand
+from zraft.errors import Compacted, Full, InvalidCommand
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.kv.commands import encode_time_query
 from zraft.machine.kv.history import Bounds
-from zraft.machine.kv.refusals import FULL
+from zraft.machine.kv.refusals import COMPACTED, FULL
 from zraft.machine.kv.results import TimeResult, encode_result
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST
@@ -86,6 +86,8 @@ class StoreBench:
                 self.pass_time(wait_ms, until=lambda: self.store.changes(watch))
             result = self.apply(body) if is_write else self._query(body)
         except CommandError as refusal:
+            if str(refusal).startswith(COMPACTED):
+                raise Compacted("refused", why=str(refusal)) from None
             error = Full if str(refusal).startswith(FULL) else InvalidCommand
             raise error("refused", why=str(refusal)) from None
         self.received_bytes += len(result)

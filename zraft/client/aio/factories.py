@@ -204,10 +204,9 @@ class AsyncFactories(AsyncBaseClient):
         Raises:
             Unavailable, Busy: an outage.
         """
-        from zraft.client.aio.queueing.inspection import AsyncInspector, queue_names
+        from zraft.client.aio.queueing.inspection import all_counts
 
-        names = await queue_names(self, prefix, timeout)
-        found = [await AsyncInspector(self, name, timeout).counts() for name in names]
+        found = await all_counts(self, prefix, timeout)
         return [one for one in found if one.waiting or one.delayed or one.running or one.dead]
 
     def semaphore(

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import Awaitable, Callable
+import types
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import nullcontext, suppress
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from functools import partial
 from signal import Signals
 from typing import Any, Self
@@ -38,6 +39,7 @@ class AsyncQueueWorker:
         self._handler: Callable[[Any], object] = handler
         self._process = Process.current
         self._jobs_in_handlers: set[object] = set()
+        self._new_context: Callable[[], Context] = Context
 
     @property
     def is_running(self) -> bool:
@@ -80,6 +82,9 @@ class AsyncQueueWorker:
 
     async def _run(self) -> Signals | None:
         """Run in the foreground; return the signal that has stopped the worker."""
+        # A copy shares the caller's objects, such as a session, so the job must run alone.
+        if self._pool.options.concurrency == 1:
+            self._new_context = copy_context
         self._start_task()
         soon: Callable[..., object] = self._task.get_loop().call_soon_threadsafe
         stop, interrupt = partial(soon, self._pool.stop.request), partial(soon, self._interrupt)
@@ -123,11 +128,9 @@ class AsyncQueueWorker:
             return
 
     async def _call(self, job: object) -> None:
-        _own_job.set(job)
         self._jobs_in_handlers.add(job)
         try:
-            if inspect.isawaitable(result := self._handler(job)):
-                await result
+            await _run_in(self._new_context(), self._handle(job))
         except GeneratorExit as error:
             if error.__traceback__ is None or error.__traceback__.tb_next is None:
                 raise  # not from the handler: this coroutine is being closed
@@ -135,6 +138,27 @@ class AsyncQueueWorker:
         finally:
             self._jobs_in_handlers.remove(job)
 
+    async def _handle(self, job: object) -> None:
+        _own_job.set(job)
+        if inspect.isawaitable(result := self._handler(job)):
+            await result
+
     def _log_end(self, _: object) -> None:
         if self.error is not None:
             _logger.error("the worker of %s has ended", self._pool.title, exc_info=self.error)
+
+
+@types.coroutine
+def _run_in(context: Context, work: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+    """Await a coroutine in another context, but in this task, whose own cannot be replaced."""
+    resume: Callable[[Any], Any] = work.send
+    sent = None
+    while True:
+        try:
+            awaited = context.run(resume, sent)
+        except StopIteration:
+            return
+        try:
+            resume, sent = work.send, (yield awaited)
+        except BaseException as error:  # noqa: BLE001  # such as a cancellation; `work` gets it
+            resume, sent = work.throw, error

@@ -44,17 +44,19 @@ class DueIndex:
         blocks = self._blocks
         return blocks[-1].end if blocks and now_ms < self._expires_ms else TIMED
 
-    def extend(self, start: bytes, end: bytes, slots: list[bytes], began_ms: int) -> None:
-        """Add the slots of a range, which were read since `began_ms`."""
+    def extend(
+        self, start: bytes, end: bytes, slots: list[tuple[bytes, int]], began_ms: int
+    ) -> None:
+        """Add a range's slots and the revisions that created them, as read since `began_ms`."""
         blocks = [block for block in self._blocks if block.end <= start]
         if not blocks or blocks[-1].end != start:
             blocks.append(Block(start, end, None, 0))
-        for slot in slots:
+        for slot, created in slots:
             if blocks[-1].jobs >= BLOCK_JOBS:
                 blocks[-1] = blocks[-1]._replace(end=slot)
                 blocks.append(Block(slot, end, None, 0))
             first, _, best, jobs = blocks[-1]
-            standing = standing_of(slot)
+            standing = standing_of(slot, created)
             blocks[-1] = Block(first, end, min(best or standing, standing), jobs + 1)
         self._blocks = (*blocks[:-1], blocks[-1]._replace(end=end))
         if start == TIMED:
@@ -73,7 +75,7 @@ class DueIndex:
         )
         return min(better, default=(b"", None))[1]
 
-    def correct(self, block: Block, visible: list[bytes]) -> None:
-        """Record the slots of the jobs that a worker could take from a block."""
-        corrected = block._replace(best=min(map(standing_of, visible), default=None))
+    def correct(self, block: Block, visible: list[tuple[bytes, bytes]]) -> None:
+        """Record the standings of the jobs that a worker could take from a block."""
+        corrected = block._replace(best=min(visible, default=None))
         self._blocks = tuple(corrected if one == block else one for one in self._blocks)

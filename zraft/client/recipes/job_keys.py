@@ -14,7 +14,8 @@ A slot has one of three forms, so the order of the keys is that of the queue:
     g81a2b3c4d5e6.3.ID                                backing off: due time, attempts, the job's id
 
 The first two are also the job's id. If the highest bit of the due time is set, as here, the job is
-*timed*: it is due when the cluster's time has reached that of its slot.
+*timed*: it is due when the cluster's time has reached that of its slot. A periodic job has the
+second form, with revision 0 and a hash of its schedule and period.
 
 A delayed job also has a *hold*: a claim whose lease lasts as long as the delay, and is never
 renewed. That keeps workers before 0.9.0 away. Where the producer or the node is that old, the bit
@@ -23,6 +24,7 @@ is clear: the time is then the producer's, and only the hold decides when the jo
 
 from __future__ import annotations
 
+import hashlib
 import re
 import secrets
 from functools import lru_cache
@@ -40,6 +42,7 @@ ALL_QUEUES = b"zraft/queue/"
 SHORT_ID_DIGITS = 12
 
 _TIMED_BIT = 1 << 47
+_NO_REVISION = b"0" * 16
 _CARRIER = b"!"  # sorts before every slot
 
 _RETRY = re.compile(rb"g[0-9a-f]{12}\.([0-9]{1,18})\.(.+)", re.DOTALL)
@@ -110,6 +113,12 @@ def new_slot(priority: int, revision: int, due_ms: int | None = None) -> bytes:
     return slot if due_ms is None else b"%s%012x-%s" % (DELAYED, due_ms, slot)
 
 
+def periodic_slot(priority: int, schedule_key: bytes, due_ms: int) -> bytes:
+    """Return the slot of a period's job, which is the same if a restore repeats the period."""
+    name = hashlib.sha256(b"%d %s" % (due_ms & ~_TIMED_BIT, schedule_key)).hexdigest()[:16].encode()
+    return b"%s%012x-%08x-%s-%s" % (DELAYED, due_ms, MAX_PRIORITY - priority, _NO_REVISION, name)
+
+
 def retry_slot(job_id: bytes, attempts: int, due_ms: int) -> bytes:
     """Return the slot in which a job backs off after so many attempts."""
     return b"%s%012x.%d.%s" % (DELAYED, due_ms, attempts, job_id)
@@ -122,11 +131,16 @@ def origin_of(slot: bytes) -> tuple[bytes, int]:
 
 
 @lru_cache(maxsize=1024)  # each search sorts much the same jobs
-def standing_of(slot: bytes) -> tuple[bytes, bytes]:
-    """Return what sorts jobs by priority, the highest first, and then by age, the oldest first."""
+def standing_of(slot: bytes, created: int = 1) -> tuple[bytes, bytes]:
+    """Return what sorts jobs by priority, the highest first, and then by age, the oldest first.
+
+    A periodic job's slot has no revision, so its age comes from the one that `created` its key.
+    """
     job_id, _ = origin_of(slot)
     found = _ID.match(job_id)
-    return (job_id, b"") if found is None else (found[1], found[2])
+    if found is None:
+        return job_id, b""
+    return found[1], b"%016x" % (created - 1) if found[2] == _NO_REVISION else found[2]
 
 
 def priority_of(slot: bytes) -> int:

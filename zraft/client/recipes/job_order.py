@@ -47,6 +47,11 @@ class StoredJob(NamedTuple):
         """Whether the job was claimed so often in this slot that it yields to others."""
         return self.attempts >= ATTEMPTS_BEFORE_DEMOTION
 
+    @property
+    def standing(self) -> tuple[bytes, bytes]:
+        """What sorts jobs by priority and age."""
+        return standing_of(self.slot, self.created)
+
 
 def in_claim_order(visible: Iterable[StoredJob]) -> list[StoredJob]:
     """Return jobs in the order in which to try them."""
@@ -63,14 +68,14 @@ def in_claim_order(visible: Iterable[StoredJob]) -> list[StoredJob]:
 def _merged(ordinary: list[StoredJob], due: list[StoredJob]) -> list[StoredJob]:
     """Put each due job before the first ordinary one that is younger, or less urgent.
 
-    Due jobs that meet in one place go by priority, and then by their time.
+    Due jobs that meet in one place go by priority, then by their time, and then by age.
     """
-    standings = [standing_of(job.slot) for job in ordinary]
-    places = [(place, b"\xff", 0, job) for place, job in enumerate(ordinary)]
+    standings = [job.standing for job in ordinary]
+    places = [(place, b"\xff", 0, b"", job) for place, job in enumerate(ordinary)]
     for job in due:
-        standing = standing_of(job.slot)
+        standing = job.standing
         place = bisect_right(standings, standing)
-        places.append((place, standing[0], due_ms_of(job.slot) or 0, job))
+        places.append((place, standing[0], due_ms_of(job.slot) or 0, standing[1], job))
     return [job for *_, job in sorted(places)]
 
 

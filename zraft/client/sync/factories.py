@@ -205,10 +205,9 @@ class Factories(BaseClient):
         Raises:
             Unavailable, Busy: an outage.
         """
-        from zraft.client.sync.queueing.inspection import Inspector, queue_names
+        from zraft.client.sync.queueing.inspection import all_counts
 
-        names = queue_names(self, prefix, timeout)
-        found = [Inspector(self, name, timeout).counts() for name in names]
+        found = all_counts(self, prefix, timeout)
         return [one for one in found if one.waiting or one.delayed or one.running or one.dead]
 
     def semaphore(

@@ -8,7 +8,7 @@ import logging
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from functools import partial
 from signal import Signals
 from typing import Any, Self
@@ -122,7 +122,7 @@ class QueueWorker:
             raise self.error
 
     def _spawn(self, run: Callable[[], None]) -> threading.Thread:
-        context = copy_context()  # as for a task; it has Flask's application, for example
+        context = Context()  # a copy would share the caller's objects, such as Flask's session
         context.run(job_origin.set, self._redirection)
         thread = threading.Thread(target=context.run, args=[run], name="zraft-worker", daemon=True)
         self._threads.append(thread)
@@ -137,7 +137,7 @@ class QueueWorker:
 
     def _call(self, job: Delivery) -> None:
         try:
-            result = self._handler(job)
+            result = copy_context().run(self._handler, job)
         except GeneratorExit as error:
             raise as_failure(error) from error
         if isinstance(result, Coroutine):

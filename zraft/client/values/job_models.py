@@ -5,6 +5,7 @@ pydantic is no dependency: it is imported only for a type whose module has impor
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache
@@ -48,13 +49,15 @@ def adapter_of(kind: Any) -> TypeAdapter[Any]:
     return TypeAdapter(kind)
 
 
-def dump_model(value: object, kind: Any) -> object:
+def dump_model(given: object, kind: Any) -> object:
     """Return plain data from which `load_model` makes an equal value, or raise TypeError."""
     adapter = adapter_of(kind)
     try:
-        value = adapter.validate_python(value)
+        value = adapter.validate_python(given)
     except ValueError as error:
         raise TypeError(f"this job does not have the queue's type: {error}") from error
+    if lost := next(_lost_keys(given, value, "$"), None):
+        raise TypeError(f"a worker would get another value: {printable(lost)}")
     reasons = []
     for options in _WAYS_TO_DUMP:
         try:
@@ -66,6 +69,35 @@ def dump_model(value: object, kind: Any) -> object:
         except ValueError as error:
             reasons.append(f"{_culprit(value, adapter) or 'this error'}: {error}")
     raise TypeError(f"a worker would get another value, because of {reasons[0]}")
+
+
+def _lost_keys(given: Any, value: Any, path: str) -> Iterator[str]:
+    """Yield the keys that validation has dropped from a dict that also omits a field."""
+    if given is value:
+        return
+    if getattr(value, "__pydantic_root_model__", False):
+        yield from _lost_keys(given, value.root, path)
+    elif isinstance(given, Mapping) and has_model(model := type(value)):
+        unused, was_set = dict(given), value.model_fields_set
+        for name in was_set:  # also the extra ones, if the model keeps those
+            for key in _keys_of(name, model.model_fields.get(name)) & unused.keys():
+                yield from _lost_keys(unused.pop(key), getattr(value, name), f"{path}.{key}")
+        # If no key is left over by number, a validator has renamed the unused ones.
+        if model.model_fields.keys() - was_set and len(given) > len(was_set):
+            for key in unused:
+                yield f"`{path}.{key}` would be lost: {model.__name__} has no such field"
+    elif isinstance(given, Mapping) and isinstance(value, Mapping):
+        for (key, part), validated in zip(given.items(), value.values(), strict=False):
+            yield from _lost_keys(part, value.get(key, validated), f"{path}[{key!r}]")
+    elif isinstance(given, list | tuple) and isinstance(value, list | tuple):
+        for number, (part, validated) in enumerate(zip(given, value, strict=False)):
+            yield from _lost_keys(part, validated, f"{path}[{number}]")
+
+
+def _keys_of(name: str, field: Any) -> set[object]:
+    """Return the keys from which a field may take its value."""
+    alias = getattr(field, "validation_alias", None) or getattr(field, "alias", None) or name
+    return {name, *(getattr(one, "path", [one])[0] for one in getattr(alias, "choices", [alias]))}
 
 
 def _path_of_change(put: Any, got: Any) -> str:

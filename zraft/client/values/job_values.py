@@ -6,8 +6,10 @@ import dataclasses
 import hashlib
 from collections.abc import Iterator, Mapping, Set
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
 from typing import Any, get_type_hints
+from uuid import UUID
 
 import msgspec
 
@@ -22,6 +24,7 @@ from zraft.errors import DecodeError
 from zraft.inputs.text import printable
 
 _UNDECODABLE = (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError)
+_STORED_AS_TEXT = (Decimal, UUID, date, time, timedelta)  # of datetimes, only the naive ones
 _FOR_PYDANTIC = (
     "; a Pydantic model needs client.queue(name, type=Model),"
     ' and inside another record, put model.model_dump(mode="json")'
@@ -45,7 +48,7 @@ def encode_job(value: object, kind: Any) -> bytes:
         value, kind = dump_model(value, kind), Any
     data = msgspec.msgpack.encode(value, enc_hook=_plain_text)
     try:
-        msgspec.msgpack.decode(data)
+        decoded = msgspec.msgpack.decode(data)
     except _UNDECODABLE as error:
         raise TypeError(
             f"a worker could not decode this job ({error}); keys of dicts must be plain values"
@@ -55,8 +58,10 @@ def encode_job(value: object, kind: Any) -> bytes:
             decoded = msgspec.msgpack.decode(data, type=kind)
         except _UNDECODABLE as error:
             raise TypeError(f"this job does not have the queue's type: {error}") from error
-        if difference := next(_differences(value, decoded, "$"), None):
-            raise TypeError(f"a worker would get another value: {printable(difference)}")
+    elif decoded == value:  # much faster than the comparison below
+        return data
+    if difference := next(_differences(value, decoded, "$"), None):
+        raise TypeError(f"a worker would get another value: {printable(difference)}")
     return data
 
 
@@ -114,6 +119,11 @@ def _differences(put: Any, got: Any, path: str) -> Iterator[str]:
         yield from _argument_differences(put, got, got_fields, path)
     elif isinstance(put, list | tuple | Set):
         yield from _item_differences(put, got if got_fields is None else got_fields.values(), path)
+    elif isinstance(put, _STORED_AS_TEXT) and isinstance(got, str):
+        yield (
+            f"`{path}` is a {type(put).__name__}, and would arrive as the text {got!r:.100};"
+            " declare it in client.queue(name, type=…), or put it as text"
+        )
     elif _is_changed(put, got):
         yield f"`{path}` is {put!r:.100}, and would arrive as {got!r:.100}"
 

@@ -409,11 +409,11 @@ def test_a_schedule_is_known_by_its_name_or_else_by_period_and_value(bench, queu
     assert drain(queue) == [{"a": 1, "b": 2}, {1: 2}, "old"]
 
 
-def test_a_named_schedule_whose_period_grows_gets_one_more_job_at_most(bench, queue):
+def test_a_named_schedule_whose_period_grows_adds_no_job_for_a_time_that_has_one(bench, queue):
     run_schedule(bench, 70, name="report")
     for _ in range(5):
         run_schedule(bench, 600, name="report", period=3600)
-    assert sorted(periods_of(queue)) == [0, 0, 1]
+    assert sorted(periods_of(queue)) == [0, 1]
 
 
 def test_a_purge_repeats_no_period(bench, queue):
@@ -466,9 +466,11 @@ def test_a_typed_queue_gives_values_back_as_they_were_and_a_plain_one_as_text(be
     moment = dt.datetime.fromisoformat("2030-01-02T03:00")
     bill = Bill(UUID(int=7), Decimal("9.90"), moment.date(), moment, dt.timedelta(1), (1,))
     typed = bench.client().queue("mail", type=Bill)
-    for producer in (typed, queue, typed):
-        done(producer.put(bill))
-    assert take(typed).value == take(typed).value == bill
+    with pytest.raises(TypeError, match="would arrive as the text"):
+        done(queue.put(bill))
+    for _ in range(2):
+        done(typed.put(bill))
+    assert take(typed).value == bill
     assert take(queue).value["price"] == "9.90"
 
 

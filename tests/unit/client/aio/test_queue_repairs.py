@@ -98,6 +98,69 @@ def test_a_worker_cannot_bring_back_a_job_that_was_removed(bench, queue, remove,
     assert leftovers(bench) == []
 
 
+@pytest.mark.parametrize("is_dead", [False, True])
+@pytest.mark.parametrize("by_name", [False, True])
+@pytest.mark.parametrize("forget", [False, True])
+def test_a_cancelled_id_can_be_put_again(queue, is_dead, by_name, forget):
+    job_id = done(queue.put("monday", id="visit"))
+    if is_dead:
+        fail(queue, max_attempts=1)
+    done(queue.put("another", id="another"))
+    options = {} if forget else {"forget": False}
+    assert done(queue.cancel("visit" if by_name else job_id, **options))
+    assert not done(queue.put("another", id="another")).added
+    assert done(queue.put("friday", id="visit")).added is forget
+    assert not done(queue.cancel(job_id))
+    assert drain(queue) == ["another", "friday"][: 1 + forget]
+
+
+def test_a_cancel_keeps_an_id_that_names_a_done_job_or_a_newer_one(bench, queue):
+    done(queue.put("done", id="done"))
+    take(queue)
+    assert not done(queue.cancel("done"))
+    assert not done(queue.put("done", id="done")).added
+    old = done(queue.put("old", id="visit", remember=1))
+    bench.pass_time(2_000)
+    done(queue.put("new", id="visit"))
+    assert done(queue.cancel(old))
+    assert not done(queue.put("newer", id="visit")).added
+
+
+def test_a_list_of_jobs_is_whole(queue):
+    for number in range(101):
+        done(queue.put(number))
+    assert [job.value for job in done(queue.jobs())] == [*range(101)]
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+@pytest.mark.parametrize("moves_at", range(1, 10))
+@pytest.mark.parametrize(
+    "count",
+    [
+        lambda _, queue: len(done(queue.jobs())),
+        lambda _, queue: sum(counts(queue)),
+        lambda client, _: sum(sum(astuple(one)[1:]) for one in done(client.queues())),
+    ],
+    ids=["jobs", "counts", "queues"],
+)
+@pytest.mark.parametrize("dies", [False, True])
+def test_a_job_that_moves_between_two_reads_is_seen_once(
+    bench, queue, dies, count, moves_at, compacts
+):
+    def move(_body, _is_write):
+        if bench.requests == began + moves_at:
+            bench.before_request = lambda *_: None
+            fail(queue, max_attempts=1) if dies else done(queue.retry(job_id))
+            if compacts:
+                done(client.kv.compact(bench.store.revision))
+
+    client, job_id = bench.client(), done(queue.put("the only job"))
+    if not dies:
+        fail(queue, max_attempts=1)
+    began, bench.before_request = bench.requests, move
+    assert count(client, queue) == 1
+
+
 def test_a_unique_job_is_found_by_its_own_id_while_the_queue_remembers_that(bench, queue):
     dead = done(queue.put("dead", id="ada", remember=60))
     fail(queue, max_attempts=1)

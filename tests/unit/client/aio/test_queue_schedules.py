@@ -7,6 +7,7 @@ from types import coroutine
 import pytest
 
 from tests.support.store_clients import EPOCH_MS, Asynchronous, bench, done  # noqa: F401
+from tests.unit.client.aio.test_queue_jobs import drain
 from zraft.client.aio.queueing.schedules import all_schedules
 from zraft.errors import PermissionDenied
 from zraft.testing.rng import RandomStream
@@ -140,6 +141,35 @@ def test_the_warning_of_a_refused_schedule_says_why(bench, caplog):
     bench.before_request = refuse
     start(bench, FIRST)
     assert "lacks a right" in caplog.text
+
+
+def test_a_period_that_comes_again_has_the_same_job_id(bench):
+    client = bench.client()
+    queue = client.queue("mail")
+    start(bench, SECONDS)
+    (first,) = done(queue.jobs())
+    done(client.kv.delete(KEY))
+    start(bench, SECONDS)
+    assert done(queue.jobs()) == [first]  # also in its attempts
+    done(queue.purge())
+    done(client.kv.delete(KEY))  # now the store is as in a backup from before that period
+    process = start(bench, SECONDS)
+    assert done(queue.jobs()) == [first]
+    advance(bench, 10, process)
+    assert len({job.id for job in done(queue.jobs())}) == 2
+
+
+@pytest.mark.parametrize("periods", [1, 50])  # with 50, workers need their index of due jobs
+def test_periodic_jobs_wait_behind_older_ones(bench, periods):
+    queue = bench.client().queue("mail")
+    done(queue.put("older"))
+    process = start(bench, SECONDS)
+    for period in range(1, periods):
+        advance(bench, 10 * period, process)
+    done(queue.put("younger"))
+    expected = ["older", *["job"] * periods, "younger"]
+    assert [job.value for job in done(queue.jobs())] == expected
+    assert drain(queue) == expected
 
 
 def test_a_record_from_the_future_is_left_to_expire(bench):

@@ -11,7 +11,18 @@ from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
 import pytest
-from pydantic import Base64Bytes, BaseModel, Field, HttpUrl, SecretStr, computed_field
+from pydantic import (
+    AliasChoices,
+    AliasPath,
+    Base64Bytes,
+    BaseModel,
+    Field,
+    HttpUrl,
+    RootModel,
+    SecretStr,
+    computed_field,
+    model_validator,
+)
 from typing_extensions import TypeAliasType
 
 from zraft.client.values.job_values import check_job_type, decode_job, encode_job, fingerprint
@@ -150,3 +161,53 @@ def test_the_order_of_a_set_does_not_rename_a_schedule():
     one, same, other = (MAIL.model_copy(update={"tags": {*n}}) for n in ([0, 8], [8, 0], [8]))
     assert [*one.tags] != [*same.tags]
     assert fingerprint(one, Mail) == fingerprint(same, Mail) != fingerprint(other, Mail)
+
+
+class Letter(BaseModel):
+    to: str = Field(validation_alias=AliasChoices("to", AliasPath("address", "to")))
+    dry_run: bool = False
+
+    @model_validator(mode="before")
+    @classmethod
+    def rename(cls, given):
+        return {"to" if key == "recipient" else key: value for key, value in given.items()}
+
+
+class Batch(BaseModel):
+    by_name: dict[str, list[Letter]]
+
+
+class Open(BaseModel, extra="allow"):
+    dry_run: bool = False
+
+
+MISSPELT = {"to": "all", "dryrun": True}
+
+
+@pytest.mark.parametrize(
+    ("kind", "given", "place"),
+    [
+        (Letter, MISSPELT, "$.dryrun"),
+        (Letter, {"address": {"to": "all"}, "dryrun": True}, "$.dryrun"),
+        (Letter | None, MISSPELT, "$.dryrun"),
+        (RootModel[list[Letter]], [MISSPELT], "$[0].dryrun"),
+        (Batch, {"by_name": {"a": [MISSPELT]}}, "$.by_name['a'][0].dryrun"),
+    ],
+)
+def test_an_unknown_key_beside_an_omitted_field_is_refused(kind, given, place):
+    with pytest.raises(TypeError, match=re.escape(f"`{place}` would be lost")):
+        encode_job(given, kind)
+
+
+@pytest.mark.parametrize(
+    ("kind", "given"),
+    [
+        (Letter, {"to": "all"}),
+        (Letter, {"recipient": "all"}),
+        (Letter, {"address": {"to": "all"}}),
+        (Letter, {"to": "all", "dry_run": True, "note": "every field is given"}),
+        (Open, {"dryrun": True}),
+    ],
+)
+def test_a_dict_that_hides_no_misspelling_is_accepted(kind, given):
+    assert decode_job("id", encode_job(given, kind), kind) == kind.model_validate(given)

@@ -2,7 +2,7 @@
 
 import datetime as dt
 import enum
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from decimal import Decimal
 from typing import Any, NamedTuple, TypedDict
 from uuid import UUID
@@ -112,7 +112,7 @@ TWICE = dt.datetime(2027, 10, 31, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"
         (Charge | None, None),
         (dict, Charge("ada")),
         (Fields, Refund("ada")),
-        (Batch, Batch([Charge("ada")], extra=(Refund("ada"), {1}, UUID(int=1)))),
+        (Batch, Batch([Charge("ada")], extra=(Refund("ada"), {1}))),
         (Batch, Batch([{"account": "ada"}])),
         (Tidy, Tidy("Ada", cache=3)),
         (Attributed, Attributed("ada")),
@@ -147,7 +147,7 @@ TWICE = dt.datetime(2027, 10, 31, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"
     ],
 )
 def test_a_value_that_arrives_whole_is_stored_as_without_a_type(kind, value):
-    assert encode_job(value, kind) == encode_job(value, Any)
+    assert encode_job(value, kind) == msgspec.msgpack.encode(value, enc_hook=str.__str__)
 
 
 @pytest.mark.parametrize(
@@ -180,3 +180,23 @@ def test_the_boolean_of_numpy_is_not_taken_for_pythons():
     boolean = type("bool", (), {"__module__": "numpy"})
     with pytest.raises(TypeError, match=r"type numpy\.bool is unsupported; convert"):
         encode_job(boolean(), Any)
+
+
+@pytest.mark.parametrize("kind", [Any, dict, dict[str, list[Any]]])
+@pytest.mark.parametrize(
+    "part",
+    [
+        Decimal("9.90"),
+        UUID(int=7),
+        dt.date(2030, 1, 2),
+        dt.time(9, 30),
+        dt.timedelta(hours=1),
+        dt.datetime.fromisoformat("2030-01-02T09:30"),
+        {UUID(int=7): "as a key"},
+        make_dataclass("Record", ["price"])(Decimal("9.90")),
+    ],
+    ids=lambda part: type(part).__name__,
+)
+def test_a_value_that_would_arrive_as_text_is_refused(kind, part):
+    with pytest.raises(TypeError, match=r"\$\['parts'\]\[0\].* would arrive as the text"):
+        encode_job({"parts": [part]}, kind)

@@ -6,10 +6,12 @@ are running, and with the delayed jobs that are not timed or whose holds have ou
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
 
+from zraft.client.aio.kv import SCAN_ATTEMPTS
 from zraft.client.aio.queueing.cluster_time import known_time
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.recipes.job_errors import JobError, decode_error
@@ -44,14 +46,55 @@ MAX_OWN_IDS = 5_000  # only a scan finds the `id=` of a job
 MAX_PRIORITIES = 100  # each one costs `heads` a read
 _END = b"\xff"  # after all slots
 
+Result = TypeVar("Result")
 
-async def queue_names(client: AsyncBaseClient, prefix: str, timeout: float | None) -> list[str]:
+
+async def _at_one_revision(
+    client: AsyncBaseClient,
+    key: bytes,
+    timeout: float | None,
+    read: Callable[[int], Awaitable[Result]],
+) -> Result:
+    """Call `read` with the newest revision, and again if that is compacted. `key` is readable."""
+    attempts_left = SCAN_ATTEMPTS
+    while True:
+        try:
+            return await read((await client.kv.entry(key, timeout=timeout)).revision)
+        except Compacted:
+            if not (attempts_left := attempts_left - 1):
+                raise
+
+
+async def all_counts(
+    client: AsyncBaseClient,
+    prefix: str,
+    timeout: float | None,
+) -> list[QueueCounts]:
+    """Count the jobs of the queues with a prefix at one revision, as jobs move between queues."""
+
+    async def read(revision: int) -> list[QueueCounts]:
+        return [
+            await AsyncInspector(client, name, timeout, revision=revision).counts()
+            for name in await queue_names(client, prefix, timeout, revision)
+        ]
+
+    return await _at_one_revision(client, _start_of_names(prefix), timeout, read)
+
+
+def _start_of_names(prefix: str) -> bytes:
+    return QueueKeys.of(prefix).prefix.removesuffix(b"/")
+
+
+async def queue_names(
+    client: AsyncBaseClient, prefix: str, timeout: float | None, revision: int = 0
+) -> list[str]:
     """Return the names of the queues that have keys, with one read for each."""
-    start = QueueKeys.of(prefix).prefix.removesuffix(b"/")
+    start = _start_of_names(prefix)
     end, names = prefix_end(start), set()
     while start < end:
         keys = KeyRange(start, end)
-        page = await anext(client.kv.pages(keys, limit=1, keys_only=True, timeout=timeout))
+        pages = client.kv.pages(keys, limit=1, keys_only=True, revision=revision, timeout=timeout)
+        page = await anext(pages)
         if not page.items:
             break
         escaped = page.items[0].key.removeprefix(ALL_QUEUES).partition(b"/")[0]
@@ -81,10 +124,15 @@ class _Claims(NamedTuple):
 
 
 class AsyncInspector:
-    """Reads one queue and its dead-letter queue."""
+    """Reads one queue and its dead-letter queue, at `revision`. With 0, each read is the newest."""
 
     def __init__(
-        self, client: AsyncBaseClient, name: str, timeout: float | None, kind: Any = Any
+        self,
+        client: AsyncBaseClient,
+        name: str,
+        timeout: float | None,
+        kind: Any = Any,
+        revision: int = 0,
     ) -> None:
         self._client = client
         self._kv = client.kv
@@ -93,9 +141,16 @@ class AsyncInspector:
         self._dead = QueueKeys.of(name + DEAD_SUFFIX)
         self._timeout = timeout
         self._kind = kind
+        self._options: dict[str, Any] = {"revision": revision, "timeout": timeout}
+
+    async def pinned(self, read: Callable[[AsyncInspector], Awaitable[Result]]) -> Result:
+        """Make all reads of `read` see one revision, so that no job is missed or seen twice."""
+        client, timeout = self._client, self._timeout
+        at = partial(AsyncInspector, client, self._name, timeout, self._kind)
+        return await _at_one_revision(client, self._keys.jobs, timeout, lambda now: read(at(now)))
 
     async def counts(self) -> QueueCounts:
-        """Count the jobs. A job that changes its state meanwhile may be missed, or count twice."""
+        """Count the jobs."""
         claims, jobs = await self._claims(), self._keys.jobs
         due = await self._count(KeyRange(jobs, jobs + claims.due_end))
         later = await self._count(KeyRange(jobs + claims.due_end, prefix_end(jobs)))
@@ -127,8 +182,8 @@ class AsyncInspector:
 
         async def first(start: bytes, end: bytes) -> KeyValue | None:
             limit = claims.count_between(start, end) + 1
-            keys, timeout = KeyRange(jobs + start, jobs + end), self._timeout
-            pages = self._kv.pages(keys, limit=limit, keys_only=True, timeout=timeout)
+            keys = KeyRange(jobs + start, jobs + end)
+            pages = self._kv.pages(keys, limit=limit, keys_only=True, pinned=False, **self._options)
             slots = {one.key.removeprefix(jobs): one async for page in pages for one in page.items}
             return next((slots[slot] for slot in slots if claims.state_of(slot) == "waiting"), None)
 
@@ -152,8 +207,17 @@ class AsyncInspector:
         if is_job_id(name) or len(key) > MAX_KEY_BYTES:
             return name
         with suppress(PermissionDenied):  # then this user has put no unique job
-            return await self._kv.get(key, timeout=self._timeout) or name
+            return await self._kv.get(key, **self._options) or name
         return name
+
+    async def unique_key_of(self, job_id: bytes, name: bytes) -> bytes | None:
+        """Return the key that remembers the `id=` of a job, which `id_of(name)` has found."""
+        prefix = self._keys.unique
+        with suppress(PermissionDenied):  # then this user has put no unique job
+            async for item in self._items(prefix if name == job_id else KeyRange(prefix + name)):
+                if item.value == job_id:
+                    return item.key
+        return None
 
     async def own_ids(self) -> dict[str, str]:
         """Return the `id=` of unique jobs by their ids, for the first that the queue remembers."""
@@ -171,7 +235,7 @@ class AsyncInspector:
         ids = {
             origin_of(item.key.removeprefix(jobs))[0]
             for jobs in (self._keys.jobs, self._dead.jobs)
-            async for page in self._kv.pages(jobs, keys_only=True, timeout=self._timeout)
+            async for page in self._kv.pages(jobs, keys_only=True, pinned=False, **self._options)
             for item in page.items
             if item.key.endswith(end)
         }
@@ -193,11 +257,11 @@ class AsyncInspector:
         if len(self._dead.errors + job_id) > MAX_KEY_BYTES:
             return None
         while True:
-            first = await self._kv.entry(self._keys.jobs + job_id, timeout=self._timeout)
+            first = await self._kv.entry(self._keys.jobs + job_id, **self._options)
             if first.item is not None:
                 return self._keys, first.item
             with suppress(Compacted):
-                return await self._find_moved(job_id, first.revision)
+                return await self._find_moved(job_id, self._options["revision"] or first.revision)
 
     async def _find_moved(self, job_id: bytes, revision: int) -> tuple[QueueKeys, KeyValue] | None:
         """Return a job that is dead or backs off. Only its key tells in which slot it does."""
@@ -246,7 +310,9 @@ class AsyncInspector:
             case "waiting":
                 found = await self._waiting(b"", DELAYED, claims, limit)
                 found += await self._waiting(DELAYED, claims.due_end, claims, limit)
-                found.sort(key=lambda item: standing_of(item.key.removeprefix(jobs)))
+                found.sort(
+                    key=lambda item: standing_of(item.key.removeprefix(jobs), item.create_revision)
+                )
         return found[:limit]
 
     async def _waiting(
@@ -259,8 +325,8 @@ class AsyncInspector:
         return [item for slot, item in slots.items() if claims.state_of(slot) == "waiting"][:limit]
 
     async def _each(self, slots: list[bytes]) -> list[KeyValue]:
-        jobs, timeout = self._keys.jobs, self._timeout
-        found = [(await self._kv.entry(jobs + slot, timeout=timeout)).item for slot in slots]
+        jobs = self._keys.jobs
+        found = [(await self._kv.entry(jobs + slot, **self._options)).item for slot in slots]
         return [item for item in found if item is not None]
 
     async def errors_of(self, keys: QueueKeys, jobs: list[KeyValue]) -> list[JobError]:
@@ -275,8 +341,7 @@ class AsyncInspector:
                 return [decode_error(stored.get(keys.errors + job_id)) for job_id in ids]
         except PermissionDenied:
             return [JobError()] * len(ids)
-        timeout = self._timeout
-        return [decode_error(await self._kv.get(keys.errors + one, timeout=timeout)) for one in ids]
+        return [decode_error(await self._kv.get(keys.errors + one, **self._options)) for one in ids]
 
     def _info(
         self, item: KeyValue, state: JobState, workers: dict[bytes, bytes], error: JobError
@@ -298,13 +363,13 @@ class AsyncInspector:
         )
 
     async def _count(self, keys: bytes | KeyRange) -> int:
-        return await self._kv.count(keys, timeout=self._timeout)
+        return await self._kv.count(keys, **self._options)
 
     async def _items(
         self,
         keys: bytes | KeyRange,
         limit: int | None = None,
     ) -> AsyncIterator[KeyValue]:
-        async for page in self._kv.pages(keys, limit=limit, timeout=self._timeout):
+        async for page in self._kv.pages(keys, limit=limit, pinned=False, **self._options):
             for item in page.items:
                 yield item

@@ -125,8 +125,13 @@ class AsyncJobSearch:
         if start < end:
             unread, timeout = KeyRange(jobs + start, jobs + end), self._wait.request_timeout()
             slots = [
-                item.key.removeprefix(jobs)
-                async for page in self._kv.pages(unread, keys_only=True, timeout=timeout)
+                (item.key.removeprefix(jobs), item.create_revision)
+                async for page in self._kv.pages(
+                    unread,
+                    keys_only=True,
+                    pinned=False,
+                    timeout=timeout,
+                )
                 for item in page.items
                 if item.version <= ATTEMPTS_BEFORE_DEMOTION
             ]
@@ -139,7 +144,7 @@ class AsyncJobSearch:
             if block is None:
                 return
             pages.append(page := await self._read(block.start, block.end, 2 * BLOCK_JOBS))
-            index.correct(block, [job.slot for job in page.visible if not job.keeps_failing])
+            index.correct(block, [job.standing for job in page.visible if not job.keeps_failing])
 
     async def _search(self, first: bytes, end: bytes | None, failing: FailingJobs) -> list[_Page]:
         """Read a range of slots up to its first visible job that does not keep failing."""

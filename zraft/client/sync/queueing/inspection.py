@@ -7,10 +7,12 @@ are running, and with the delayed jobs that are not timed or whose holds have ou
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Iterable
+from collections.abc import Iterator, Callable, Iterable
 from contextlib import suppress
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
 
+from zraft.client.sync.kv import SCAN_ATTEMPTS
 from zraft.client.sync.queueing.cluster_time import known_time
 from zraft.client.sync.requests import BaseClient
 from zraft.client.recipes.job_errors import JobError, decode_error
@@ -45,14 +47,55 @@ MAX_OWN_IDS = 5_000  # only a scan finds the `id=` of a job
 MAX_PRIORITIES = 100  # each one costs `heads` a read
 _END = b"\xff"  # after all slots
 
+Result = TypeVar("Result")
 
-def queue_names(client: BaseClient, prefix: str, timeout: float | None) -> list[str]:
+
+def _at_one_revision(
+    client: BaseClient,
+    key: bytes,
+    timeout: float | None,
+    read: Callable[[int], Result],
+) -> Result:
+    """Call `read` with the newest revision, and again if that is compacted. `key` is readable."""
+    attempts_left = SCAN_ATTEMPTS
+    while True:
+        try:
+            return read((client.kv.entry(key, timeout=timeout)).revision)
+        except Compacted:
+            if not (attempts_left := attempts_left - 1):
+                raise
+
+
+def all_counts(
+    client: BaseClient,
+    prefix: str,
+    timeout: float | None,
+) -> list[QueueCounts]:
+    """Count the jobs of the queues with a prefix at one revision, as jobs move between queues."""
+
+    def read(revision: int) -> list[QueueCounts]:
+        return [
+            Inspector(client, name, timeout, revision=revision).counts()
+            for name in queue_names(client, prefix, timeout, revision)
+        ]
+
+    return _at_one_revision(client, _start_of_names(prefix), timeout, read)
+
+
+def _start_of_names(prefix: str) -> bytes:
+    return QueueKeys.of(prefix).prefix.removesuffix(b"/")
+
+
+def queue_names(
+    client: BaseClient, prefix: str, timeout: float | None, revision: int = 0
+) -> list[str]:
     """Return the names of the queues that have keys, with one read for each."""
-    start = QueueKeys.of(prefix).prefix.removesuffix(b"/")
+    start = _start_of_names(prefix)
     end, names = prefix_end(start), set()
     while start < end:
         keys = KeyRange(start, end)
-        page = next(client.kv.pages(keys, limit=1, keys_only=True, timeout=timeout))
+        pages = client.kv.pages(keys, limit=1, keys_only=True, revision=revision, timeout=timeout)
+        page = next(pages)
         if not page.items:
             break
         escaped = page.items[0].key.removeprefix(ALL_QUEUES).partition(b"/")[0]
@@ -82,10 +125,15 @@ class _Claims(NamedTuple):
 
 
 class Inspector:
-    """Reads one queue and its dead-letter queue."""
+    """Reads one queue and its dead-letter queue, at `revision`. With 0, each read is the newest."""
 
     def __init__(
-        self, client: BaseClient, name: str, timeout: float | None, kind: Any = Any
+        self,
+        client: BaseClient,
+        name: str,
+        timeout: float | None,
+        kind: Any = Any,
+        revision: int = 0,
     ) -> None:
         self._client = client
         self._kv = client.kv
@@ -94,9 +142,16 @@ class Inspector:
         self._dead = QueueKeys.of(name + DEAD_SUFFIX)
         self._timeout = timeout
         self._kind = kind
+        self._options: dict[str, Any] = {"revision": revision, "timeout": timeout}
+
+    def pinned(self, read: Callable[[Inspector], Result]) -> Result:
+        """Make all reads of `read` see one revision, so that no job is missed or seen twice."""
+        client, timeout = self._client, self._timeout
+        at = partial(Inspector, client, self._name, timeout, self._kind)
+        return _at_one_revision(client, self._keys.jobs, timeout, lambda now: read(at(now)))
 
     def counts(self) -> QueueCounts:
-        """Count the jobs. A job that changes its state meanwhile may be missed, or count twice."""
+        """Count the jobs."""
         claims, jobs = self._claims(), self._keys.jobs
         due = self._count(KeyRange(jobs, jobs + claims.due_end))
         later = self._count(KeyRange(jobs + claims.due_end, prefix_end(jobs)))
@@ -128,8 +183,8 @@ class Inspector:
 
         def first(start: bytes, end: bytes) -> KeyValue | None:
             limit = claims.count_between(start, end) + 1
-            keys, timeout = KeyRange(jobs + start, jobs + end), self._timeout
-            pages = self._kv.pages(keys, limit=limit, keys_only=True, timeout=timeout)
+            keys = KeyRange(jobs + start, jobs + end)
+            pages = self._kv.pages(keys, limit=limit, keys_only=True, pinned=False, **self._options)
             slots = {one.key.removeprefix(jobs): one for page in pages for one in page.items}
             return next((slots[slot] for slot in slots if claims.state_of(slot) == "waiting"), None)
 
@@ -153,8 +208,17 @@ class Inspector:
         if is_job_id(name) or len(key) > MAX_KEY_BYTES:
             return name
         with suppress(PermissionDenied):  # then this user has put no unique job
-            return self._kv.get(key, timeout=self._timeout) or name
+            return self._kv.get(key, **self._options) or name
         return name
+
+    def unique_key_of(self, job_id: bytes, name: bytes) -> bytes | None:
+        """Return the key that remembers the `id=` of a job, which `id_of(name)` has found."""
+        prefix = self._keys.unique
+        with suppress(PermissionDenied):  # then this user has put no unique job
+            for item in self._items(prefix if name == job_id else KeyRange(prefix + name)):
+                if item.value == job_id:
+                    return item.key
+        return None
 
     def own_ids(self) -> dict[str, str]:
         """Return the `id=` of unique jobs by their ids, for the first that the queue remembers."""
@@ -172,7 +236,7 @@ class Inspector:
         ids = {
             origin_of(item.key.removeprefix(jobs))[0]
             for jobs in (self._keys.jobs, self._dead.jobs)
-            for page in self._kv.pages(jobs, keys_only=True, timeout=self._timeout)
+            for page in self._kv.pages(jobs, keys_only=True, pinned=False, **self._options)
             for item in page.items
             if item.key.endswith(end)
         }
@@ -194,11 +258,11 @@ class Inspector:
         if len(self._dead.errors + job_id) > MAX_KEY_BYTES:
             return None
         while True:
-            first = self._kv.entry(self._keys.jobs + job_id, timeout=self._timeout)
+            first = self._kv.entry(self._keys.jobs + job_id, **self._options)
             if first.item is not None:
                 return self._keys, first.item
             with suppress(Compacted):
-                return self._find_moved(job_id, first.revision)
+                return self._find_moved(job_id, self._options["revision"] or first.revision)
 
     def _find_moved(self, job_id: bytes, revision: int) -> tuple[QueueKeys, KeyValue] | None:
         """Return a job that is dead or backs off. Only its key tells in which slot it does."""
@@ -247,7 +311,9 @@ class Inspector:
             case "waiting":
                 found = self._waiting(b"", DELAYED, claims, limit)
                 found += self._waiting(DELAYED, claims.due_end, claims, limit)
-                found.sort(key=lambda item: standing_of(item.key.removeprefix(jobs)))
+                found.sort(
+                    key=lambda item: standing_of(item.key.removeprefix(jobs), item.create_revision)
+                )
         return found[:limit]
 
     def _waiting(
@@ -260,8 +326,8 @@ class Inspector:
         return [item for slot, item in slots.items() if claims.state_of(slot) == "waiting"][:limit]
 
     def _each(self, slots: list[bytes]) -> list[KeyValue]:
-        jobs, timeout = self._keys.jobs, self._timeout
-        found = [(self._kv.entry(jobs + slot, timeout=timeout)).item for slot in slots]
+        jobs = self._keys.jobs
+        found = [(self._kv.entry(jobs + slot, **self._options)).item for slot in slots]
         return [item for item in found if item is not None]
 
     def errors_of(self, keys: QueueKeys, jobs: list[KeyValue]) -> list[JobError]:
@@ -276,8 +342,7 @@ class Inspector:
                 return [decode_error(stored.get(keys.errors + job_id)) for job_id in ids]
         except PermissionDenied:
             return [JobError()] * len(ids)
-        timeout = self._timeout
-        return [decode_error(self._kv.get(keys.errors + one, timeout=timeout)) for one in ids]
+        return [decode_error(self._kv.get(keys.errors + one, **self._options)) for one in ids]
 
     def _info(
         self, item: KeyValue, state: JobState, workers: dict[bytes, bytes], error: JobError
@@ -299,13 +364,13 @@ class Inspector:
         )
 
     def _count(self, keys: bytes | KeyRange) -> int:
-        return self._kv.count(keys, timeout=self._timeout)
+        return self._kv.count(keys, **self._options)
 
     def _items(
         self,
         keys: bytes | KeyRange,
         limit: int | None = None,
     ) -> Iterator[KeyValue]:
-        for page in self._kv.pages(keys, limit=limit, timeout=self._timeout):
+        for page in self._kv.pages(keys, limit=limit, pinned=False, **self._options):
             for item in page.items:
                 yield item

@@ -34,8 +34,8 @@ class Repairs:
         self._inspector = Inspector(client, name, timeout)
         self._timeout = timeout
 
-    def cancel(self, name: bytes) -> bool:
-        """Delete a job; return whether there was one."""
+    def cancel(self, name: bytes, *, forget: bool) -> bool:
+        """Delete a job, and with `forget` the memory of its `id=`; return whether there was one."""
         job_id = self._inspector.id_of(name)
         while (found := self._inspector.find(job_id)) is not None:
             keys, job = found
@@ -43,6 +43,9 @@ class Repairs:
             t.check(t.version(job.key) > 0)  # otherwise it has moved since
             for key in (job.key, claim_of(job.key)[0], keys.errors + job_id):
                 t.then.delete(key)
+            if forget and (unique := self._inspector.unique_key_of(job_id, name)):
+                t.check(t.value(unique) == job_id)  # otherwise it has expired since
+                t.then.delete(unique)
             if (self._kv.transact(t.txn, timeout=self._timeout)).succeeded:
                 return True
         return False

@@ -8,7 +8,7 @@ from zraft.client.sync.queueing.cluster_time import known_time
 from zraft.client.sync.queueing.inspection import queue_names
 from zraft.client.sync.queueing.writes import Expiring, transact
 from zraft.client.sync.requests import BaseClient
-from zraft.client.recipes.job_keys import QueueKeys, new_slot, timed, wall_time_ms
+from zraft.client.recipes.job_keys import QueueKeys, periodic_slot, timed, wall_time_ms
 from zraft.client.recipes.job_order import memory_of
 from zraft.client.recipes.periodic import PeriodicPut, Served
 from zraft.client.recipes.periods import Period, describe_periods
@@ -36,7 +36,10 @@ def serve_period(client: BaseClient, put: PeriodicPut, served: Period | None) ->
         if has_job := is_due(old, periods, period, served):
             new = ScheduleRecord(period.begins_ms, periods.name, period.begins_ms, period.ends_ms)
             due = period.begins_ms if time is None else timed(period.begins_ms)
-            t.then.put(keys.jobs + new_slot(put.priority, found.revision, due), put.data)
+            job, unless_there = keys.jobs + periodic_slot(put.priority, put.key, due), t.then.txn()
+            # It is there if the record was deleted. Another put would count as an attempt.
+            unless_there.check(t.version(job) == 0)
+            unless_there.then.put(job, put.data)
         elif (new := adopted(old, periods, now_ms)) is None:
             break
         expiring = []

@@ -126,8 +126,13 @@ class JobSearch:
         if start < end:
             unread, timeout = KeyRange(jobs + start, jobs + end), self._wait.request_timeout()
             slots = [
-                item.key.removeprefix(jobs)
-                for page in self._kv.pages(unread, keys_only=True, timeout=timeout)
+                (item.key.removeprefix(jobs), item.create_revision)
+                for page in self._kv.pages(
+                    unread,
+                    keys_only=True,
+                    pinned=False,
+                    timeout=timeout,
+                )
                 for item in page.items
                 if item.version <= ATTEMPTS_BEFORE_DEMOTION
             ]
@@ -140,7 +145,7 @@ class JobSearch:
             if block is None:
                 return
             pages.append(page := self._read(block.start, block.end, 2 * BLOCK_JOBS))
-            index.correct(block, [job.slot for job in page.visible if not job.keeps_failing])
+            index.correct(block, [job.standing for job in page.visible if not job.keeps_failing])
 
     def _search(self, first: bytes, end: bytes | None, failing: FailingJobs) -> list[_Page]:
         """Read a range of slots up to its first visible job that does not keep failing."""
