@@ -14,6 +14,7 @@ from typing import Protocol
 from weakref import WeakValueDictionary
 
 from zraft.errors import ControlError
+from zraft.topology.paths import selected_cluster
 
 VARIABLE = "ZRAFT_CLUSTER"
 
@@ -35,6 +36,7 @@ class Redirectable(Protocol):
 
 _enrolled: WeakValueDictionary[int, Redirectable] = WeakValueDictionary()  # a cache has no hash
 _active: list[Redirection] = []
+_closers: dict[str, Callable[[], None]] = {}  # by cluster
 job_origin: ContextVar[Redirection | None] = ContextVar("zraft_job_origin", default=None)
 """In the thread of a job: the test that has started it."""
 
@@ -69,15 +71,22 @@ def enrol(one: Redirectable) -> None:
 
 
 def after_test_of(cluster: str, close: Callable[[], None]) -> None:
-    """If a cluster is that of the current test, call a function when the test ends."""
+    """Have a client that cannot be redirected closed when `$ZRAFT_CLUSTER` stops selecting it.
+
+    That is the end of the test for a test's cluster, and the start of a test for any other.
+    """
     if _active and os.environ.get(VARIABLE) == cluster:
         _active[-1].clients.callback(close)
+    else:
+        _closers[cluster] = close
 
 
 @contextmanager
 def redirect(cluster: str) -> Iterator[None]:
     """Name a cluster in `$ZRAFT_CLUSTER`, and redirect the clients."""
     before, redirection = os.environ.get(VARIABLE), Redirection()
+    if close := _closers.pop(selected_cluster(os.environ), None):
+        close()
     with redirection.clients:
         os.environ[VARIABLE] = cluster
         _active.append(redirection)
