@@ -8,13 +8,16 @@ import asyncio
 import inspect
 from contextlib import contextmanager
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from zraft import clock
 from zraft.client.aio.factories import AsyncFactories
 from zraft.client.net.threads import make_event
+from zraft.client.recipes.job_keys import HOLD, QueueKeys, new_slot, timed
 from zraft.client.sync.factories import Factories
+from zraft.client.values.job_values import encode_job
 from zraft.client.values.results import CallResult
 from zraft.errors import Compacted, Full, InvalidCommand
 from zraft.machine.base import CommandError, Ctx
@@ -35,7 +38,7 @@ class StoreBench:
     def __init__(self, kind):
         self.store = KV()
         self.store.level = NEWEST.number
-        self.tell_time = self._tell_time  # None: the node is older than 0.9.0
+        self.tell_time = self._tell_time
         self.bounds = Bounds()
         self.now_ms = 1_000
         self.lost_ms = 0  # without a leader, which log time does not count
@@ -94,7 +97,7 @@ class StoreBench:
         return CallResult(result)
 
     def _query(self, body):
-        if self.tell_time and body == encode_time_query():
+        if body == encode_time_query():
             return encode_result((self.store.revision, *self.tell_time()))
         return self.store.query(self._ctx(), body)
 
@@ -183,3 +186,12 @@ def bench(request):
     )
     yield made
     clock.replace(loop_ns=None, wall_ns=None)
+
+
+def put_with_hold(bench, value, delay, *, skew_ms=0, is_timed=False):
+    """Store a delayed job of the queue "mail" with a hold, as releases up to 0.14.0 have."""
+    keys, kv = QueueKeys.of("mail"), bench.client().kv
+    due_ms = EPOCH_MS + bench.now_ms + skew_ms + 1000 * delay
+    slot = new_slot(0, bench.store.revision, timed(due_ms) if is_timed else due_ms)
+    done(kv.put(keys.jobs + slot, encode_job(value, Any)))
+    done(kv.put(keys.claims + slot, HOLD, ttl=delay))

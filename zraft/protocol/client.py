@@ -214,10 +214,7 @@ class Part(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
 
 
 class KeepAlive(msgspec.Struct, frozen=True, array_like=True):
-    """The request ids of the subscriptions on this connection that are to outlive their deadlines.
-
-    Nodes before 0.5.0 refuse it as INVALID, since it is no query.
-    """
+    """The request ids of this connection's subscriptions that are to outlive their deadlines."""
 
     subscriptions: list[Natural]
 

@@ -432,7 +432,7 @@ class AsyncFactories(AsyncBaseClient):
         Raises:
             InvalidCommand: the query keeps taking more than 5 ms.
             Unavailable, Busy: no node could answer within `timeout`.
-            Unsupported: the node is older than 0.6.0.
+            Unsupported: the cluster has no classes.
         """
         from zraft.client.aio.watched_queries import AsyncWatcher
 

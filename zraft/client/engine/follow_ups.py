@@ -82,7 +82,7 @@ def on_follow_up_answer(node: Node, reply: Reply, now_ms: int) -> bool:
     del node.follow_ups[: node.follow_ups.index(reply.request_id) + 1]
     try:
         held = decode_held(reply.body)
-    except DecodeError:  # an older node, which cannot tell
+    except DecodeError:  # a refusal, which tells nothing
         held = HeldRequests()
     node.listed_below = reply.request_id
     node.held = {*held.in_work, *held.waiting}

@@ -160,7 +160,7 @@ class _HomeChoice(WitnessChoice):
 
     def _choose(self, leader: Node, voters: Voters) -> list[Node] | None:
         home, chosen = self._nodes.home, super()._choose(leader, voters)
-        # A node before 0.6.0, which names no process, would testify in spite of a fault.
+        # A node that has named no process yet could testify in spite of a fault.
         if not chosen or not self._nodes.processes.get(home.key):
             return None
         if leader is home or home in chosen:

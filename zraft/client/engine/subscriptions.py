@@ -4,8 +4,8 @@ A node ends a subscription after two seconds, unless a keep-alive names it. One 
 long subscriptions of its connection, and its reply *renews* them: each is then as good as one that
 was just made at the node's current revision. It has a new deadline, and can move to another node.
 
-Keep-alives are never retried. If they fail, or the node is older than 0.5.0 and refuses them,
-subscriptions end at their deadlines, and their callers subscribe again.
+Keep-alives are never retried. If they fail, subscriptions end at their deadlines, and their
+callers subscribe again.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ POLL_S = 2.0
 async def wait_out_deploy(claim: bytes, client: AsyncBaseClient) -> None:
     """Renew a claim while the commands are held, and then end it."""
     kv, lease = client.idempotent().kv, 0
-    with suppress(RequestError):  # the claim is gone, or has to expire: a node of 0.8.0 cannot tell
+    with suppress(RequestError):  # the claim is gone
         while True:
             await client.sleep(POLL_S)
             with suppress(*OUTAGES):  # the nodes restart during a deploy

@@ -2,8 +2,8 @@
 
 Any number of processes may run the same schedule, and none of them leads. The transaction that
 puts a period's job also records that period in a key, and no job is put for that period or an
-earlier one. Periods go by the cluster's time, or by the process's own if the node is too old to
-tell it. The key expires, or a clock that was ahead would silence the schedule long afterwards.
+earlier one. Periods go by the cluster's time. The key expires, or a clock that was ahead would
+silence the schedule long afterwards.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
     0001800000000000{"format":2,"periods":"0 * * * * UTC","last_ms":null,"next_ms":1800003600000}
 
-Schedulers before 0.10.0 write only the digits, and compare the whole value with theirs.
+A record that was stored before 0.10.0 has only the digits.
 """
 
 from __future__ import annotations

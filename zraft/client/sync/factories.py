@@ -433,7 +433,7 @@ class Factories(BaseClient):
         Raises:
             InvalidCommand: the query keeps taking more than 5 ms.
             Unavailable, Busy: no node could answer within `timeout`.
-            Unsupported: the node is older than 0.6.0.
+            Unsupported: the cluster has no classes.
         """
         from zraft.client.sync.watched_queries import Watcher
 

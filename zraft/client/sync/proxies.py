@@ -88,7 +88,7 @@ def request_for(
             why="it has no key-value store, so the lock is in another cluster",
             try_=f"one cluster for both: zraft cluster up -C NEW --object MODULE:{kind.__name__}",
         )
-    if len(call) > MAX_REQUEST_BYTES:  # a node before 0.5.0 would cut the connection
+    if len(call) > MAX_REQUEST_BYTES:
         raise too_large(len(call))
     return call
 

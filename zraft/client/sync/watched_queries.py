@@ -158,11 +158,8 @@ def _explained(refusal: InvalidCommand) -> RequestError:
     if reason in {Reason.NO_CHANGES, Reason.NOT_A_COMMAND}:
         return Unsupported(
             "this query cannot be watched",
-            why=f"{node} runs a zraft before 0.6.0, or the cluster has only the key-value store",
-            try_=(
-                "zraft cluster status",
-                "upgrade all nodes; until then, call the query in a loop",
-            ),
+            why=f"{node} has only the key-value store",
+            try_="zraft cluster up --object MODULE:CLASS",
             request_id=refusal.request_id,
         )
     return refusal

@@ -157,7 +157,7 @@ class Branch:
 
             t.then.delete_prefix("user/")
 
-        While a member runs a version before 0.5.0, this deletes 2,000 keys, and `more` in the
+        Below level 5, this deletes 2,000 keys, and `more` in the
         result is true if some are left.
 
         Args:

@@ -312,7 +312,7 @@ class Watch(NamedTuple):
     """Query the changes of a range after a revision. With `after` 0, get only the current revision.
 
     `extra` is the number of changes in the next revision that an earlier page has covered.
-    `previous` also returns the item that each change replaced; nodes before 0.5.0 ignore it.
+    `previous` also returns the item that each change replaced.
     """
 
     start: bytes
@@ -323,11 +323,11 @@ class Watch(NamedTuple):
 
 
 class LevelQuery(NamedTuple):
-    """Query the level and the limit on transactions in force. Nodes before 0.5.0 refuse this."""
+    """Query the level and the limit on transactions in force."""
 
 
 class TimeQuery(NamedTuple):
-    """Query the cluster's time. Nodes before 0.9.0 refuse this."""
+    """Query the cluster's time."""
 
 
 Step = Put | Set | Delete | Get | DeleteRange | DeleteAll | Take | Range

@@ -283,7 +283,7 @@ class TxnResult(Answer, frozen=True):
     keys; a get a `KeyValue` or None; a range or a take a `RangeResult`; a nested txn a `TxnResult`.
 
     A `DeleteAll` with `previous` gives a `RangeResult` of the deleted items. `more` is true if a
-    deleted range still has keys, which happens only while a member runs a version before 0.5.0.
+    deleted range still has keys, which happens only below level 5.
     """
 
     revision: int

@@ -11,10 +11,9 @@ from zraft.client.engine.outcomes import RequestContext, refused
 from zraft.client.sync.kv import SCAN_ATTEMPTS, KvClient
 from zraft.client.values.arguments import to_ttl_ms
 from zraft.client.values.results import CallResult
-from zraft.errors import Compacted, ControlError, InvalidCommand, Unsupported
+from zraft.errors import Compacted, ControlError, InvalidCommand
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import (
-    LEASES,
     MAX_KEY_BYTES,
     MAX_PAGE_BYTES,
     Delete,
@@ -26,7 +25,6 @@ from zraft.machine.kv.commands import (
 )
 from zraft.machine.levels import NEWEST, WITH_KEYS
 from zraft.protocol.client import Code, Consistency, Reply
-from zraft.protocol.entries import pack, unpack
 
 
 class Direct:
@@ -56,13 +54,6 @@ class Direct:
 @pytest.fixture
 def node():
     return Direct()
-
-
-def test_a_renewal_reports_only_the_leases_that_it_named(node):
-    """A leader of 0.5.0 answers each renewal of a batch with the expired leases of all."""
-    node.call = lambda *_, **__: CallResult(pack([1, [8, 9]]))
-    assert node.kv.renew(7).over == []
-    assert node.kv.renew(8).over == [8]
 
 
 def with_token(node):
@@ -153,9 +144,6 @@ def test_a_lease_with_many_long_keys_is_read_in_pages(node):
     for options, count in (({}, 1100), ({"limit": 1000}, 1000), ({"limit": 0}, 0)):
         facts = node.kv.lease(lease, **options).facts
         assert (facts.total, facts.keys) == (1100, keys[:count])
-    node.rewrite = lambda query: pack([LEASES, unpack(query)[1]])  # as 0.4.3 reads it
-    facts = node.kv.lease(lease, limit=None).facts
-    assert facts.keys == keys[: len(facts.keys)] != []
 
 
 def test_all_leases_are_listed_by_id(node):
@@ -165,9 +153,6 @@ def test_all_leases_are_listed_by_id(node):
     listed = node.kv.leases()
     assert [one.lease for one in listed] == granted
     assert listed[-1] == (granted[-1], 600_000, 599_990, 1)
-    node.rewrite = lambda _: pack([99])
-    with pytest.raises(Unsupported, match="cannot list leases"):
-        node.kv.leases()
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from uuid import UUID
 import pytest
 
 import zraft
-from tests.support.store_clients import EPOCH_MS, Asynchronous, bench, done, inside  # noqa: F401
+from tests.support.store_clients import EPOCH_MS, Asynchronous, bench, done, inside, put_with_hold  # noqa: F401
 from zraft.machine.kv.commands import TXN
 
 # ruff: noqa: F811
@@ -82,29 +82,12 @@ def test_due_jobs_keep_their_priority_and_are_not_starved(bench, queue):
     assert drain(queue) == ["urgent", "old", "first", "second", "new", "idle"]
 
 
-@pytest.mark.parametrize("has_time", [True, False])
-def test_holds_of_a_producer_with_a_wrong_clock_hide_no_other_job(bench, queue, has_time):
-    if not has_time:
-        bench.tell_time = None
-    bench.skew_ms = -YEAR_MS
+def test_stored_holds_of_a_producer_with_a_wrong_clock_hide_no_other_job(bench, queue):
     for _ in range(100):
-        done(queue.put("tomorrow", delay=86_400))
-    bench.skew_ms = 0
+        put_with_hold(bench, "tomorrow", 86_400, skew_ms=-YEAR_MS)
     done(queue.put("soon", delay=1))
     bench.pass_time(1_000)
     assert drain(queue) == ["soon"]
-
-
-def test_on_older_nodes_an_outage_prolongs_delays_but_no_later_ones(bench, queue):
-    bench.tell_time = None
-    for _ in range(20):
-        done(queue.put("before", delay=60))
-    bench.outage(600_000)
-    done(queue.put("after", delay=1))
-    bench.pass_time(59_999)
-    assert drain(queue) == ["after"]
-    bench.pass_time(1)
-    assert drain(queue) == 20 * ["before"]
 
 
 def test_a_delay_that_ends_before_the_put_arrives_is_no_error(bench, queue):
@@ -361,16 +344,6 @@ def test_the_clocks_of_its_processes_mean_nothing_to_a_schedule(bench, queue):
         for bench.skew_ms in (YEAR_MS, -YEAR_MS):
             run_schedule(bench, 5)
     assert periods_of(queue) == [0, 1, 2]
-
-
-def test_on_older_nodes_wrong_clocks_double_no_period_and_silence_none_for_long(bench, queue):
-    bench.tell_time = None
-    for _ in range(17):
-        for bench.skew_ms in (YEAR_MS, 0):
-            run_schedule(bench, 5)
-    assert periods_of(queue) == [YEAR_MS / 60_000 + minute for minute in range(3)]
-    run_schedule(bench, 180)
-    assert periods_of(queue) == [5]
 
 
 def test_two_processes_that_race_for_a_period_put_one_job(bench, queue):

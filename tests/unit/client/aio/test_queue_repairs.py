@@ -257,17 +257,17 @@ def test_deleting_the_keys_of_a_queue_leaves_no_lease(bench, queue):
 
 
 @pytest.mark.parametrize("step", range(1, 8))
-def test_a_purge_during_a_put_does_not_cost_the_job_its_hold(bench, queue, step):
+def test_a_purge_during_a_put_does_not_cost_the_job_its_unique_id(bench, queue, step):
     def purge(*_):
         if bench.requests == step:
             bench.before_request = lambda *_: None
             done(queue.purge())
 
-    bench.tell_time, bench.before_request = None, purge
+    bench.before_request = purge
     done(queue.put("job", id="once", delay=60))
     bench.before_request = lambda *_: None
     assert counts(queue) == (0, 1, 0, 0)
-    assert len(leftovers(bench)) == 3 + 2  # keys and leases
+    assert len(leftovers(bench)) == 2 + 1  # keys and leases
 
 
 def test_the_id_tells_whether_the_job_was_added(queue):

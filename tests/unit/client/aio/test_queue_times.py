@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import zraft
-from tests.support.store_clients import EPOCH_MS, bench, done, inside  # noqa: F401
+from tests.support.store_clients import EPOCH_MS, bench, done, inside, put_with_hold  # noqa: F401
 from tests.unit.client.aio.test_queue_jobs import YEAR_MS, drain, fail, leftovers, queue, take  # noqa: F401
 from zraft.client.recipes.periods import periods_of
 from zraft.machine.holds import HELD
@@ -66,20 +66,21 @@ def test_a_leader_that_ends_a_hold_early_releases_no_job(bench, queue):
     assert (take(queue, timeout=None).value, bench.now_ms - began_ms) == ("job", 60_000)
 
 
-def test_a_job_of_an_older_producer_is_due_by_its_hold_alone(bench, queue):
-    tell_time, bench.tell_time = bench.tell_time, None
-    for bench.skew_ms, delay in ((-YEAR_MS, 20), (YEAR_MS, 10)):
-        done(queue.put(delay, delay=delay))
-    bench.tell_time, began_ms = tell_time, bench.now_ms
+def test_a_job_that_0_8_0_has_stored_is_due_by_its_hold_alone(bench, queue):
+    for skew_ms, delay in ((-YEAR_MS, 20), (YEAR_MS, 10)):
+        put_with_hold(bench, delay, delay, skew_ms=skew_ms)
+    began_ms = bench.now_ms
     assert done(queue.counts()).delayed == 2
     for delay in (10, 20):
         assert (take(queue, timeout=None).value, bench.now_ms - began_ms) == (delay, 1000 * delay)
 
 
-def test_a_worker_on_an_older_node_goes_by_the_hold_of_a_timed_job(bench, queue):
-    done(queue.put("job", delay=10))
-    bench.tell_time, began_ms = None, bench.now_ms
-    assert (take(queue, timeout=None).value, bench.now_ms - began_ms) == ("job", 10_000)
+def test_a_timed_job_that_0_14_0_has_stored_is_due_although_its_hold_lasts(bench, queue):
+    put_with_hold(bench, "job", 60, is_timed=True)
+    assert drain(queue) == []
+    bench.outage(60_000)
+    assert drain(queue) == ["job"]
+    assert done(bench.client().kv.scan("zraft/queue/mail/claim/")) == []
 
 
 def test_bounds_that_stay_apart_make_a_job_late_but_not_early(bench, queue):

@@ -38,9 +38,8 @@ class Caller:
         self.store.kv.level = self.rises_to or self.store.kv.level
 
 
-@pytest.mark.parametrize("level", [None, 4])
-def test_a_large_write_is_not_sent_below_level_5(level):
-    caller = Caller(level)
+def test_a_large_write_is_not_sent_below_level_5():
+    caller = Caller(4)
     most_bytes = OLD_LIMIT - (len(encode_put(b"k", LARGE)) - len(LARGE))
     for value in (bytes(most_bytes + 1), LARGE):
         with pytest.raises(TooLargeError, match="nothing was sent"):

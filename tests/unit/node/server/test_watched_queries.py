@@ -299,14 +299,6 @@ def test_a_watch_cannot_run_a_command(world):
     assert seen == [0]
 
 
-def test_a_node_that_ignores_the_flag_is_named_as_too_old(world):
-    world.alter = lambda request: request._replace(flags=request.flags & ~int(Flag.QUERY))
-    seen = world.follow(world.client.watch(Shop, at="n2").count("apple"))
-    world.run_for(200)
-    assert [type(one) for one in seen] == [zraft.Unsupported]
-    assert "n2 runs a zraft before 0.6.0" in seen[0].why
-
-
 def test_a_watch_leaves_a_node_that_is_cut_off(world):
     seen = world.follow(world.client.watch(Shop).count("apple"))
     world.run_for(200)

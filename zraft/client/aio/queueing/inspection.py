@@ -280,7 +280,7 @@ class AsyncInspector:
         client, prefix = self._client, self._keys.claims
         timeout = client.timeout if self._timeout is None else self._timeout
         time = await known_time(client, memory_of(client, self._keys.prefix), timeout)
-        claims = _Claims(_END if time is None else first_slot_after(time.earliest_ms), {}, set())
+        claims = _Claims(first_slot_after(time.earliest_ms), {}, set())
         keys = (
             KeyRange(prefix, prefix + claims.due_end) if only is None else KeyRange(prefix + only)
         )
@@ -290,7 +290,7 @@ class AsyncInspector:
                 continue
             if claim.value not in (HOLD, DEFERRED):
                 claims.running[slot] = claim.value
-            elif claim.value == DEFERRED or time is None or slot < TIMED:
+            elif claim.value == DEFERRED or slot < TIMED:
                 claims.delayed.add(slot)
         return claims
 

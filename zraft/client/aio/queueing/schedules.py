@@ -7,7 +7,7 @@ from zraft.client.aio.queueing.cluster_time import known_time
 from zraft.client.aio.queueing.inspection import queue_names
 from zraft.client.aio.queueing.writes import Expiring, transact
 from zraft.client.aio.requests import AsyncBaseClient
-from zraft.client.recipes.job_keys import QueueKeys, periodic_slot, timed, wall_time_ms
+from zraft.client.recipes.job_keys import QueueKeys, periodic_slot, timed
 from zraft.client.recipes.job_order import memory_of
 from zraft.client.recipes.periodic import PeriodicPut, Served
 from zraft.client.recipes.periods import Period, describe_periods
@@ -24,7 +24,7 @@ async def serve_period(client: AsyncBaseClient, put: PeriodicPut, served: Period
     """Put the current period's job if it is due. `served` is from the last call, if any."""
     keys, periods = QueueKeys.of(put.queue), put.periods
     time = await known_time(client, memory_of(client, keys.prefix), client.timeout)
-    now_ms = wall_time_ms() if time is None else time.earliest_ms
+    now_ms = time.earliest_ms
     period = periods.at(now_ms)
     while True:
         found = await client.kv.entry(put.key)
@@ -34,7 +34,7 @@ async def serve_period(client: AsyncBaseClient, put: PeriodicPut, served: Period
         new: ScheduleRecord | None
         if has_job := is_due(old, periods, period, served):
             new = ScheduleRecord(period.begins_ms, periods.name, period.begins_ms, period.ends_ms)
-            due = period.begins_ms if time is None else timed(period.begins_ms)
+            due = timed(period.begins_ms)
             job, unless_there = keys.jobs + periodic_slot(put.priority, put.key, due), t.then.txn()
             # It is there if the record was deleted. Another put would count as an attempt.
             unless_there.check(t.version(job) == 0)
@@ -48,10 +48,7 @@ async def serve_period(client: AsyncBaseClient, put: PeriodicPut, served: Period
             t.then.operations.append(Set(put.key, new.encode(), lease=None))
         if (await transact(client, t.txn, expiring, client.timeout)).succeeded:
             break
-    if time is None:
-        wait_ms = period.ends_ms - wall_time_ms()
-    else:
-        wait_ms = max(time.until(period.ends_ms), time.reuse_until_ms - clock.now_ms())
+    wait_ms = max(time.until(period.ends_ms), time.reuse_until_ms - clock.now_ms())
     return Served(period, max(1, wait_ms), old)
 
 
@@ -71,7 +68,7 @@ async def schedules_of(client: AsyncBaseClient, queue: str) -> list[ScheduleInfo
     if not items:
         return []
     time = await known_time(client, memory_of(client, keys.prefix), client.timeout)
-    now_ms = wall_time_ms() if time is None else time.earliest_ms
+    now_ms = time.earliest_ms
     return [
         ScheduleInfo(
             queue=queue,

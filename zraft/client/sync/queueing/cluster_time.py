@@ -14,7 +14,7 @@ from zraft import clock
 from zraft.client.sync.requests import BaseClient
 from zraft.client.recipes.job_order import QueueMemory, TimeReading
 from zraft.client.values.arguments import rest_of
-from zraft.errors import InvalidCommand, Unavailable
+from zraft.errors import Unavailable
 from zraft.machine.kv.commands import encode_time_query
 from zraft.machine.kv.results import TimeResult, decode_time_result
 from zraft.protocol.client import Consistency
@@ -28,12 +28,9 @@ MAX_ROUND_TRIP_MS = 300  # of a reading that is reused, which can make a job lat
 MAX_DISPUTE_MS = 3_000  # then a silent voter counts as down, and no longer as slow
 
 
-def query_time(client: BaseClient, timeout: float) -> TimeResult | None:
-    """Return one node's answer; None if that node runs a version before 0.9.0."""
-    try:
-        answer = client.call(encode_time_query(), Consistency.LINEARIZABLE, timeout=timeout)
-    except InvalidCommand:
-        return None
+def query_time(client: BaseClient, timeout: float) -> TimeResult:
+    """Return one node's answer."""
+    answer = client.call(encode_time_query(), Consistency.LINEARIZABLE, timeout=timeout)
     return decode_time_result(answer.body)
 
 
@@ -41,16 +38,15 @@ def read_time(
     client: BaseClient,
     memory: QueueMemory,
     timeout: float,
-) -> TimeReading | None:
-    """Return bounds of the cluster's time, both 0 if they are unknown; None as `query_time`."""
+) -> TimeReading:
+    """Return bounds of the cluster's time, both 0 if they are unknown."""
     began_ms = clock.now_ms()
     if (last := memory.time) is not None and began_ms < last.reuse_until_ms:
         return last
     latest_at_start_ms, pause_ms = None, 1
     while True:
         asked_ms = clock.now_ms()
-        if (found := query_time(client, rest_of(timeout, began_ms))) is None:
-            return None
+        found = query_time(client, rest_of(timeout, began_ms))
         now_ms = clock.now_ms()
         took_ms = now_ms - began_ms
         if found.earliest_ms:
@@ -72,12 +68,12 @@ def known_time(
     client: BaseClient,
     memory: QueueMemory,
     timeout: float,
-) -> TimeReading | None:
+) -> TimeReading:
     """Like `read_time`, but wait until the bounds are known; Unavailable after `timeout`."""
     began_ms = clock.now_ms()
     while True:
         reading = read_time(client, memory, rest_of(timeout, began_ms))
-        if reading is None or reading.earliest_ms:
+        if reading.earliest_ms:
             return reading
         if clock.now_ms() - began_ms >= 1000 * timeout:
             raise Unavailable(
@@ -91,7 +87,7 @@ def agreed_time(
     client: BaseClient,
     memory: QueueMemory,
     timeout: float,
-) -> TimeReading | None:
+) -> TimeReading:
     """Like `known_time`, but use up to half of `timeout` to wait for the end of a dispute.
 
     The start of a delay is stored, and so is the duration of a hold. So a voter that is slow for a
@@ -103,7 +99,7 @@ def agreed_time(
     ends_ms = min(since_ms + MAX_DISPUTE_MS, began_ms + 1000 * timeout / 2)
     while True:
         reading = known_time(client, memory, rest_of(timeout, began_ms))
-        if reading is None or not reading.is_disputed:
+        if not reading.is_disputed:
             memory.dispute = range(0)
             return reading
         memory.dispute = range(since_ms, (now_ms := clock.now_ms()) + 1)

@@ -44,12 +44,9 @@ from zraft.client.recipes.job_errors import (
 from zraft.client.recipes.job_keys import (
     DEAD_SUFFIX,
     DEFERRED,
-    HOLD,
-    TIMED,
     QueueKeys,
     retry_slot,
     timed,
-    wall_time_ms,
 )
 from zraft.client.recipes.job_order import memory_of
 from zraft.client.recipes.keepalive import OUTAGES, RETRY_S
@@ -216,14 +213,7 @@ class Endings:
         slot = retry_slot(_id_of(delivery), delivery.attempt, due)
         t = _removal_of(delivery)
         t.then.put(self._keys.jobs + slot, delivery.data)
-        hold = Expiring(self._keys.claims + slot, HOLD, delay_ms)
-        send = partial(transact, client, expiring=[hold], timeout=client.timeout)
         try:
-            self._end(t, errors, send)
-        except Full:
-            if slot < TIMED:
-                raise
-            # The move itself needs no room, and only workers before 0.9.0 need the hold.
             self._end(t, errors, client.once().kv.transact)
         except TooLargeError:
             self._hide(delivery, delay_ms, errors)
@@ -246,8 +236,7 @@ class Endings:
         while True:
             try:
                 if not is_held:
-                    found = query_time(client, client.timeout)
-                    is_held = found is not None and found.is_held
+                    is_held = (query_time(client, client.timeout)).is_held
                 if is_held:
                     self._defer(delivery)
             except OUTAGES:
@@ -263,7 +252,7 @@ class Endings:
         time = known_time(client, self._memory, client.timeout)
         # Only the claim is to hide the job. The upper bound may come from a wrong clock.
         # The extra millisecond gives a job that has only just become due another slot.
-        due = wall_time_ms() if time is None else timed(time.earliest_ms + 1)
+        due = timed(time.earliest_ms + 1)
         slot = retry_slot(_id_of(delivery), delivery.attempt - 1, due)
         t = _removal_of(delivery)
         t.then.put(self._keys.jobs + slot, delivery.data)

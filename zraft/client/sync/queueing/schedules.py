@@ -8,7 +8,7 @@ from zraft.client.sync.queueing.cluster_time import known_time
 from zraft.client.sync.queueing.inspection import queue_names
 from zraft.client.sync.queueing.writes import Expiring, transact
 from zraft.client.sync.requests import BaseClient
-from zraft.client.recipes.job_keys import QueueKeys, periodic_slot, timed, wall_time_ms
+from zraft.client.recipes.job_keys import QueueKeys, periodic_slot, timed
 from zraft.client.recipes.job_order import memory_of
 from zraft.client.recipes.periodic import PeriodicPut, Served
 from zraft.client.recipes.periods import Period, describe_periods
@@ -25,7 +25,7 @@ def serve_period(client: BaseClient, put: PeriodicPut, served: Period | None) ->
     """Put the current period's job if it is due. `served` is from the last call, if any."""
     keys, periods = QueueKeys.of(put.queue), put.periods
     time = known_time(client, memory_of(client, keys.prefix), client.timeout)
-    now_ms = wall_time_ms() if time is None else time.earliest_ms
+    now_ms = time.earliest_ms
     period = periods.at(now_ms)
     while True:
         found = client.kv.entry(put.key)
@@ -35,7 +35,7 @@ def serve_period(client: BaseClient, put: PeriodicPut, served: Period | None) ->
         new: ScheduleRecord | None
         if has_job := is_due(old, periods, period, served):
             new = ScheduleRecord(period.begins_ms, periods.name, period.begins_ms, period.ends_ms)
-            due = period.begins_ms if time is None else timed(period.begins_ms)
+            due = timed(period.begins_ms)
             job, unless_there = keys.jobs + periodic_slot(put.priority, put.key, due), t.then.txn()
             # It is there if the record was deleted. Another put would count as an attempt.
             unless_there.check(t.version(job) == 0)
@@ -49,10 +49,7 @@ def serve_period(client: BaseClient, put: PeriodicPut, served: Period | None) ->
             t.then.operations.append(Set(put.key, new.encode(), lease=None))
         if (transact(client, t.txn, expiring, client.timeout)).succeeded:
             break
-    if time is None:
-        wait_ms = period.ends_ms - wall_time_ms()
-    else:
-        wait_ms = max(time.until(period.ends_ms), time.reuse_until_ms - clock.now_ms())
+    wait_ms = max(time.until(period.ends_ms), time.reuse_until_ms - clock.now_ms())
     return Served(period, max(1, wait_ms), old)
 
 
@@ -72,7 +69,7 @@ def schedules_of(client: BaseClient, queue: str) -> list[ScheduleInfo]:
     if not items:
         return []
     time = known_time(client, memory_of(client, keys.prefix), client.timeout)
-    now_ms = wall_time_ms() if time is None else time.earliest_ms
+    now_ms = time.earliest_ms
     return [
         ScheduleInfo(
             queue=queue,

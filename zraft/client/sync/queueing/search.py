@@ -101,9 +101,6 @@ class JobSearch:
     def _search_timed(self, first: bytes, pages: list[_Page]) -> int:
         """Add the pages of the timed jobs, of which this is the first; return `Found.wait_ms`."""
         time = read_time(self._client, self._memory, self._wait.request_timeout())
-        if time is None:
-            pages += self._search(TIMED, None, self._memory.timed)
-            return 0
         if not time.earliest_ms:
             return UNKNOWN_TIME_WAIT_MS
         self._due_end = end = first_slot_after(time.earliest_ms)

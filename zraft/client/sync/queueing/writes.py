@@ -16,7 +16,7 @@ from zraft.client.engine.reasons import (
     Reason,
     reason_of,
 )
-from zraft.client.recipes.job_keys import HOLD, QueueKeys, carrier_of, timed, wall_time_ms
+from zraft.client.recipes.job_keys import HOLD, QueueKeys, carrier_of, timed
 from zraft.client.recipes.job_order import memory_of
 from zraft.client.values.arguments import rest_of
 from zraft.client.values.job_options import MAX_DELAY_MS
@@ -36,22 +36,21 @@ class Expiring(NamedTuple):
 def plan_delay(
     client: BaseClient, keys: QueueKeys, delay_ms: int, at_ms: int | None, timeout: float
 ) -> tuple[int, int]:
-    """Return the due time for a job's slot, and the duration of its hold; that is 0 if it is due.
+    """Return the due time for a job's slot, and how long that is from now.
 
     Raises:
         ControlError: `at_ms` is too far ahead.
     """
     began_ms = clock.now_ms()
     time = agreed_time(client, memory_of(client, keys.prefix), timeout)
-    start_ms = wall_time_ms() if time is None else time.latest_at(began_ms)
+    start_ms = time.latest_at(began_ms)
     if at_ms is None:
-        due_ms, hold_ms = start_ms + delay_ms, delay_ms
+        due_ms, left_ms = start_ms + delay_ms, delay_ms
     elif at_ms - start_ms > MAX_DELAY_MS:
         raise ControlError("at cannot be more than 31 years ahead; nothing was sent")
     else:
-        left_ms = at_ms - start_ms if time is None else time.until(at_ms)
-        due_ms, hold_ms = at_ms, max(0, left_ms)
-    return due_ms if time is None else timed(due_ms), hold_ms
+        due_ms, left_ms = at_ms, max(0, time.until(at_ms))
+    return timed(due_ms), left_ms
 
 
 def transact(
