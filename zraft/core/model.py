@@ -21,6 +21,8 @@ MemberId = int
 
 NOBODY: MemberId = 0
 
+LEAP = 10**12
+"""A restored cluster continues at the next multiple of this, which writes never reach."""
 MAX_MEMBERS = 64
 """Members of all kinds in one configuration, including those that leave while it is joint."""
 MAX_ENTRY_BYTES = (4 << 20) - 1024

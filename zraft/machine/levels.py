@@ -37,6 +37,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
+from zraft.core.model import LEAP as LEAP  # noqa: PLC0414
 from zraft.errors import DecodeError, LevelError
 from zraft.machine.apply import OnError
 from zraft.machine.base import Ctx
@@ -176,9 +177,6 @@ WITH_REPAIRS = 9
 
 REVISION_NS = 10_000
 """A restore skips one revision for each such time: no cluster sustains 100,000 a second."""
-
-LEAP = 10**12
-"""A restored cluster continues at the next multiple of this, which writes never reach."""
 
 
 @runtime_checkable

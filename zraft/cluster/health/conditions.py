@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 import msgspec
 
 from zraft.cluster.health.quorum import Electorate, Statuses, assess_quorum, electorates, majority
+from zraft.core.model import LEAP
 from zraft.errors import ControlError
 from zraft.inputs.units import rounded_size
 from zraft.protocol.node import NodeStatus
@@ -116,10 +117,29 @@ def backlog(status: NodeStatus) -> int:
 
     Under heavy load, a healthy follower is thousands of entries behind, but only for milliseconds.
     """
-    behind = max(catch_up_index(status), status.told_commit) - status.applied
+    goal = _known_commit(status)
+    if lacks_restored_state(status):  # that counts as one entry, and the skipped indices as none
+        return goal % LEAP + 1
+    behind = goal - status.applied
     is_replaying = status.applied < (status.restored_index or 0)
     is_recent = status.staleness_ms is not None and status.staleness_ms <= MAX_BEHIND_MS
     return behind if behind > MAX_BEHIND and (is_replaying or not is_recent) else 0
+
+
+def lacks_restored_state(status: NodeStatus) -> bool:
+    """Return whether a node of a restored cluster has yet to load its first snapshot."""
+    return status.applied // LEAP < _known_commit(status) // LEAP
+
+
+def _known_commit(status: NodeStatus) -> int:
+    return max(catch_up_index(status), status.told_commit)
+
+
+def backlog_text(status: NodeStatus) -> str:
+    """Say what a node has yet to do; empty if it keeps up."""
+    if lacks_restored_state(status):
+        return "a snapshot to load"
+    return f"{behind} entries to apply" if (behind := backlog(status)) else ""
 
 
 def preparation_text(statuses: Statuses) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zraft.cluster.health.conditions import backlog
+from zraft.cluster.health.conditions import backlog, lacks_restored_state
 from zraft.cluster.health.objects import long_entry_text
 from zraft.cluster.health.quorum import is_in_contact
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
@@ -21,4 +21,6 @@ def node_trouble(status: NodeStatus | None, leader: NodeStatus | None = None) ->
         return "hears no majority" if status.role == "leader" else "does not hear its leader"
     if elapsed_ms := stuck_ms(status, leader):
         return stuck_text(elapsed_ms)
+    if lacks_restored_state(status):
+        return "has a snapshot to load"
     return f"{behind} entries behind" if (behind := backlog(status)) else ""

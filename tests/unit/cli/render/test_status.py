@@ -405,3 +405,10 @@ def test_a_node_that_does_not_keep_up_degrades_the_cluster(fields, backlog) -> N
     assert doc["nodes"][1]["backlog"] == backlog
     assert doc["status"] == ("degraded" if backlog else "ok")
     assert (f"catching up: {backlog} entries to apply" in shown(doc)) == bool(backlog)
+
+
+def test_the_indices_that_a_restore_has_skipped_are_no_entries_to_apply() -> None:
+    doc = document({"n2": answer("n2", applied=0, commit=0, told_commit=10**12 + 2)})
+    assert (doc["status"], doc["nodes"][1]["backlog"]) == ("degraded", 3)
+    assert "catching up: a snapshot to load" in shown(doc)
+    assert [one["code"] for one in doc["problems"]] == ["node-starting"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from zraft.cluster.health.conditions import backlog
+from zraft.cluster.health.conditions import backlog_text, lacks_restored_state
 from zraft.cluster.health.failures import returned_warnings, strangers_text
 from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.cluster.health.quorum import heard_by
@@ -252,13 +252,14 @@ def _progress(facts: Facts) -> Iterator[Finding]:
                 )
             else:
                 yield Finding("node-stuck", [name], text)
-        elif behind := backlog(status):
+        elif behind := backlog_text(status):
             is_new = (
                 facts.kind_of(name) in {"joining", "learner"} and status.uptime_ms < CATCH_UP_MS
             )
-            is_starting = is_new or status.applied < (status.restored_index or 0)
+            is_replaying = status.applied < (status.restored_index or 0)
+            is_starting = is_new or is_replaying or lacks_restored_state(status)
             code = "node-starting" if is_starting else "node-behind"
-            yield Finding(code, [name], f"{name} has {behind} entries to apply")
+            yield Finding(code, [name], f"{name} has {behind}")
 
 
 def is_outdated(status: NodeStatus, leader: NodeStatus | None) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zraft.cluster.health.conditions import backlog
+from zraft.cluster.health.conditions import backlog_text
 from zraft.cluster.health.failures import lost_file_text
 from zraft.cluster.health.objects import long_entry_text
 from zraft.cluster.health.problems.consensus import OUTDATED, is_outdated
@@ -34,4 +34,4 @@ def _progress_note(status: NodeStatus, leader: NodeStatus | None) -> str:
         return text
     if elapsed_ms := stuck_ms(status, leader):
         return stuck_text(elapsed_ms)
-    return f"catching up: {behind} entries to apply" if (behind := backlog(status)) else ""
+    return f"catching up: {behind}" if (behind := backlog_text(status)) else ""
