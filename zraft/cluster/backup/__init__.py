@@ -8,6 +8,7 @@ snapshots       taking, listing and checking the snapshots of nodes
 snapshot_files  the snapshots in one directory
 reporter        the callbacks for progress and warnings
 backups         writing a backup from a member's directory, and verifying one
+fold            drops the store's history from a snapshot, and adds later changes
 trial_process   tries the due migrations on a temporary backup
 migrations      names the migration in a log entry, and leaves it out of a replay
 state_copies    copies of the files of durable machines, for tools

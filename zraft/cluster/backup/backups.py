@@ -6,6 +6,8 @@
     verify   checks every byte, loads all of it into a fresh state machine, and compares the digest
              with the one in the backup.
 
+`copy` and `save` leave out the store's history (`fold`).
+
 The node writes its log while this module reads it; `storage.inspection` explains why that is safe.
 If the log was compacted between the two reads, a newer snapshot has the entries: both are read
 again.
@@ -13,12 +15,13 @@ again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
-from itertools import chain
+from itertools import chain, repeat
 from pathlib import Path
 from typing import Any, cast
 
+from zraft.cluster.backup.fold import Changes, Fold
 from zraft.cluster.backup.migrations import (
     Migration,
     migration_in,
@@ -43,7 +46,14 @@ from zraft.machine.access import KeyTable
 from zraft.machine.base import CommandError, Ctx, StateMachine
 from zraft.machine.durable.directories import Directories
 from zraft.machine.durable.versioned import VersionedRunner
-from zraft.machine.levels import FIRST, NEWEST, WITH_BACKUP_SETTINGS, Level, encode_level
+from zraft.machine.levels import (
+    FIRST,
+    NEWEST,
+    WITH_BACKUP_SETTINGS,
+    WITH_HISTORY,
+    Level,
+    encode_level,
+)
 from zraft.machine.load import load_machine
 from zraft.machine.object_settings import load_objects
 from zraft.machine.replica import Replica
@@ -108,11 +118,14 @@ def copy_snapshot(
             head = next(sections, ("", b""))
             if head[0] == CHECKPOINT:
                 return None
-            recorded = _for_level(origin, level_in(head[1]))
+            level, sections = level_in(head[1]), chain([head], sections)
             with kept_whole(source):  # a stream may be slow, and cannot begin again
-                return write_backup(
-                    path, member.cluster_id, meta, recorded, chain([head], sections)
-                )
+                if _has_history(origin, level):
+                    first_pass = _counted(read_chunks(source, meta), "checked", progress)
+                    fold = fold_of(source, meta, first_pass)
+                    meta, sections = fold.meta, fold.sections(sections)
+                recorded = _for_level(origin, level)
+                return write_backup(path, member.cluster_id, meta, recorded, sections)
         except StorageError:
             if source.exists():  # otherwise a newer snapshot has replaced it
                 raise
@@ -164,7 +177,25 @@ def save_backup(
     )
     with closing(replica):
         sections = _counted(replica.snapshot(), "written", progress)
+        if _has_history(origin, replica.level):
+            fold = Fold(meta, zip(repeat(MACHINE), replica.machine.snapshot()))
+            meta, sections = fold.meta, fold.sections(sections)
         return write_backup(path, member.cluster_id, meta, origin, sections)
+
+
+def fold_of(
+    path: Path, meta: SnapshotMeta, sections: Iterable[Section], changes: Changes | None = None
+) -> Fold:
+    """Return the `Fold` of a file's sections. Raises CorruptLogError if they are damaged."""
+    try:
+        return Fold(meta, sections, changes)
+    except DecodeError as error:
+        raise corrupt("its store is damaged", path, 0, error.what) from error
+
+
+def _has_history(origin: BackupOrigin, level: Level) -> bool:
+    """Return whether the state is the built-in store, with a history that this version can drop."""
+    return origin.machine == BUILT_IN_MACHINE and WITH_HISTORY <= level.number <= NEWEST.number
 
 
 def _for_level(origin: BackupOrigin, level: Level) -> BackupOrigin:

@@ -44,10 +44,11 @@ def _try(job: TrialJob, path: Path) -> list[str]:
 
 def _save(view: ClusterView, job: TrialJob, path: Path) -> Backup:
     """Copy a snapshot. A replay of the log would run old commands with the new code."""
+    origin = origin_of(with_host_settings(view, job.node))
     for _ in range(COPY_ATTEMPTS):
         take_snapshots(view, [job.node], Deadline(TAKE_TIMEOUT_MS), lambda _text: None)
         with disk_of(view, job.node, "snapshots") as directory:
-            if backup := copy_snapshot(directory, path, origin_of(view.file), index=job.index):
+            if backup := copy_snapshot(directory, path, origin, index=job.index):
                 return backup
     raise Unavailable(
         f"checkpoints have replaced each snapshot of {job.node} before it was copied",

@@ -87,6 +87,11 @@ def _row(lease_id: int, lease: Lease) -> Row:
     return (*row, lease.kind) if lease.kind else row
 
 
+def lease_hash(lease_id: int, ends_ms: int, kind: int) -> int:
+    """Return what one lease adds to the 64-bit sum."""
+    return (lease_id * MULTIPLIER & MASK) * (ends_ms + 1 + kind * MULTIPLIER)
+
+
 class FrozenLeases:
     """A copy-on-write view of the leases, for a snapshot."""
 
@@ -159,10 +164,14 @@ class Leases:
         """Add a lease that does not exist."""
         self._keep(lease_id, None)
         self._parts[lease_id % PARTS][lease_id] = Lease(ttl_ms, ends_ms, kind)
-        self.count += 1
-        self.counts[kind] += 1
-        self._mix(lease_id, ends_ms + 1 + kind * MULTIPLIER)
+        self.tally(lease_id, ends_ms, kind, 1)
         self._deadlines.add(_DEADLINE.pack(ends_ms, lease_id))
+
+    def tally(self, lease_id: int, ends_ms: int, kind: LeaseKind, sign: int) -> None:
+        """Add a lease to the counts and the digest (1), or take it out of them (-1)."""
+        self.count += sign
+        self.counts[kind] += sign
+        self.digest = (self.digest + sign * lease_hash(lease_id, ends_ms, kind)) & MASK
 
     def renew(self, lease_ids: Iterable[int], log_time_ms: int) -> list[int]:
         """Restart the TTL of leases; return those that have expired or do not exist."""
@@ -185,12 +194,11 @@ class Leases:
         """Remove a lease without keys."""
         lease = self._parts[lease_id % PARTS].pop(lease_id)
         self._keep(lease_id, lease)
-        self.count -= 1
-        self.counts[lease.kind] -= 1
-        self._mix(lease_id, -lease.ends_ms - 1 - lease.kind * MULTIPLIER)
+        self.tally(lease_id, lease.ends_ms, lease.kind, -1)
         self._deadlines.remove(_DEADLINE.pack(lease.ends_ms, lease_id))
 
     def _mix(self, lease_id: int, change: int) -> None:
+        """Move a lease's deadline in the digest. `lease_hash` is linear in it."""
         self.digest = (self.digest + (lease_id * MULTIPLIER & MASK) * change) & MASK
 
     # For the leader, whose log time is ahead of the last entry's

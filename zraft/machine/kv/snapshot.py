@@ -313,6 +313,17 @@ class SnapshotDecoder:
                     on_last_change(fields[1])
         return is_known
 
+    def hash_history(self, hash_of: Callable[[bytes, bytes, int, int], int]) -> tuple[Bounds, int]:
+        """Read past the history, and return its bounds and its digest."""
+        compacted, blocks, *limits = self._numbers(7 if self.header.format >= FORMAT else 6)
+        bounds = Bounds(*limits)
+        digest = History(compacted, bounds, 0).digest
+        for _ in range(blocks):
+            for fields in chain.from_iterable(self._values.batches(self._numbers(3)[2], "changes")):
+                if item := to_item(_replaced(fields, hash_of)):
+                    digest += item[5]
+        return bounds, digest
+
     def lease_rows(self) -> Iterator[list[int]]:
         """Yield each lease as [id, ttl_ms, ends_ms, kind]."""
         for _ in range(self._numbers(1)[0]):

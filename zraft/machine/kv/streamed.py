@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
 import msgspec
 
+from zraft.machine.kv.history import Bounds, History
 from zraft.machine.kv.keyspace import KEY_BYTES, item_hash
 from zraft.machine.kv.leases import LeaseKind
-from zraft.machine.kv.snapshot import CHUNK_BYTES, Row, history_values, lease_values
+from zraft.machine.kv.snapshot import CHUNK_BYTES, Header, Row, history_values, lease_values
 from zraft.machine.kv.store import KV
 
 _pack_into = msgspec.msgpack.Encoder().encode_into
@@ -36,17 +37,28 @@ class StreamedStore(KV):
         """Add a lease that ends at a log time."""
         self._keys.leases.add(lease, ttl_ms, ends_ms, LeaseKind.GRANTED)
 
-    def begin_at(self, revision: int, level: int) -> None:
+    def count_lease(self, row: Sequence[int]) -> None:
+        """Count a lease that `chunks` will get: its id, TTL, deadline and kind."""
+        self._keys.leases.tally(row[0], row[2], LeaseKind(row[3]), 1)
+
+    def begin_at(self, revision: int, level: int, bounds: Bounds | None = None) -> None:
         """Set the revision, and a level that has a history. Call this once, before `chunks`."""
         self._revision = revision
+        self._keys.history = History(revision, bounds or Bounds(), 0)
         self.level = level
 
-    def chunks(self, rows: Iterable[Row]) -> Iterator[bytes]:
-        """Yield the snapshot; `rows` are the counted items, in key order."""
+    @property
+    def header(self) -> Header:
+        """The first value of its snapshot."""
+        return self._header()._replace(keys=self._count)
+
+    def chunks(self, rows: Iterable[Row], leases: Iterable[Sequence[int]] = ()) -> Iterator[bytes]:
+        """Yield the snapshot, with the counted items in key order, and the counted leases."""
         keys, buffer = self._keys, bytearray()
         assert keys.history is not None, "it has begun at a revision"
-        header = self._header()._replace(keys=self._count)
-        for value in chain([header], rows, history_values(keys.history), lease_values(keys.leases)):
+        counted = (row if row[3] else row[:3] for row in leases)  # below level 5, without a kind
+        others = chain(history_values(keys.history), lease_values(keys.leases), counted)
+        for value in chain([self.header], rows, others):
             _pack_into(value, buffer, -1)
             while len(buffer) >= CHUNK_BYTES:
                 yield bytes(memoryview(buffer)[:CHUNK_BYTES])

@@ -1,0 +1,122 @@
+"""Rewriting the store's part of a snapshot: without its history, and with later changes.
+
+A restore discards the history, so in a backup it would only keep deleted values readable.
+
+No state machine is loaded. The snapshot is read twice: a backup begins with its digest, so the
+first pass computes that, and the second writes. The digest is a sum, in which only the store's
+share is replaced. The first pass also checks the old share, or the new one would hide damage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from heapq import merge
+from itertools import chain, groupby, repeat
+from operator import itemgetter
+
+from zraft.core.model import SnapshotMeta
+from zraft.errors import DecodeError
+from zraft.machine.hashing import MASK, MULTIPLIER
+from zraft.machine.kv.keyspace import item_hash
+from zraft.machine.kv.leases import LeaseKind, lease_hash
+from zraft.machine.kv.snapshot import Header, Row, SnapshotDecoder
+from zraft.machine.kv.streamed import StreamedStore
+from zraft.machine.levels import WITH_HISTORY
+from zraft.machine.sections import MACHINE, Section
+
+
+@dataclass
+class Changes:
+    """What has happened to a store up to `revision`."""
+
+    revision: int
+    rows: dict[bytes, Row | None] = field(default_factory=dict)  # None: the key was deleted
+    ttls_ms: dict[int, int] = field(default_factory=dict)  # of the leases of those rows
+
+
+def store_reader(sections: Iterable[Section]) -> SnapshotDecoder:
+    """Return a reader of the built-in store in these sections. Raises DecodeError."""
+    return SnapshotDecoder(chunk for name, chunk in sections if name == MACHINE)
+
+
+class Fold:
+    """The new snapshot of a store that has a history. Without changes, its memory is bounded."""
+
+    def __init__(
+        self, meta: SnapshotMeta, sections: Iterable[Section], changes: Changes | None = None
+    ) -> None:
+        """Make the first pass. Raises DecodeError if the store is not what the nodes computed."""
+        self._changes = changes
+        self._log_time_ms = meta.log_time_ms
+        self._store = store = StreamedStore()
+        self._used_leases: set[int] = set()
+        self._old_sum = 0
+        reader = store_reader(sections)
+        for row in self._new_rows(self._summed_rows(reader)):
+            store.count(row)
+            if changes is not None and row[5]:
+                self._used_leases.add(row[5])
+        bounds, history_digest = reader.hash_history(item_hash)
+        for lease in self._new_leases(self._summed_leases(reader)):
+            store.count_lease(lease)
+        reader.end()
+        old = reader.header
+        if (self._old_sum + history_digest) & MASK != old.state_sum:
+            raise DecodeError("its keys do not have the digest that the nodes computed")
+        store.begin_at(old.revision if changes is None else changes.revision, WITH_HISTORY, bounds)
+        self.meta = meta._replace(digest=(meta.digest - _share(old) + _share(store.header)) & MASK)
+
+    def sections(self, sections: Iterable[Section]) -> Iterator[Section]:
+        """Make the second pass, over the same sections."""
+        for name, group in groupby(sections, itemgetter(0)):
+            if name == MACHINE:
+                reader = store_reader(group)
+                rows = self._new_rows(chain.from_iterable(reader.items()))
+                leases = self._new_leases(_leases_after_history(reader))
+                yield from zip(repeat(MACHINE), self._store.chunks(rows, leases))
+            else:
+                yield from group
+
+    def _summed_rows(self, reader: SnapshotDecoder) -> Iterator[Row]:
+        for rows in reader.items():
+            self._old_sum += sum(item_hash(row[0], row[1], row[3], row[5]) for row in rows)
+            yield from rows
+
+    def _summed_leases(self, reader: SnapshotDecoder) -> Iterator[Sequence[int]]:
+        for lease, ttl_ms, ends_ms, kind in reader.lease_rows():
+            if kind >= len(LeaseKind):
+                raise DecodeError("a snapshot has a lease of an unknown kind")
+            self._old_sum += lease_hash(lease, ends_ms, kind)
+            yield lease, ttl_ms, ends_ms, kind
+
+    def _new_rows(self, old: Iterator[Row]) -> Iterator[Row]:
+        if self._changes is None:
+            return old
+        changed = self._changes.rows
+        kept = (row for row in old if row[0] not in changed)
+        return merge(kept, sorted(filter(None, changed.values())))
+
+    def _new_leases(self, old: Iterator[Sequence[int]]) -> Iterator[Sequence[int]]:
+        """With changes, each lease that has keys gets its whole TTL: they show no renewals."""
+        if self._changes is None:
+            yield from old
+            return
+        ttls_ms, unseen = self._changes.ttls_ms, set(self._used_leases)
+        for lease, ttl_ms, _, kind in old:
+            if lease in unseen:
+                unseen.remove(lease)
+                ttl_ms = ttls_ms.get(lease, ttl_ms)
+                yield lease, ttl_ms, self._log_time_ms + ttl_ms, kind
+        for lease in sorted(unseen):
+            yield lease, ttls_ms[lease], self._log_time_ms + ttls_ms[lease], LeaseKind.GRANTED
+
+
+def _share(header: Header) -> int:
+    """Return what a store adds to the digest of its replica."""
+    return header.revision * MULTIPLIER + header.state_sum
+
+
+def _leases_after_history(reader: SnapshotDecoder) -> Iterator[Sequence[int]]:
+    reader.skip_history(lambda _key: None)
+    yield from reader.lease_rows()
