@@ -60,7 +60,7 @@ GROUPS = {
         "host": "run this machine's nodes under systemd or in a container",
         "config": "write, validate and show settings",
         "snapshot": "take, list and show snapshots",
-        "backup": "save, verify and restore backups",
+        "backup": "save, follow and restore backups",
         "key": "give other machines access",
         "user": "manage users, their passwords and their roles",
         "role": "grant rights on keys and classes",
@@ -127,6 +127,7 @@ MODULES = {
     "node": ("node.lifecycle", "node.membership", "node.leadership"),
     "kv": ("kv.verbs",),
     "queue": ("queue.verbs", "queue.work"),
+    "backup": ("backup.verbs", "backup.continuous"),
     "sqlite": ("sqlite.verbs", "sqlite.shell", "sqlite.undo"),
     "fault": ("fault.links", "fault.nodes", "fault.calls", "fault.active", "fault.crashes"),
     "call": ("shell.call",),
@@ -135,7 +136,7 @@ MODULES = {
     "elect": ("lock.elect",),
     "doctor": ("doctor.diagnose",),
     "run": ("run.run",),
-    **{noun: (f"{noun}.verbs",) for noun in ("backup", "check", "key", "lab", "sim")},
+    **{noun: (f"{noun}.verbs",) for noun in ("check", "key", "lab", "sim")},
 }
 """Where a command is in `zraft.cli.commands`, if not in the module of its name.
 

@@ -97,6 +97,11 @@ def _escaped(character: str) -> str:
     return "".join(f"\\{byte:03o}" for byte in data)  # in hex, a digit that follows would join in
 
 
+def is_url(text: str) -> bool:
+    """Return whether a user means a URL, and not a path."""
+    return re.match(r"[A-Za-z][A-Za-z0-9+.-]+://", text) is not None
+
+
 def install_hint(extra: str) -> str:
     """Return a command that installs the packages of an extra beside this zraft.
 
@@ -119,6 +124,7 @@ EXTRAS = {
     "web": ("starlette>=0.40", "uvicorn>=0.30", "prometheus-client>=0.21"),
     "etcd": ("hpack>=4.1,<5", "h11>=0.16", "protobuf>=6.33", "cryptography>=42"),
     "sqlite": ("apsw>=3.55.0.0",),
+    "s3": ("obstore>=0.12.1",),
     "dask": ("distributed>=2025.1",),
 }
 """The extras of pyproject.toml; a test compares them."""

@@ -16,7 +16,7 @@ run/        run a command against a temporary cluster under faults
 sim/        run the deterministic simulator
 bench       measure throughput, latency and failover time
 snapshot    take, list and show snapshots
-backup/     save, verify and restore backups
+backup/     save, follow and restore backups
 doctor/     check the installation, and recover a lost cluster
 config      write, validate and show settings
 host        run this machine's nodes under systemd or in a container

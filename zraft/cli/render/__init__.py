@@ -4,6 +4,7 @@ status       `cluster status`: querying the nodes, the document and the table
 problems     the problems in it
 up           `cluster up`: progress, summary and next steps
 backups      a backup's contents, and what a restore has changed
+chains       the log and the listing of a continuous backup
 etcd_snapshots  what a restore takes from a snapshot of etcd, and what it leaves out
 imports      what a restore has taken from an SQLite file
 logs         log lines, with heartbeats folded

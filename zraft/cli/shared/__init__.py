@@ -3,6 +3,7 @@
 connect         opening a client, request ids of writes, and diagnosis of failures
 values          parsing and printing of keys, values and lease ids
 users           requests about users and roles, and printing of rights
+before          the option `--before`
 language        the option `--lang`
 child           the process of a user's command, and its descendants
 etcd_flags      the `--etcd…` flags of `cluster up` and `backup restore`

@@ -1,6 +1,7 @@
 """Snapshots and backups. An operation takes a spec and a `Reporter`, and returns a typed result.
 
 save            a backup of a running cluster
+continuous/     a copy that follows the cluster, in a folder or in S3
 restore         a new cluster from a source: the plan, and its execution
 sources         reading and checking what a restore starts from
 sqlite_source   the same for an SQLite file, which is converted first

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager
 from typing import Protocol
+
+from zraft.inputs.units import rounded_size
 
 
 class Reporter(Protocol):
@@ -17,3 +20,12 @@ class Reporter(Protocol):
 
     def warning(self, text: str) -> None:
         """Pass a warning on at once: it may explain why a later step fails."""
+
+
+def counted(pieces: Iterable[bytes], suffix: str, report: Reporter) -> Iterator[bytes]:
+    """Pass on the pieces of a transfer, and report their size so far."""
+    size_bytes = 0
+    for piece in pieces:
+        report.progress(f"{rounded_size(size_bytes)} {suffix}")
+        size_bytes += len(piece)
+        yield piece

@@ -58,17 +58,21 @@ def commit_barrier(client: Client, timeout_ms: int) -> Answer:
 
 def save_cluster(view: ClusterView, spec: SaveSpec, report: Reporter) -> SaveResult:
     """Write a backup to a new file or a stream, and tell all hosts about it."""
-    remove_abandoned_near(view.link, view.directory)
     with report.working("saving"):
-        try:
-            backup = _write(view, spec, report)
-        except Unavailable:
-            if (other := _other_source(view, spec)) is None:
-                raise
-            spec = replace(spec, node=other)
-            backup = _write(view, spec, report)
+        backup, node = write_cluster_backup(view, spec, report)
         finished = RecordBackup(index=backup.meta.index, age_ms=clock.now_ms() - spec.begun_ms)
-        return SaveResult(backup, spec.node, announce_backup(view.directory, view.file, finished))
+        return SaveResult(backup, node, announce_backup(view.directory, view.file, finished))
+
+
+def write_cluster_backup(view: ClusterView, spec: SaveSpec, report: Reporter) -> tuple[Backup, str]:
+    """Write a backup, within a step of `report`. Return it, and the node whose state it is."""
+    remove_abandoned_near(view.link, view.directory)
+    try:
+        return _write(view, spec, report), spec.node
+    except Unavailable:
+        if (other := _other_source(view, spec)) is None:
+            raise
+        return _write(view, replace(spec, node=other), report), other
 
 
 def _other_source(view: ClusterView, spec: SaveSpec) -> str | None:

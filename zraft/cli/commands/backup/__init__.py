@@ -1,6 +1,7 @@
 """`zraft backup`: save, verify and restore backups.
 
-verbs      the commands
+verbs      the commands for one file
+continuous `follow`, `list` and `fetch`
 restore    the flags, the question and the report of `backup restore`
 streams    the file name `-`
 importing  `backup restore` of an SQLite file

@@ -12,9 +12,16 @@ from zraft.cli.options import CommandContext
 from zraft.cli.render.backups import INPUT_COPY
 from zraft.cli.stdout import make_file_private, reserved_stdout
 from zraft.errors import ControlError, StorageError, ZraftError
+from zraft.inputs.text import is_url
 
 DASH = "-"
 HEAD_BYTES = 128 << 10  # has the second meta page of a snapshot of etcd whose first is damaged
+
+
+def refuse_url(file: str, advice: str) -> None:
+    """Raise ControlError for a URL, which would become a strange path."""
+    if is_url(file):
+        raise ControlError(f"FILE must be a local file, and {file} is a URL", try_=advice)
 
 
 def writes_stdout(run: CommandContext, file: str) -> bool:
@@ -45,6 +52,7 @@ def input_file(
     from zraft.cluster.backup.restoring import is_sqlite
     from zraft.cluster.backup.sources import has_known_start
 
+    refuse_url(file, "zraft backup fetch s3://BUCKET/PREFIX FILE    gets a backup from there")
     if file != DASH:
         yield Path(file).absolute()
         return

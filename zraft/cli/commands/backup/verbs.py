@@ -10,7 +10,7 @@ import typer
 from zraft import clock
 from zraft.cli.commands.backup.importing import import_database
 from zraft.cli.commands.backup.restore import RestoreFlags, restore_backup
-from zraft.cli.commands.backup.streams import input_file, writes_stdout
+from zraft.cli.commands.backup.streams import input_file, refuse_url, writes_stdout
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen
 from zraft.cli.commands.cluster.up import Absent, Directory, Host, Http, Nodes
 from zraft.cli.errors import EXIT_OK
@@ -25,8 +25,9 @@ from zraft.inputs.text import quoted
 
 app = noun(
     "backup",
-    "Save the state of a cluster in one file, and create a new cluster of any size from it.",
+    "Copy a cluster continuously or into one file, and create a new cluster of any size from that.",
     [
+        "zraft backup follow s3://backups/prod",
         "zraft backup save monday.zbak",
         "zraft backup verify monday.zbak",
         "zraft backup restore monday.zbak -C again -n 3 --yes",
@@ -59,6 +60,7 @@ def save(run: CommandContext, path: NewFile) -> int:
     from zraft.cluster.access.view import ClusterView
     from zraft.cluster.backup.save import BackupStream, SaveSpec, commit_barrier, save_cluster
 
+    refuse_url(path, "zraft backup follow s3://BUCKET/PREFIX    keeps a copy in S3")
     begun_ms = clock.now_ms()
     view = ClusterView.open(run.cluster, run.environ)
     if is_stream := writes_stdout(run, path):

@@ -1,38 +1,14 @@
-"""The flag `--before` of `zraft sqlite export`, and the times and commits that `undo` shares."""
+"""The commits that `zraft sqlite export --before` and `undo` show."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING
 
-import typer
-
-from zraft import clock
-from zraft.cli.shared.values import excerpt
-from zraft.errors import ControlError
-from zraft.inputs.times import format_time, parse_time_us
+from zraft.inputs.times import format_time
 
 if TYPE_CHECKING:
     from zraft.sqlite.admin.past import Period
     from zraft.sqlite.store.layout import Stamp
-
-Before = Annotated[
-    str | None,
-    typer.Option(
-        "--before", metavar="TIME", help="As it was before 14:05, '2027-01-31 14:05' or 10min ago."
-    ),
-]
-
-
-def parse_time(flag: str, text: str) -> int:
-    """Return the time of a flag, in microseconds since 1970."""
-    try:
-        return parse_time_us(text, clock.wall_time_ns() // 1000)
-    except ValueError as error:
-        raise ControlError(
-            f'{flag}: cannot read "{excerpt(text)}" as a time',
-            why=str(error),
-            try_=f"{flag} 10min   or   {flag} 14:05   or   {flag} '2027-01-31 14:05 +01:00'",
-        ) from None
 
 
 def commit_fields(stamp: Stamp | None) -> dict[str, str] | None:

@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zraft.cli.commands.sqlite.before import commit_fields, commit_text, parse_time
+from zraft.cli.commands.sqlite.before import commit_fields, commit_text
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.commands.sqlite.verbs import app
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.shared.before import parse_time
 from zraft.cli.shared.values import command_line
 from zraft.errors import ControlError
 from zraft.inputs.text import escape_controls, plural

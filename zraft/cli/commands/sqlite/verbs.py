@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from zraft.cli.commands.sqlite.before import Before, fields_of, lines_of, parse_time
+from zraft.cli.commands.sqlite.before import fields_of, lines_of
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Cell
+from zraft.cli.shared.before import Before, parse_time
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import command_line
 from zraft.errors import ControlError, PermissionDenied

@@ -1,0 +1,173 @@
+"""Continuous backups without a cluster: the stored format, names, listings and bad input."""
+
+import json
+import os
+import random
+import socket
+import sys
+import zlib
+
+import pytest
+
+from tests.cluster.in_process import run_in_process
+from tests.support.s3 import start_obstore
+from zraft.cli.output import Output
+from zraft.cli.render import chains as render
+from zraft.cluster.backup.continuous.chains import (
+    ChainFile,
+    chains_in,
+    first_file,
+    time_after_now_ms,
+)
+from zraft.cluster.backup.continuous.destinations import open_destination
+from zraft.cluster.backup.continuous.folder import Folder
+from zraft.cluster.backup.continuous.records import Record, decode_record, encode_record
+from zraft.errors import ConfigError, DecodeError, StorageError, VersionError
+
+CHAIN = "20270131T140500.250Z-643ef80a28ebcb71-0a1b2c3d"
+PATH = f"{CHAIN}/00000001-20270131T140510.007Z-9.changes"
+RECORD = Record(PATH, 5, [(b"k", b"v", 2, 8, 3, 77)], [b"gone"], {77: 60_000})
+FORMAT_1 = bytes.fromhex(
+    "7a4348470100000078019b7a33ccc8c0c8dcc0d0d830c4d0c4c0d4c040cfc8d4204ad7ccc43835cdc220d1c82235"
+    "2939c9dc50d720d130c928d93845df00020c7551f4191ae819189847e95aea256724e6a5a716b34e9c768431fb08"
+    "63191307b3efc4232ce9f979a98dbe675f250000ab34207be3ee7f83"
+)
+
+
+def zraft(*words):
+    return run_in_process([*map(str, words)], dict(os.environ))
+
+
+def test_a_record_of_format_1_and_its_name_are_read():
+    assert decode_record(FORMAT_1) == RECORD == decode_record(encode_record(RECORD))
+    (chain,) = chains_in([PATH])
+    assert chain.files == [ChainFile(CHAIN, 1, 1_801_404_310_007, 9)]
+    assert chain.last.path == PATH
+
+
+def test_each_damaged_byte_is_found_and_never_taken_for_a_newer_format():
+    for offset in range(len(FORMAT_1)):
+        broken = bytearray(FORMAT_1)
+        broken[offset] ^= 1 << offset % 8
+        for data in (bytes(broken), FORMAT_1[:offset]):
+            with pytest.raises(DecodeError):
+                decode_record(data)
+    newer = b"zCHG\2\0\0\0anything"
+    with pytest.raises(VersionError, match="format 2"):
+        decode_record(newer + zlib.crc32(newer).to_bytes(4, "little"))
+
+
+def test_rule_16_a_listing_in_any_order_gives_the_same_chains():
+    old, new = first_file(7, 1_000, 1), first_file(7, 2_000, 1)
+    longer = [old._replace(number=number, time_ms=1_000 + number * 500) for number in range(12)]
+    foreign = ["notes.txt", f"{CHAIN}/.hidden", PATH.replace("0131T140510", "1331T140510")]
+    paths = [*(file.path for file in (new, *longer)), *foreign]
+    random.Random(1).shuffle(paths)
+    assert [chain.files for chain in chains_in(paths)] == [[new], longer]
+
+
+@pytest.mark.parametrize(
+    ("age_ms", "numbers", "code"),
+    [(0, [0, 1], 0), (7_200_000, [0, 1], 8), (-7_200_000, [0], 8), (0, [0, 2], 8), (0, [], 8)],
+)
+def test_only_a_whole_and_recent_chain_passes_the_check(tmp_path, age_ms, numbers, code):
+    first = first_file(7, time_after_now_ms() - age_ms, 1)
+    for number in numbers:
+        Folder(tmp_path).put(first._replace(number=number).path, b"")
+    done = zraft("backup", "list", tmp_path, "--max-age", "1h", "--json")
+    assert (done.returncode, json.loads(done.stdout)["ok"]) == (code, code == 0)
+    done = zraft("backup", "list", tmp_path)
+    assert (done.returncode, first.chain.encode() in done.stdout) == (0, bool(numbers))
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "text"),
+    [
+        ("follow . --every 0", 2, "more than 0"),
+        ("follow . --keep 14", 2, "not a duration"),
+        ("list gs://bucket", 2, "s3://BUCKET/PREFIX"),
+        ("save s3://bucket/monday.zbak", 2, "zraft backup follow s3://"),
+        ("restore s3://bucket/prod --yes", 2, "zraft backup fetch s3://"),
+        ("list missing", 74, "no folder"),
+        ("fetch . new.zbak", 4, "has no backups"),
+        ("fetch . new.zbak --chain other", 4, 'no chain "other"'),
+        ("fetch . taken", 74, "never replaces"),
+        ("fetch . -", 2, "a local file"),
+        ("fetch . new.zbak --before noon", 2, "cannot read"),
+    ],
+)
+def test_bad_input_is_refused_and_changes_nothing(tmp_path, monkeypatch, words, code, text):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "taken").write_text("mine")
+    done = zraft("backup", *words.split())
+    assert (done.returncode, text in done.stderr.decode()) == (code, True), done.stderr
+    assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [("taken", "mine")]
+
+
+@pytest.fixture(scope="module")
+def obstore_runs():
+    start_obstore()
+
+
+@pytest.fixture
+def closed_port(obstore_runs, monkeypatch):
+    """Variables with a key, and an endpoint on loopback that refuses connections."""
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{closed.getsockname()[1]}")
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+        monkeypatch.setenv("NO_PROXY", "*")
+        yield
+
+
+@pytest.fixture
+def no_obstore(closed_port, monkeypatch):
+    """Nothing can reach obstore's client, whatever the variables say."""
+    monkeypatch.setitem(sys.modules, "zraft.cluster.backup.continuous.s3", None)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("AWS_ACCESS_KEY_ID", ""),
+        ("AWS_SECRET_ACCESS_KEY", ""),
+        ("AWS_ACCESS_KEY_ID", "key\r"),
+        ("AWS_ENDPOINT_URL", "127.0.0.1:9"),
+    ],
+)
+def test_rule_16_s3_is_refused_without_usable_variables(no_obstore, monkeypatch, name, value):
+    monkeypatch.setenv(name, value)
+    with pytest.raises(ConfigError) as refusal:
+        open_destination("s3://bucket/prod")
+    assert name in refusal.value.what
+
+
+def test_without_the_extra_s3_says_what_to_install(no_obstore):
+    with pytest.raises(ConfigError, match=r"install .*obstore"):
+        open_destination("s3://bucket/prod")
+
+
+def test_rule_16_a_slow_transfer_has_more_than_30_seconds(closed_port):
+    options = open_destination("s3://bucket/prod")._store.client_options
+    assert (options["timeout"], options["read_timeout"]) == ("1day", "2m")
+
+
+@pytest.mark.slow
+def test_an_outage_of_s3_is_not_taken_for_a_lost_file(closed_port):
+    with pytest.raises(StorageError, match="cannot read s3://bucket/prod/file") as failure:
+        open_destination("s3://bucket/prod").exists("file")
+    assert "Debug source" not in failure.value.why
+
+
+def test_a_long_transfer_shows_its_progress_in_a_log(capsys, monkeypatch):
+    times_ms = iter([0, 4_000, 11_000, 11_000, 15_000])
+    monkeypatch.setattr(render.clock, "now_ms", lambda: next(times_ms))
+    report = render.TransferReporter(Output(stdout=sys.stdout, stderr=sys.stderr, environ={}))
+    with report.working("fetching"):
+        for number in range(3):
+            report.progress(f"record {number}")
+    monkeypatch.undo()
+    assert capsys.readouterr().err == "record 1\n"

@@ -1,0 +1,182 @@
+"""`zraft backup follow`, `list` and `fetch`: a continuous copy in a folder or in S3."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+import typer
+
+from zraft.cli.commands.backup.verbs import app
+from zraft.cli.durations import format_ms, parse_duration_ms
+from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
+from zraft.cli.options import CommandContext, command
+from zraft.cli.render.chains import TransferReporter, print_chains, print_event
+from zraft.cli.shared.before import Before, parse_time
+from zraft.errors import ControlError
+from zraft.inputs.text import is_url, quoted
+from zraft.inputs.units import rounded_size
+
+Dest = Annotated[
+    str, typer.Argument(metavar="DEST", help="An existing folder, or s3://BUCKET/PREFIX.")
+]
+REQUEST_TIMEOUT_MS = 10_000
+
+
+@command(
+    app,
+    "backup follow",
+    examples=["zraft backup follow /mnt/nas/zraft", "zraft backup follow s3://backups/prod"],
+)
+def follow(
+    run: CommandContext,
+    dest: Dest,
+    every: Annotated[
+        str, typer.Option("--every", metavar="TIME", help="How often to store the changes.")
+    ] = "10s",
+    full_every: Annotated[
+        str, typer.Option("--full-every", metavar="TIME", help="How often to take a full backup.")
+    ] = "1d",
+    keep: Annotated[
+        str,
+        typer.Option("--keep", metavar="TIME", help="How far back the copy reaches; 0 keeps all."),
+    ] = "14d",
+    full_only: Annotated[
+        bool, typer.Option("--full-only", help="Store no changes. A cluster with classes needs it.")
+    ] = False,
+) -> int:
+    """Keep a copy of a running cluster: a full backup, and then its changes.
+
+    It exits if the first full backup fails. Later it reports errors, and tries again. SIGTERM or
+    Ctrl-C ends it after a last round. S3 takes its key, region and endpoint from AWS_* variables.
+    """
+    from zraft.client.sync.client import Client
+    from zraft.cluster.backup.continuous import follow as operation
+    from zraft.cluster.backup.continuous.destinations import open_destination
+
+    timeout_s = run.timeout_ms(REQUEST_TIMEOUT_MS) / 1000
+    spec = operation.FollowSpec(
+        cluster=run.cluster,
+        environ=run.environ,
+        connect=lambda: Client(run.cluster, environ=run.environ, timeout=timeout_s),
+        every_ms=_interval_ms(every, "--every"),
+        full_every_ms=_interval_ms(full_every, "--full-every"),
+        keep_ms=parse_duration_ms(keep, "--keep"),
+        full_only=full_only,
+        destination=open_destination(dest),
+    )
+    with _wish_to_stop() as should_stop:
+        result = operation.follow(
+            spec, TransferReporter(run.out), lambda event: print_event(event, run.out), should_stop
+        )
+    text = f"{result.destination} has revision {result.revision}, of {result.time}"
+    run.out.result(_document("follow", result), lambda: run.out.line(text))
+    return EXIT_OK
+
+
+@command(
+    app,
+    "backup list",
+    examples=[
+        "zraft backup list s3://backups/prod",
+        "zraft backup list /mnt/nas/zraft --max-age 5m",
+    ],
+)
+def list_(
+    run: CommandContext,
+    dest: Dest,
+    max_age: Annotated[
+        str | None,
+        typer.Option("--max-age", metavar="TIME", help="Exit 8 unless a whole chain is so fresh."),
+    ] = None,
+) -> int:
+    """List the chains that `backup follow` has stored. It needs no cluster."""
+    from zraft.cluster.backup.continuous.destinations import open_destination
+    from zraft.cluster.backup.continuous.listing import list_chains
+
+    max_age_ms = None if max_age is None else _interval_ms(max_age, "--max-age")
+    result = list_chains(open_destination(dest), max_age_ms)
+    run.out.result(_document("list", result), lambda: print_chains(result, run.out))
+    if not (result.ok or run.out.machine):
+        run.out.warning(f"{result.destination} has no whole chain from the last {max_age}")
+    return EXIT_OK if result.ok else EXIT_CHECK_FAILED
+
+
+@command(
+    app,
+    "backup fetch",
+    examples=[
+        "zraft backup fetch s3://backups/prod latest.zbak",
+        "zraft backup fetch /mnt/nas/zraft noon.zbak --before 12:00",
+    ],
+)
+def fetch(
+    run: CommandContext,
+    dest: Dest,
+    path: Annotated[str, typer.Argument(metavar="FILE", help="A new file.")],
+    before: Before = None,
+    chain: Annotated[
+        str | None, typer.Option("--chain", metavar="NAME", help="Use this chain of the listing.")
+    ] = None,
+) -> int:
+    """Write the newest state that `backup follow` has stored into a backup, and verify that.
+
+    It needs no cluster. If a file is missing or damaged, it exits with 65, and writes nothing.
+    """
+    from zraft.cluster.backup.continuous import fetch as operation
+    from zraft.cluster.backup.continuous.destinations import open_destination
+
+    if path == "-" or is_url(path):
+        raise ControlError(f'FILE must be a local file, not "{path}"', try_="zraft backup fetch -h")
+    spec = operation.FetchSpec(
+        path=Path(path).absolute(),
+        before_us=None if before is None else parse_time("--before", before),
+        chain=chain,
+        destination=open_destination(dest),
+    )
+    result = operation.fetch(spec, TransferReporter(run.out))
+
+    def human() -> None:
+        run.out.line(
+            f"fetched {result.path}: cluster {result.cluster} as of {result.time}"
+            f" ({format_ms(max(0, result.age_ms))} ago), revision {result.revision},"
+            f" {rounded_size(result.size_bytes)}, verified"
+        )
+        run.out.hint(f"make a cluster of it: zraft backup restore {quoted(path)}")
+
+    run.out.result(_document("fetch", result), human)
+    return EXIT_OK
+
+
+def _document(verb: str, result: msgspec.Struct) -> dict[str, Any]:
+    return {"schema": f"zraft.backup.{verb}/1", "ok": True, **msgspec.to_builtins(result)}
+
+
+def _interval_ms(text: str, flag: str) -> int:
+    if not (interval_ms := parse_duration_ms(text, flag)):
+        raise ControlError(f"{flag} must be more than 0", try_=f"{flag} 1min")
+    return interval_ms
+
+
+@contextmanager
+def _wish_to_stop() -> Iterator[Callable[[], bool]]:
+    """Yield whether SIGTERM or Ctrl-C has come. A second one has its usual effect."""
+    received: list[int] = []
+
+    def restore() -> None:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+    def note(number: int, _frame: object) -> None:
+        received.append(number)
+        restore()
+
+    before = {number: signal.signal(number, note) for number in (signal.SIGTERM, signal.SIGINT)}
+    try:
+        yield lambda: bool(received)
+    finally:
+        restore()

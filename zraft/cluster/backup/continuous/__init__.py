@@ -1,0 +1,14 @@
+"""Continuous backups: a full backup, and then the store's changes, in a folder or in S3.
+
+follow        writes chains: when to begin one, and when to delete one
+changes       what a round reads from the cluster, and the doubts that end a chain
+fetch         turns a chain into an ordinary backup
+listing       says what a destination holds
+chains        the names of chains and their files
+records       the format of a record
+destinations  the calls that a destination has
+folder        a destination in the file system
+s3            a destination in a bucket; only this imports obstore
+
+"Rule N" refers to the table in docs/internals/continuous-backups.md.
+"""

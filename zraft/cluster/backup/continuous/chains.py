@@ -1,0 +1,94 @@
+"""The names of chains and their files. They say all that a listing needs.
+
+    TIME-CLUSTER-RANDOM/00000000-TIME-REVISION.zbak       file 0, a full backup
+    TIME-CLUSTER-RANDOM/00000001-TIME-REVISION.changes    the records
+
+A file has nothing that was written after its time. Files with other names are never touched.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
+
+from zraft import clock
+from zraft.inputs.times import format_time
+
+_TIME = r"\d{8}T\d{6}\.\d{3}Z"
+_PATH = re.compile(
+    rf"({_TIME}-[0-9a-f]{{16}}-[0-9a-f]{{8}})/(\d{{8,}})-({_TIME})-(\d+)\.(?:zbak|changes)"
+)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND = timedelta(milliseconds=1)
+
+
+class ChainFile(NamedTuple):
+    """A full backup or a record."""
+
+    chain: str
+    number: int
+    time_ms: int  # by the follower's wall clock
+    revision: int  # 0 for another state machine than the store
+
+    @property
+    def path(self) -> str:
+        """Its name within the destination."""
+        suffix = "changes" if self.number else "zbak"
+        return f"{self.chain}/{self.number:08}-{_stamp(self.time_ms)}-{self.revision}.{suffix}"
+
+    @property
+    def cluster_id(self) -> str:
+        """The id of its cluster, in hex."""
+        return self.chain.split("-")[1]
+
+    @property
+    def time(self) -> str:
+        """Its time, as `--before` reads it."""
+        return format_time(self.time_ms * 1000)
+
+
+class Chain(NamedTuple):
+    """The files of one chain that exist, in order. There is at least one."""
+
+    files: list[ChainFile]
+
+    @property
+    def last(self) -> ChainFile:
+        """The newest file."""
+        return self.files[-1]
+
+    @property
+    def missing(self) -> int | None:
+        """The first number that has no file, although a later one has."""
+        return next((at for at, file in enumerate(self.files) if file.number != at), None)
+
+
+def first_file(cluster_id: int, time_ms: int, revision: int) -> ChainFile:
+    """Return file 0 of a new chain. No other process can arrive at its name (rule 1)."""
+    chain = f"{_stamp(time_ms)}-{cluster_id:016x}-{secrets.token_hex(4)}"
+    return ChainFile(chain, 0, time_ms, revision)
+
+
+def time_after_now_ms() -> int:
+    """Return the time for a file whose state has just been read (rule 7)."""
+    return clock.wall_time_ns() // 1_000_000 + 1
+
+
+def chains_in(paths: Iterable[str]) -> list[Chain]:
+    """Return the chains among a destination's files, the one that ends last at the end."""
+    found = defaultdict(list)
+    for match in filter(None, map(_PATH.fullmatch, paths)):
+        with suppress(ValueError):  # no such date
+            time_ms = (datetime.fromisoformat(match[3]) - _EPOCH) // _MILLISECOND
+            found[match[1]].append(ChainFile(match[1], int(match[2]), time_ms, int(match[4])))
+    chains = (Chain(sorted(files)) for files in found.values())  # no listing promises an order
+    return sorted(chains, key=lambda chain: (chain.last.time_ms, chain.last.chain))
+
+
+def _stamp(time_ms: int) -> str:
+    return f"{_EPOCH + time_ms * _MILLISECOND:%Y%m%dT%H%M%S}.{time_ms % 1000:03}Z"
