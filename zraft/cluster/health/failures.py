@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from pathlib import Path
 
 from zraft.cluster.health.conditions import lost_quorum
 from zraft.cluster.health.memory import more_memory_advice
-from zraft.cluster.health.quorum import Statuses, assess_quorum
+from zraft.cluster.health.quorum import Statuses, assess_quorum, can_start_again, has_lost_state
 from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, DivergedError, LevelError
 from zraft.protocol.node import DIVERGENCE_CAUSES, NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
-from zraft.storage.state_directories import STATE_DIRECTORY
 
 _WHAT_IS_LEFT = "zraft doctor DIR...    with the directories of all nodes: what is left"
 COMPARE_LOGS = (
@@ -169,27 +167,10 @@ def lost_data_advice(name: str, statuses: Statuses) -> list[str]:
     ]
 
 
-def has_lost_state(status: NodeStatus) -> bool:
-    """Return whether a node has lost its snapshot, or the files of a database."""
-    path = Path(status.lost_file)
-    return path.suffix == ".snap" or path.parent.parts[-2:] == (status.name, STATE_DIRECTORY)
-
-
 def needs_restart(status: NodeStatus) -> bool:
     """Return whether a node has lost the files of a database, and a full snapshot has them."""
     is_tables = has_lost_state(status) and not status.lost_file.endswith(".snap")
     return is_tables and status.counters.get("snapshot.lacks_files") == 0
-
-
-def can_start_again(status: NodeStatus) -> bool:
-    """Return whether a node has lost no file, or only one that its start can do without."""
-    if not has_lost_state(status):
-        return not status.lost_file
-    is_checkpoint = status.counters.get("snapshot.lacks_files")  # None without a database
-    if status.lost_file.endswith(".snap"):  # a database's files would be ahead of the replay
-        return status.first_index == 1 and is_checkpoint is None
-    # Only a checkpoint needs those files.
-    return not (is_checkpoint and status.snapshot_index)
 
 
 def lost_file_text(status: NodeStatus) -> str:

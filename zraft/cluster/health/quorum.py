@@ -20,10 +20,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache
+from pathlib import Path
 from typing import Literal, NamedTuple
 
 from zraft.cluster.health.stuck import stuck_ms, stuck_peers
 from zraft.protocol.node import CUTS, NodeStatus
+from zraft.storage.state_directories import STATE_DIRECTORY
 
 Statuses = Mapping[str, NodeStatus | None]
 Verdict = Literal["ok", "lost", "unconfirmed"]
@@ -146,6 +148,23 @@ def quorum_answers(statuses: Statuses) -> bool:
     return Electorate.newest(statuses).is_quorum(answering)
 
 
+def has_lost_state(status: NodeStatus) -> bool:
+    """Return whether a node has lost its snapshot, or the files of a database."""
+    path = Path(status.lost_file)
+    return path.suffix == ".snap" or path.parent.parts[-2:] == (status.name, STATE_DIRECTORY)
+
+
+def can_start_again(status: NodeStatus) -> bool:
+    """Return whether a node has lost no file, or only one that its start can do without."""
+    if not has_lost_state(status):
+        return not status.lost_file
+    is_checkpoint = status.counters.get("snapshot.lacks_files")  # None without a database
+    if status.lost_file.endswith(".snap"):  # a database's files would be ahead of the replay
+        return status.first_index == 1 and is_checkpoint is None
+    # Only a checkpoint needs those files.
+    return not (is_checkpoint and status.snapshot_index)
+
+
 def assess_quorum(statuses: Statuses, leader: NodeStatus | None) -> Quorum:
     """Return the verdict. `leader` is the one that a majority names, which may be out of date."""
     answers = {name: status for name, status in statuses.items() if status is not None}
@@ -160,7 +179,9 @@ def assess_quorum(statuses: Statuses, leader: NodeStatus | None) -> Quorum:
     stuck = {name for name, status in answers.items() if stuck_ms(status, leader)}
     group = set() if leader is None else _followers(leader, answers) & linked(leader.name) - stuck
     if electorate.is_quorum(group):
-        spare = _tolerance(electorate, {hub: linked(hub) for hub in electorate.voting(group)})
+        # After a power cut, only these would be left.
+        sound = [name for name in electorate.voting(group) if can_start_again(answers[name])]
+        spare = max(0, _tolerance(electorate, {hub: linked(hub) for hub in sound}))
     else:
         group = max(map(linked, electorate.voting(answers)), key=electorate.margin, default=set())
         verdict = "unconfirmed" if electorate.is_quorum(group) else "lost"

@@ -9,10 +9,9 @@ from zraft.cluster.access.view import ClusterView
 from zraft.cluster.health.conditions import settled_index
 from zraft.cluster.health.failures import (
     can_replace,
-    can_start_again,
-    has_lost_state,
     lost_file_text,
 )
+from zraft.cluster.health.quorum import can_start_again, has_lost_state
 from zraft.cluster.supervisors.ownership import find_owner
 from zraft.errors import ForeignDataError, StorageError
 from zraft.machine.snapshot_checks import finding_of
@@ -84,10 +83,8 @@ def _warning(node: NodeStatus) -> str:
 
 
 def _is_repairable(node: NodeStatus) -> bool:
-    """Return whether a snapshot may make up for the lost file; never for the open segment."""
-    if node.lost_file.endswith(".wal"):
-        return node.counters.get("storage.segments") != 1
-    return has_lost_state(node)
+    """Return whether a snapshot may make up for the lost file."""
+    return node.lost_file.endswith(".wal") or has_lost_state(node)
 
 
 def check_files(cluster: ClusterView, names: Sequence[str]) -> None:

@@ -4,6 +4,7 @@ import random
 from itertools import combinations
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.statuses import NAMES, answer
 from tests.unit.cli.render.test_fault_words import between, fault
@@ -122,6 +123,16 @@ def with_broken_links(size, rate, rng):
 def spare(members, names, cut):
     statuses = cluster(members, names=names, cut=cut)
     return assess_quorum(statuses, statuses["n1"]).spare
+
+
+@pytest.mark.parametrize(
+    ("lost", "left"), [("", 2), ("n2", 1), ("n1 n2", 0), ("n1 n2 n3 n4 n5", 0)]
+)
+def test_a_node_that_cannot_start_again_is_no_spare(lost, left):
+    statuses = cluster({"voters": NAMES})
+    statuses |= {name: replace(statuses[name], lost_file="/n/mark") for name in lost.split()}
+    quorum = assess_quorum(statuses, statuses["n1"])
+    assert (quorum.verdict, quorum.spare) == ("ok", left)
 
 
 def spare_by_trying_everything(sets, cut):

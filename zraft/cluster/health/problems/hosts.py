@@ -12,10 +12,8 @@ from zraft.cluster.checks.gateways import INSECURE, PLAIN_PASSWORDS
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.disks import DISK_ERRORS
 from zraft.cluster.health.failures import (
-    can_start_again,
     edit_advice,
     has_changed_results,
-    has_lost_state,
     lost_data_advice,
     lost_file_text,
     needs_restart,
@@ -28,7 +26,7 @@ from zraft.cluster.health.memory import (
 )
 from zraft.cluster.health.problems.consensus import is_alive
 from zraft.cluster.health.problems.facts import Facts, Finding
-from zraft.cluster.health.quorum import Electorate
+from zraft.cluster.health.quorum import Electorate, can_start_again, has_lost_state
 from zraft.cluster.health.silence import ago_text, how_it_ended, last_error
 from zraft.errors import EXIT_DATA
 from zraft.inputs.text import join_and
