@@ -112,7 +112,8 @@ def inspect_log(
         if not writing or (facts.torn is None and facts.damage is None):
             return facts
         last = contents[-1][1] if contents else b""
-        found = (facts.torn, facts.damage, last)
+        # A read that a write has overtaken also finds damage, but the next read finds it elsewhere.
+        found = (facts.torn, last) if facts.damage is None else facts.damage[:2]
         if found == seen:
             return facts
         seen = found

@@ -190,6 +190,19 @@ def test_damage_that_stays_in_a_running_log_is_reported() -> None:
     assert facts.damage.offset == offset
 
 
+def test_damage_is_reported_while_the_log_grows() -> None:
+    """Each look finds other bytes at the end, and the same damage before them."""
+    disk = new_disk()
+    grow(disk, 2)
+    wal, _ = open_log(disk)
+    offset = batch_offsets(disk)[segment_path(1)][2]
+    overwrite(disk, segment_path(1), offset + 40, b"?!")
+    moving = Moving(disk, [lambda: put(wal, wal.end.last_index + 1, b"x", term=wal.end.term)] * 100)
+    facts = inspect_log(DIRECTORY, writing=True, files=moving)  # type: ignore[arg-type]  # enough
+    assert facts.damage is not None
+    assert facts.damage.offset == offset
+
+
 def test_segments_that_are_compacted_meanwhile_start_the_look_again() -> None:
     """A segment was deleted between the list and the read: the next look is whole."""
     disk = new_disk()
