@@ -100,6 +100,7 @@ from zraft.storage.directory import (
     vouch_for_mark,
 )
 from zraft.storage.files import OsFiles
+from zraft.storage.hard_links import copy_linked_files
 from zraft.storage.mark import EndMarkFile
 from zraft.storage.private import make_socket_dir
 from zraft.storage.promises import PromiseFile
@@ -223,6 +224,7 @@ class NodeProcess:
         self._home = OpenDirectory(directory)
         self._stack.callback(self._home.close)
         self._progress = LoadProgress(directory, ready_pipe, self._home.locate)
+        copy_linked_files(directory, self._progress.report)
         own_files = OwnFiles(_ReadingFiles(self._progress), self._home)
         self._node_faults = NodeFaults(directory, own_files.files)
         if plan.config.testing.faults == "allowed":

@@ -2,6 +2,7 @@
 
 base            the `Storage` interface and its durability guarantees
 directory       a member's data directory: identity, lock and incarnation
+hard_links      giving a member files of its own after `cp -al`
 promises        the longest lease promise that a member must keep after a restart
 wal             the write-ahead log
 mark            the end mark: how far the log has certainly got
