@@ -394,7 +394,7 @@ def test_snapshots_keep_failing(drill):
 
 
 def test_a_log_is_deleted(drill):
-    drill.sh(drill.c, f"rm {drill.n3}/wal/*.wal")
+    drill.sh(drill.c, f"rm {drill.n3}/mark")
     problem = drill.expect("file-lost", "n3")
     if drill.is_b_lost:
         assert problem["advice"].startswith("stop no node")

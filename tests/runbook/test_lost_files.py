@@ -35,6 +35,6 @@ def test_emptied_small_files_are_rebuilt_and_a_shortened_log_is_replaced() -> No
         wait_until(
             "a new snapshot", lambda: next(directory.glob("snap/*.snap"), None), timeout_ms=60_000
         )
-        path = max(directory.glob("wal/*.wal"))
+        path = directory / "mark"
         path.unlink()
         assert f"{path} was deleted" in site.a.sh("zraft cluster status --exit-code", expect=10)

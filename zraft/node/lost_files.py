@@ -1,7 +1,7 @@
 """Noticing that a file which the next start needs is deleted or damaged, and repairing that.
 
-A node has its whole state. So a new snapshot can replace the last one, and also the older segments
-of the log. Nothing replaces the segment that is being written.
+A node has its whole state. So a new snapshot can replace the last one, and also the segments of the
+log. If the open segment is lost, the log first goes on in a new one.
 """
 
 from __future__ import annotations
@@ -141,7 +141,7 @@ class LostFiles:
         """Begin a snapshot if that makes a loss good, unless an attempt has just failed."""
         self._verify_if_modified()
         self._store.check_size()
-        self._storage.check_segments(self._home.locate)
+        self._check_log()
         may_begin = not self._snapshots.failure or clock.now_ms() >= self._retry_ms
         if may_begin and self._replace_lost():
             self._retry_ms = clock.now_ms() + RETRY_MS
@@ -154,8 +154,13 @@ class LostFiles:
         """Read the whole snapshot, as the next start will. Return whether it needs a new one."""
         for _ in self._store.verify_newest():
             on_step()
-        self._storage.check_segments(self._home.locate)
+        self._check_log()
         return self._replace_lost()
+
+    def _check_log(self) -> None:
+        self._storage.check_segments(self._home.locate)
+        if self._has_directory():
+            self._storage.leave_lost_segment(self._is_gone)
 
     def is_snapshot_lost(self) -> bool:
         """Return whether the newest snapshot is of no use, and a new one would be."""

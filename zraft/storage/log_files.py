@@ -101,6 +101,19 @@ class WalFiles:
         with self._step("make", self.directory):
             self._files.mkdir(self.directory)
 
+    def renew_directory(self) -> None:
+        """Durably create the log's directory again, if someone has deleted it."""
+        with self._step("make", self.directory), contextlib.suppress(FileExistsError):
+            self._files.mkdir(self.directory)
+            sync_directory(self._files, self.directory.parent)
+
+    def size(self, fd: int, path: Path) -> int:
+        """Return how many bytes an open file has."""
+        try:
+            return self._files.size(fd)
+        except OSError as error:
+            raise self._fail("measure", path, error) from error
+
     def open_segment(self, path: Path) -> int:
         """Open a segment for writing."""
         with self._step("open", path):

@@ -345,7 +345,8 @@ class Wal:
             escape(batch) if self._batch_format == 2 and len(batch) > SECTOR_BYTES else None
         )
         end_offset = self._tail_offset + batch_bytes(len(batch) - HEADER_BYTES)
-        if end_offset + SEAL_BYTES > self._segment_bytes:
+        is_full = end_offset + SEAL_BYTES > self._segment_bytes
+        if is_full and not self._is_segment_empty():  # a huge batch gets a segment of its own
             self._rotate()
         if self._tail_offset >= self._spans.full_offset:
             next_index, segment = self._synced.last_index + 1, self._segments[-1][0]
@@ -376,6 +377,7 @@ class Wal:
         crc = finish_batch(batch, batch_type, self._number, self._chain, seed, is_escaped)
         if crashpoints.armed:
             crashpoints.reach("wal.batch.before-write")
+        self._check_size()
         self._steps.write(fd, path, batch, self._tail_offset)
         if crashpoints.armed:
             crashpoints.reach("wal.batch.written")
@@ -393,11 +395,20 @@ class Wal:
         if self._mean_bytes >= LARGE_BYTES:
             self._steps.release(fd, self._tail_offset)
 
-    def _rotate(self) -> None:
-        """Go to the next segment, unless this one is empty: a huge batch gets one of its own."""
+    def _is_segment_empty(self) -> bool:
         assert self._open is not None, "load first"
-        if self._tail_offset == self._open.start_offset:
-            return
+        return self._tail_offset == self._open.start_offset
+
+    def _check_size(self) -> None:
+        """Notice that the open segment was cut short, before a write leaves only a hole of that."""
+        assert self._open is not None, "load first"
+        path, fd, number, _, _ = self._open
+        if self._steps.size(fd, path) < max(self._tail_offset, self._filled_bytes):
+            self._reader.damaged.add(number)
+
+    def _rotate(self) -> None:
+        """Seal the open segment, and go to the next one."""
+        assert self._open is not None, "load first"
         self._spans.end(self._tail_offset)
         crashpoints.reach("wal.seal.before")
         self._append(BatchType.SEAL, bytearray(HEADER_BYTES) + SEAL_BODY)
@@ -481,6 +492,7 @@ class Wal:
             return False
         if own_missing > 0:
             count = min(budget_bytes, SLICE_BYTES, own_missing)
+            self._check_size()
             self._fill(self._open.fd, self._open.path, self._filled_bytes, count)
             self._filled_bytes += count
             return True
@@ -593,6 +605,7 @@ class Wal:
     def check_segments(self, locate: Callable[[Path], Path]) -> None:
         """Notice that a segment was emptied or cut short, or that the open one was replaced."""
         assert self._open is not None, "load first"
+        self._check_size()
         for number, _ in self._segments:
             with contextlib.suppress(OSError):
                 path = locate(self._steps.directory / segment_name(number))
@@ -605,6 +618,15 @@ class Wal:
                 if is_replaced or is_short or (may_have_grown and not _has_magic(path)):
                     self._reader.damaged.add(number)
         self._last_checked = self._open.number
+
+    def leave_lost_segment(self, is_gone: Callable[[Path], bool]) -> None:
+        """Go to the next segment if the open one is lost, so that a compaction can delete that."""
+        assert self._open is not None, "load first"
+        if self._open.number in self._reader.damaged or is_gone(self._open.path):
+            self._close_next()  # it may have shared that fate
+            self._steps.renew_directory()
+            self._steps.delete(self._steps.next_path)
+            self._rotate()
 
     def lost_through(self, is_gone: Callable[[Path], bool]) -> int:
         """Return the entry through which a compaction would delete all lost and damaged segments.
@@ -635,15 +657,18 @@ class Wal:
     def close(self) -> None:
         """Close the files; drop what was saved but not synced."""
         self._close_segment()
-        if self._next_fd is not None:
-            self._steps.close_file(self._next_fd)
-            self._next_fd = None
+        self._close_next()
         if self._deleted_fd is not None:
             self._steps.close_file(self._deleted_fd)
             self._deleted_fd = None
         if self._mark is not None:
             self._mark.close()
         self._steps.end()
+
+    def _close_next(self) -> None:
+        if self._next_fd is not None:
+            self._steps.close_file(self._next_fd)
+        self._next_fd, self._next_filled_bytes, self._unsynced = None, 0, None
 
     def _close_segment(self) -> None:
         if self._open is not None:

@@ -87,7 +87,7 @@ def test_a_graceful_stop_replaces_it(place, lose):
 
 @pytest.mark.parametrize(
     ("stop", "files"),
-    [("cluster down", "wal/*"), ("node stop n1", "member.json"), ("cluster down", "mark")],
+    [("node stop n1", "member.json"), ("cluster down", "mark")],
 )
 def test_another_loss_refuses_a_restart_and_a_stop_warns(place, stop, files):
     pids = pids_of(place)
@@ -244,21 +244,46 @@ def test_a_newer_snapshot_replaces_a_dangling_link(place):
 
 
 def test_an_inspection_names_a_dangling_link(place):
+    cli(place, "node stop n1")
     leave_dangling(segment := max(place.directory.glob("n1/wal/*.wal")))
     assert f"{segment} cannot be read" in cli(place, "node inspect n1 meta", 74)
 
 
-@pytest.mark.parametrize("is_emptied", [False, True])
-def test_an_older_copy_does_not_replace_the_open_segment(place, is_emptied):
+def replace_by_older_copy(segment):
+    segment.unlink()
+    shutil.copy(segment.parents[1] / "older", segment)
+
+
+def delete_the_directory(segment):
+    shutil.rmtree(segment.parent)
+
+
+def lose_the_last_batches(segment):
+    os.truncate(segment, 1024)
+
+
+@pytest.mark.parametrize(
+    "lose", [os.unlink, empty, replace_by_older_copy, delete_the_directory, lose_the_last_batches]
+)
+def test_a_node_repairs_its_open_segment_from_memory(place, lose):
     (segment,) = place.directory.glob("n1/wal/*.wal")
-    older = b"" if is_emptied else segment.read_bytes()
+    shutil.copy(segment, segment.parents[1] / "older")
     cli(place, "kv put a newer")
-    if not is_emptied:
-        segment.unlink()
-    segment.write_bytes(older)
-    assert f"{segment} is damaged" in cli(place, "node restart n1", 65)
-    cli(place, "kv put a newest")  # which gives an emptied file a size again
-    assert "will not start again" in cli(place, "cluster down")
+    lose(segment)
+    cli(place, "kv put b newest")  # which gives a shortened file its size again
+    cli(place, "cluster restart --all-at-once")
+    assert cli(place, "kv get a") + cli(place, "kv get b") == "newer\nnewest\n"
+    repairs = [one for one in read_events(place.directory / "n1") if "repairing" in one["event"]]
+    assert repairs[0]["path"] == str(segment)
+
+
+def test_a_start_leaves_a_copy_with_hard_links_alone(place):
+    cli(place, "cluster down")
+    copy = shutil.copytree(place.directory / "n1", place.base / "copy", copy_function=os.link)
+    before = {path: path.read_bytes() for path in copy.rglob("*") if path.is_file()}
+    cli(place, "cluster up")
+    cli(place, "kv put a newer")
+    assert [path for path, data in before.items() if path.read_bytes() != data] == []
 
 
 def test_a_kill_of_all_nodes_waits_for_the_repair_of_a_snapshot_that_takes_many_slices(place):

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import errno
 import os
-from contextlib import closing
+import shutil
+from contextlib import closing, contextmanager
 
 import pytest
 
@@ -20,6 +21,7 @@ from tests.support.wal_logs import (
 )
 from zraft.core.model import HardState
 from zraft.errors import CorruptLogError, StorageError
+from zraft.storage.files import is_gone
 from zraft.storage.wal import Wal
 from zraft.testing.zoo.catalog import planted
 
@@ -88,11 +90,7 @@ def rotate_twice(wal):
 def test_a_later_write_does_not_hide_that_the_open_segment_was_emptied(tmp_path, write):
     directory = tmp_path / "wal"
     segment = directory / FIRST.name
-    Wal.create(directory, IDENTITY, CONFIGURATION)
-    with closing(Wal(directory, IDENTITY, segment_bytes=1 << 16)) as wal:
-        wal.load()
-        wal.save(HardState(1, 0), None)
-        put(wal, 1, PAYLOAD)
+    with real_log(directory) as wal:
         wal.check_segments(lambda path: path)
         assert wal.damaged_segment() is None
         used_bytes = wal.end.offset
@@ -101,3 +99,45 @@ def test_a_later_write_does_not_hide_that_the_open_segment_was_emptied(tmp_path,
         assert segment.stat().st_size >= used_bytes
         wal.check_segments(lambda path: path)
         assert wal.damaged_segment() == segment
+
+
+@contextmanager
+def real_log(directory):
+    Wal.create(directory, IDENTITY, CONFIGURATION)
+    with closing(Wal(directory, IDENTITY, segment_bytes=1 << 16)) as wal:
+        wal.load()
+        wal.save(HardState(1, 0), None)
+        put(wal, 1, PAYLOAD)
+        yield wal
+
+
+@pytest.mark.parametrize("is_filled", [False, True])
+@pytest.mark.parametrize("write", [fill, add_a_batch, rotate_twice])
+def test_a_later_write_does_not_hide_that_the_open_segment_was_cut(tmp_path, write, is_filled):
+    with real_log(tmp_path / "wal") as wal:
+        if is_filled:
+            fill(wal)
+        os.truncate(segment := tmp_path / "wal" / FIRST.name, wal.end.offset - 8)
+        write(wal)
+        wal.check_segments(lambda path: path)
+        assert wal.damaged_segment() == segment
+
+
+def test_the_log_goes_on_after_its_directory_is_deleted_and_opens_only_once_compacted(tmp_path):
+    directory = tmp_path / "wal"
+    with real_log(directory) as wal:
+        fill(wal)
+        for _ in range(2):  # the second time, the open segment has no record yet
+            shutil.rmtree(directory)
+            wal.leave_lost_segment(is_gone)
+        put(wal, 2, b"later")
+        assert wal.lost_through(is_gone) == 1
+        shutil.copytree(directory, tmp_path / "crashed")
+        wal.compact(2)
+        fill(wal)
+        assert wal.lost_segment() is None
+    with closing(Wal(tmp_path / "crashed", IDENTITY)) as wal, pytest.raises(CorruptLogError):
+        wal.load()
+    with closing(Wal(directory, IDENTITY)) as wal:
+        recovered = wal.load()
+    assert (recovered.hard_state.term, recovered.entries.payloads) == (1, [b"later"])
