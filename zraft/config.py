@@ -468,6 +468,8 @@ def _from_text(key: str, text: str) -> object:
     if get_origin(kind) is Literal:
         return word
     if get_args(kind)[0] is str:
+        if text.encode(errors="ignore").decode() != text:  # no settings file could hold it
+            raise ValueError("this one is not UTF-8")
         return text
     if key.endswith("_percent"):
         return units.parse_percentage(text)

@@ -15,7 +15,7 @@ from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.settings import Settings, with_absolute_paths
-from zraft.inputs.text import quoted
+from zraft.inputs.text import escape_controls_in_json, quoted
 from zraft.system.files import fsync
 
 if TYPE_CHECKING:
@@ -229,7 +229,7 @@ def show(
             ]
             run.out.table(("KEY", "VALUE", "ORIGIN"), rows)
             return
-        run.out.value(tomli_w.dumps(settings).rstrip("\n"))
+        _print_toml(run, tomli_w.dumps(settings))
 
     run.out.result(document, human)
     return EXIT_OK
@@ -331,12 +331,18 @@ def validate(
     }
 
     def human() -> None:
-        for key, value in given.items():
-            run.out.value(f"{key} = {_toml(value)}")
+        _print_toml(run, "".join(f"{key} = {_toml(value)}\n" for key, value in given.items()))
         run.out.message(f"{path} is valid; it sets {plural(len(given), 'key')}")
 
     run.out.result(document, human)
     return EXIT_OK
+
+
+def _print_toml(run: CommandContext, text: str) -> None:
+    """Print UTF-8 in any locale. What could control a terminal gets JSON's escapes, as in TOML."""
+    from zraft.cli.shared.values import write_bytes
+
+    write_bytes(run.out, escape_controls_in_json(text).encode())
 
 
 def _toml(value: object) -> str:

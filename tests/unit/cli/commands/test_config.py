@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import tomllib
 from pathlib import Path
@@ -50,6 +51,19 @@ def test_settings_are_printed_as_toml(value, capsys, monkeypatch):
     Path("shown.toml").write_text(shown, "utf-8")
     assert main(["config", "validate", "shown.toml"]) == 0
     assert tomllib.loads(capsys.readouterr().out) == tomllib.loads(shown)
+
+
+def test_toml_is_utf_8_in_any_locale_and_cannot_control_a_terminal(monkeypatch):
+    monkeypatch.setenv("ZRAFT_ETCD_CERT", "/größe\x9b\x1b")
+    monkeypatch.setattr("sys.stdout", stdout := io.TextIOWrapper(io.BytesIO(), "ascii"))
+    assert main(["config", "show"]) == 0
+    assert 'cert = "/größe\\u009b\\u001b"\n'.encode() in stdout.buffer.getvalue()
+
+
+def test_a_value_that_toml_cannot_hold_is_refused(capsys, monkeypatch):
+    monkeypatch.setenv("ZRAFT_ETCD_CERT", "/caf\udce9")
+    assert main(["config", "show"]) == 78
+    assert "is not UTF-8" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("name", READY_MADE)
