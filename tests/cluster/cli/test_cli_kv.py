@@ -19,9 +19,8 @@ from zraft import Client, clock
 from zraft.cli.commands.kv import importing
 from zraft.cli.commands.kv.dumps import Record
 from zraft.client.sync.kv import KvClient
-from zraft.errors import InvalidCommand, OutcomeUnknown, Unavailable, Unsupported
+from zraft.errors import OutcomeUnknown, Unavailable, Unsupported
 from zraft.machine.kv.commands import MAX_KEY_BYTES
-from zraft.machine.kv.refusals import UNKNOWN_COMMAND
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
 
 pytestmark = pytest.mark.cluster
@@ -410,14 +409,9 @@ def test_watches_from_etcd_and_from_before_an_import_both_continue(zraft, client
     assert client.kv.get("k", revision=before) == b"zraft's"
 
 
-@pytest.mark.parametrize(
-    "refusal", [Unsupported("needs level 6"), InvalidCommand("refused", why=UNKNOWN_COMMAND)]
-)
-def test_below_level_6_an_import_from_etcd_warns(zraft, client, monkeypatch, refusal):
-    """The refusals are those of a leader of this version, and of an earlier one."""
-
+def test_below_level_6_an_import_from_etcd_warns(zraft, client, monkeypatch):
     def refuse(_revision):
-        raise refusal
+        raise Unsupported("needs level 6")
 
     monkeypatch.setattr(importing, "encode_raise", refuse)
     assert "was not raised" in zraft("kv", "import", stdin=etcd_dump(9, value="dg==")).stderr

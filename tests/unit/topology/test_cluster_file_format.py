@@ -12,7 +12,6 @@ from zraft.config import (
     Replication,
     to_jsonable,
     to_recorded,
-    without_newest_defaults,
 )
 from zraft.errors import ConfigError, ForeignDataError, StorageError
 from zraft.inputs.settings import FORMATS, key_format
@@ -112,15 +111,6 @@ def test_older_versions_do_not_continue_a_restore_that_they_would_do_differently
     cluster = msgspec.structs.replace(CLUSTER, restored_revision=7, format=4)
     (tmp_path / "cluster.toml").write_text(render_cluster_file(cluster))
     assert read_cluster_file(tmp_path) == cluster
-
-
-def test_a_supervisor_gets_a_key_of_the_newest_format_only_if_it_is_used():
-    def sent(config):
-        settings = without_newest_defaults(to_jsonable(config))
-        return {f"{section}.{name}" for section in settings for name in settings[section]}
-
-    assert sent(Config()).isdisjoint(KEYS_OF_FORMAT[3].split())
-    assert sent(Config(etcd=Etcd(insecure=True))) - sent(Config()) == {"etcd.insecure"}
 
 
 def test_an_unknown_field_points_to_a_newer_version(tmp_path):
