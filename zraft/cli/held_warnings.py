@@ -34,10 +34,6 @@ class HeldWarnings:
         """Write them, now that no error will take them."""
         while self.texts:
             self._write(self.texts.pop(0))
-        self.leave_signals()
-
-    def leave_signals(self) -> None:
-        """Remove our handlers, for a command that ends in good order after such a signal."""
         _replace_handlers(self._write_and_die, signal.SIG_DFL)
 
     def attach_to(self, error: Exception) -> None:

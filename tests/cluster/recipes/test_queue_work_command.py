@@ -195,16 +195,6 @@ def test_the_second_signal_releases_it(queue, start, words, number):
     assert [(job.state, job.attempts) for job in queue.jobs()] == [("waiting", 1)]
 
 
-def test_a_held_warning_lets_the_job_finish_too(cluster, queue, start):
-    queue.put("long")
-    worker = start("tasks:wait --json --cluster=", ["env", f"ZRAFT_CLUSTER={cluster.name}"])
-    assert "running\n" in worker.stderr  # with --json, stdout has only the outcomes
-    worker.terminate()
-    assert any("stopping" in line for line in worker.stderr)
-    assert worker.communicate("\n")[0].count('"done"') == 1
-    assert worker.returncode == 0
-
-
 def test_sigterm_ends_the_child_of_a_job_and_an_idle_worker(client, queue, start):
     job_id = queue.put("fork")
     worker = start("./tasks.py:fork --json")

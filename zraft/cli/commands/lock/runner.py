@@ -94,7 +94,6 @@ def run_while_held(run: CommandContext, program: Sequence[str], lock: Lock) -> E
     Raises:
         LockLost: it had to be stopped.
     """
-    run.out.held_warnings.write()  # from here on, stderr is the command's too
     variables = {b"ZRAFT_LOCK_TOKEN": b"%d" % lock.token, b"ZRAFT_LOCK_KEY": lock.key}
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, HANDLED_SIGNALS)
     try:

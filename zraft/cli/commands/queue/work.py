@@ -101,7 +101,6 @@ def work(
     if "cluster" in run.given:
         os.environ["ZRAFT_CLUSTER"] = run.cluster  # for the handler's own clients
     _collect_as_usual()
-    run.out.held_warnings.leave_signals()  # the module's own handler may call the one before it
     heed_sigterm_as_pid_1()  # the import may take long
     handler = import_handler(function, run.out)
     try:
@@ -161,7 +160,6 @@ def _run_worker(
 def _reporting(out: Output, pool: Pool | AsyncPool) -> Iterator[None]:
     """Print a line for each job of a worker, and end the process after a second signal."""
     out.message(f"working on {pool.title}; Ctrl-C stops")
-    out.held_warnings.leave_signals()  # the worker would call them as the program's own, and die
     pool.on_attempt = partial(_print_attempt, out, pool)
     try:
         yield
@@ -169,8 +167,6 @@ def _reporting(out: Output, pool: Pool | AsyncPool) -> Iterator[None]:
         for stream in (sys.stdout, sys.stderr):
             with suppress(OSError):
                 stream.flush()
-        with suppress(OSError):
-            out.held_warnings.write()
         # A usual exit would wait for the threads of jobs that other workers may have by now.
         code = (end.code or 0) if isinstance(end, SystemExit) else EXIT_INTERRUPTED
         os._exit(code if isinstance(code, int) else 1)
