@@ -4,10 +4,11 @@ import random
 import sqlite3
 from contextlib import closing, suppress
 
+import apsw.fts5
 import pytest
 
 from tests.support.sqlite_bench import KEYS, lose_reply, one
-from tests.unit.sqlite.admin.test_files_in_and_out import Report
+from tests.unit.sqlite.admin.test_files_in_and_out import Report, exported, imported, make
 from zraft import clock
 from zraft.errors import Conflict, LockBusy, NotFound, OutcomeUnknown
 from zraft.inputs.times import format_time
@@ -138,6 +139,18 @@ UNDONE = {
     "replace": (table("k PRIMARY KEY, v UNIQUE, w"), "REPLACE INTO a VALUES (1, 'y', 0)", LATER),
     "triggers and cascades": (AUDITED, MIXED, LATER),
     "a parent that is rewritten": (FAMILY, MIXED, "INSERT INTO c VALUES ('later', 1)"),
+    "a child with the program's collation": (
+        f"{KEYED} CREATE TABLE c (k REFERENCES a, v COLLATE backwards UNIQUE)",
+        MIXED,
+        "INSERT INTO c VALUES (1, 'later')",
+    ),
+    "a tree": (
+        table("k INTEGER PRIMARY KEY, v, w, up REFERENCES a ON DELETE SET NULL")
+        + "UPDATE a SET up = k % 3 + 1",
+        MIXED,
+        LATER,
+    ),
+    "a broken view": (f"{KEYED} CREATE VIEW broken AS SELECT twice(v), no FROM a", MIXED, LATER),
     "a later index": (KEYED, MIXED, "CREATE INDEX later ON a (v)"),
     "a collation of another column": (COLLATED, "UPDATE a SET w = 0", LATER),
     "a collation without an index": (table("k PRIMARY KEY, v COLLATE backwards, w"), MIXED, LATER),
@@ -229,6 +242,11 @@ REFUSED = {
         "DELETE FROM a",
         "",
     ),
+    'table "b": no such collation': (
+        "CREATE TABLE b (k PRIMARY KEY COLLATE backwards) WITHOUT ROWID",
+        "INSERT INTO b VALUES ('x')",
+        "",
+    ),
     "changed no row": (KEYED + "CREATE INDEX i ON a (v)", "ANALYZE", ""),
 }
 
@@ -314,6 +332,34 @@ def test_an_r_tree_stays_right(app, later):
     app.play(setup, "DELETE FROM r WHERE id % 2; UPDATE r SET high = 999", later)
     app.undo()
     app.check("SELECT id FROM r WHERE low < 9 AND high > 8", "SELECT rtreecheck('r')")
+
+
+@pytest.mark.parametrize("later", ["", LATER])
+def test_an_index_with_the_programs_tokenizer_comes_back_only_as_a_whole(app, later, tmp_path):
+    for db in app.db, app.ideal:
+        db._db.register_fts5_tokenizer("own", apsw.fts5.UnicodeWordsTokenizer)
+    app.play(indexed("fts5(v, tokenize=own)"), MIXED, later)
+    exported(app.site.process(), tmp_path / "out.db")
+    if later:
+        assert 'table "f"' in app.refusal()
+    else:
+        app.undo()
+        assert [app.db.execute(query).fetchall() for query in SEARCHES[:3:2]] == [[(1,), (2,)], []]
+
+
+@pytest.mark.parametrize(
+    "setting", ["page_size = 512", "page_size = 65536", "encoding = 'UTF-16be'", "auto_vacuum = 1"]
+)
+def test_any_kind_of_file_and_any_bytes_come_back(site, tmp_path, setting):
+    rows = "INSERT INTO t VALUES ('größe', zeroblob(99000)), (CAST(x'ff00' AS TEXT), 1e999)"
+    script = f"PRAGMA {setting}; CREATE TABLE t (k PRIMARY KEY, v); {rows}"
+    imported(site.process(), make(tmp_path / "a.db", script))
+    app, query = App(site), "SELECT hex(k), quote(v) FROM t"
+    before = site.rows(query)
+    app.err("DELETE FROM t")
+    app.undo()
+    assert site.rows(query) == before
+    assert "row k = " in app.refusal()
 
 
 def test_a_commit_between_the_question_and_the_answer_counts(app, site):

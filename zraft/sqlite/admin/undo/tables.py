@@ -39,7 +39,8 @@ def working_on(table: str) -> Iterator[None]:
     except sqlite3.OperationalError as error:
         if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_ERROR:
             raise
-        raise Obstacle(f'only your program can change the table "{table}": {error}') from error
+        why = str(error).replace("no query solution", "no such collation for its primary key")
+        raise Obstacle(f'only your program can change the table "{table}": {why}') from error
 
 
 def _same(a: str, b: str, columns: Iterable[str]) -> str:
