@@ -57,12 +57,12 @@ def test_the_guide_from_top_to_bottom_and_then_without_a_host(tmp_path):
         reader.add_user("bob", "b")
         to_export, undoing = from_setting.split("## 8. ")
         reader.follow(to_export)
-        before = reader.type("date -Ins", "b").strip()
-        reader.type("zraft sqlite shell shop 'DELETE FROM auth_user'", "b")
-        reader.follow(undoing.replace("--before 14:05", f"--before {before}"))
 
         reader.type("zraft cluster wait --for converged --timeout 50s")
         made[0].power_off()
+        reader.type("zraft sqlite shell shop 'DELETE FROM auth_user' --timeout 50s", "b")
+        time = reader.type("zraft sqlite undo shop --limit 1 --field commits.0.time", "b").strip()
+        reader.follow(re.sub(r"--at \S+", f"--at {time}", undoing))
         reader.add_user("eve", "c")
         (reader.directory / "count.py").write_text(
             f"import sqlalchemy\n{sqlalchemy}{plain}"

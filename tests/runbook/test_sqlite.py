@@ -6,9 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.runbook.harness import recipe, section, three_hosts
-from zraft import clock
-from zraft.inputs.times import format_time
+from tests.runbook.harness import recipe, three_hosts
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -28,18 +26,15 @@ def test_rows_come_back_after_a_mistake_and_can_be_saved_without_a_quorum():
 
         sql("CREATE TABLE orders (id INTEGER PRIMARY KEY, total)")
         sql("INSERT INTO orders VALUES (1, 10), (2, 20)")
-        before = format_time(clock.wall_time_ns() // 1000)
         sql("DELETE FROM orders; INSERT INTO orders VALUES (3, 30)")
-        export, look, copy_back, *go_back = recipe("Undo a wrong DELETE in an SQLite database")
-        export = export._replace(command=export.command.replace("10min", before))
-        assert site.run([export, look, copy_back])[1].split()[-1] == "2"
+        listing, *steps = recipe("Undo a wrong DELETE in an SQLite database")
+        time = site.run([listing])[0].splitlines()[-2].split()[0]
+        undo, *go_back = (x._replace(command=re.sub(r"2027\S+", time, x.command)) for x in steps)
+        site.run([undo])
         assert sql(ORDERS) == "1\t10\n2\t20\n3\t30\n"
 
-        text = section("Undo a wrong DELETE in an SQLite database")
-        update = re.search(r"`(UPDATE orders .*?)`", text)[1]
-        sql(f"UPDATE orders SET total = 0; ATTACH 'good.db' AS good; {update}")
         site.run(go_back)
-        assert rows_in(site.a.files / "wrong.db") == [(1, 10), (2, 20), (3, 0)]
+        assert rows_in(site.a.files / "wrong.db") == [(1, 10), (2, 20), (3, 30)]
         assert sql(ORDERS) == "1\t10\n2\t20\n"
 
         site.a.sh("zraft cluster wait --for converged")
