@@ -27,6 +27,8 @@ from zraft.errors import ConfigError
 from zraft.inputs import units
 from zraft.inputs.files import name_of, parse_toml, read_text
 from zraft.inputs.settings import Settings, joined_if_list, split_by_format
+from zraft.inputs.text import quoted
+from zraft.system.owners import other_owner
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -394,7 +396,22 @@ def _file_or_sections(
     if str(file) in READY_MADE and (not os.path.lexists(file) or file.is_dir()):
         file = ready_made_file(str(file))
     has_file = path is not None or os.path.isfile(file)  # noqa: PTH113  # Path's raises on EACCES
+    if has_file and (path is None or str(file) in READY_MADE):
+        check_owner(file)
     return name_of(file), _read_file(file) if has_file else {}
+
+
+def check_owner(file: Path) -> None:
+    """Refuse another user's settings file that zraft has found by itself: ConfigError."""
+    if (uid := other_owner(file)) is not None:
+        raise ConfigError(
+            f"./{file} belongs to another user, so it was not read",
+            why=f"its owner has uid {uid}, and settings can name code that runs with your rights",
+            try_=(
+                f"if you trust it, name it, as in: --config {quoted(file.absolute())}",
+                "or run the command in another directory",
+            ),
+        )
 
 
 def _read_file(path: Path) -> Mapping[str, object]:

@@ -36,7 +36,7 @@ def _settings_path(text: str) -> Path:
 
     path = Path(text)  # this drops the "./" of "./wan"
     is_mistakable = str(path) in READY_MADE and text not in READY_MADE
-    return path.absolute() if is_mistakable and not path.is_file() else path
+    return path.absolute() if is_mistakable else path
 
 
 ConfigFile = Annotated[
@@ -56,6 +56,7 @@ def cluster_settings(
     faults: bool | None,
     machine: str | None,
     objects: Sequence[str] = (),
+    like: Config | None = None,
 ) -> Settings | None:
     """Return all settings for `cluster up`; None if none are given, to keep the recorded ones.
 
@@ -73,7 +74,7 @@ def cluster_settings(
         flags["testing.faults"] = "allowed" if faults else "refused"
     given = Given(file, run.environ, flags, objects=objects)
     try:
-        resolved = resolve_settings(given, _recorded(run))
+        resolved = resolve_settings(given, _recorded(run), like=like)
     except OtherMachine as error:
         raise _other_machine(run, error) from None
     _warn(run, resolved)
@@ -309,10 +310,12 @@ def validate(
 ) -> int:
     """Check a settings file without the environment. Exit 78 if it is invalid."""
     from zraft.cluster.settings_resolver import Resolved, find_machine
-    from zraft.config import DEFAULT_FILE, load_config, to_jsonable
+    from zraft.config import DEFAULT_FILE, check_owner, load_config, to_jsonable
     from zraft.machine.object_settings import found_here
 
     path = file or Path(DEFAULT_FILE)
+    if file is None and path.exists():
+        check_owner(path)
     config, origins = load_config(path, {}, {})
     _warn(run, Resolved(config, origins))
     find_machine(config.machine)

@@ -182,4 +182,7 @@ def test_a_bare_name_stands_for_ready_made_settings_and_a_path_for_its_file(caps
     Path("wan").write_text("[timing]\nheartbeat_ms = 7")
     assert main(["config", "validate", "./wan", "--json"]) == 0
     document = json.loads(capsys.readouterr().out)
-    assert (document["file"], document["settings"]) == ("wan", {"timing.heartbeat_ms": 7})
+    assert (document["file"], document["settings"]) == (
+        str(Path("wan").absolute()),
+        {"timing.heartbeat_ms": 7},
+    )

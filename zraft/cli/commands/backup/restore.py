@@ -22,7 +22,7 @@ from zraft.cli.render.backups import (
 )
 from zraft.cli.render.etcd_snapshots import contents, etcd_document, etcd_warnings, left_out
 from zraft.cli.render.imports import import_document, import_warnings, imported_rows
-from zraft.cli.render.up import print_etcd_api, show_progress
+from zraft.cli.render.up import join_command, print_etcd_api, show_progress
 from zraft.cli.shared.etcd_flags import EtcdFlags
 from zraft.cli.shared.hosts import wait_for_hosts
 from zraft.cluster.checks.gateway_texts import gateway_cause
@@ -89,7 +89,7 @@ def restore_backup(
     from zraft.cluster.backup.sources import read_source
     from zraft.cluster.lifecycle.up import UpFailed, UpSpec
     from zraft.cluster.provision.hosts_file import read_hosts_file
-    from zraft.config import Config, to_jsonable
+    from zraft.config import Config, Testing, to_jsonable
 
     address, port, bound = _parse_host(flags)
     hosts = None if flags.hosts is None else read_hosts_file(flags.hosts)
@@ -103,7 +103,9 @@ def restore_backup(
     if flags.with_settings:
         settings = settings_of(source.backup, address, bound or "")
     else:
-        settings = cluster_settings(run, None, None, None) or to_jsonable(Config())
+        saved = (source.backup.origin.settings or {}).get("testing", {})
+        like = Config(testing=Testing("refused")) if saved.get("faults") == "refused" else Config()
+        settings = cluster_settings(run, None, None, None, like=like) or to_jsonable(like)
     overrides = EtcdFlags(
         flags.etcd, flags.etcd_cert, flags.etcd_key, flags.etcd_ca, flags.etcd_insecure
     ).overrides(settings["etcd"], recorded={})
@@ -258,7 +260,7 @@ def print_restored(
         print_revived_keys(run, keys, named_roles(run, [key.role for key in keys]), cluster, hosts)
         if invitation:
             out.line("On each further machine, within the hour:")
-            out.line(f"  zraft cluster join {quoted(invitation)}{run.suffix}")
+            out.line(f"  {join_command(run, invitation)}")
         out.line(f"Data   {result.directory}      Next   zraft cluster status{run.suffix}")
         for warning in warnings:
             out.warning(warning)

@@ -142,6 +142,19 @@ def test_a_restore_that_opens_an_insecure_port_says_so(save, monkeypatch, capsys
     assert sum(INSECURE in text for text in warnings) == insecure
 
 
+@pytest.mark.parametrize(
+    ("variable", "faults"),
+    [("", "refused"), ("READS_LEASE=1", "refused"), ("TESTING_FAULTS=allowed", "allowed")],
+)
+def test_a_restore_refuses_faults_if_its_backup_did(save, monkeypatch, variable, faults):
+    save()
+    if variable:
+        monkeypatch.setenv(*f"ZRAFT_{variable}".split("="))
+    started = record_starts(monkeypatch)
+    assert main("backup restore b.zbak --yes --json".split()) == 0
+    assert started[0].settings["testing"]["faults"] == faults
+
+
 def test_a_hosts_file_with_a_revoked_key_is_refused(save, tmp_path, capsys):
     save()
     (tmp_path / "hosts.toml").write_text(render_hosts_file(REKEYED))
