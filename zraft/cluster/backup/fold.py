@@ -52,11 +52,12 @@ class Fold:
         self._store = store = StreamedStore()
         self._used_leases: set[int] = set()
         self._old_sum = 0
-        reader = store_reader(sections)
-        for row in self._new_rows(self._summed_rows(reader)):
-            store.count(row)
-            if changes is not None and row[5]:
-                self._used_leases.add(row[5])
+        reader, changed = store_reader(sections), {} if changes is None else changes.rows
+        for row in chain.from_iterable(reader.items()):
+            is_kept = row[0] not in changed
+            self._old_sum += self._count(row) if is_kept else item_hash(*row[:2], row[3], row[5])
+        for row in filter(None, changed.values()):
+            self._count(row)
         bounds, history_digest = reader.hash_history(item_hash)
         for lease in self._new_leases(self._summed_leases(reader)):
             store.count_lease(lease)
@@ -78,10 +79,10 @@ class Fold:
             else:
                 yield from group
 
-    def _summed_rows(self, reader: SnapshotDecoder) -> Iterator[Row]:
-        for rows in reader.items():
-            self._old_sum += sum(item_hash(row[0], row[1], row[3], row[5]) for row in rows)
-            yield from rows
+    def _count(self, row: Row) -> int:
+        if self._changes is not None and row[5]:
+            self._used_leases.add(row[5])
+        return self._store.count(row)
 
     def _summed_leases(self, reader: SnapshotDecoder) -> Iterator[Sequence[int]]:
         for lease, ttl_ms, ends_ms, kind in reader.lease_rows():

@@ -26,12 +26,14 @@ class StreamedStore(KV):
         super().__init__()
         self._count = 0
 
-    def count(self, row: Row) -> None:
-        """Count an item; the order does not matter."""
+    def count(self, row: Row) -> int:
+        """Count an item, and return its hash. The order does not matter."""
         key, value, _, modified, _, lease = row
-        self._keys.sum += item_hash(key, value, modified, lease)
+        hashed = item_hash(key, value, modified, lease)
+        self._keys.sum += hashed
         self._keys.size_bytes += len(key) + len(value) + KEY_BYTES
         self._count += 1
+        return hashed
 
     def add_lease(self, lease: int, ttl_ms: int, ends_ms: int) -> None:
         """Add a lease that ends at a log time."""
