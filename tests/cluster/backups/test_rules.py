@@ -432,6 +432,20 @@ def test_rule_14_only_an_upload_is_announced_and_once_a_minute(live, kv, dest, t
     assert announced[2].age_ms >= 600_000, "it has the age of the state, not of the upload"
 
 
+def test_rule_14_a_late_record_is_not_announced_to_the_next_cluster(kv, copy, monkeypatch):
+    kv.put("k", "late")
+    with monkeypatch.context() as patch:
+        refuse_puts(patch)
+        with pytest.raises(StorageError):
+            copy.round()
+    view, announced = copy.follower._connected().view, []
+    view.file = msgspec.structs.replace(view.file, cluster_id="f" * 16)
+    monkeypatch.setattr(follow, "announce_backup", lambda *arguments: announced.append(arguments))
+    copy.follower._announced_ms = None
+    copy.follower._store_record()
+    assert (copy.chains()[0].last.number, announced) == (1, [])
+
+
 def test_rule_15_the_folder_is_never_created(live, kv, copy, dest):
     dest.rename(away := dest.with_name("unmounted"))
     error = InProcessShell(live).error("backup", "follow", str(dest), expect=74)

@@ -221,7 +221,7 @@ class Follower:
         if (upload := self._upload) is not None:
             self._spec.destination.put(upload.tip.file.path, upload.data)
             self._tip, self._upload = upload.tip, None
-            self._note_stored(upload.log_index, upload.read_ms)
+            self._note_stored(upload.tip.file, upload.log_index, upload.read_ms)
 
     def _begin(self) -> None:
         spec, report, source = self._spec, self._report, self._connected()
@@ -249,7 +249,7 @@ class Follower:
         self._tip, self._full_path = Tip(file, unwatched, witnesses), file.path
         self._began_ms = begun_ms
         self._on_event(ChainBegan(file, size_bytes))
-        self._note_stored(backup.meta.index, begun_ms)
+        self._note_stored(file, backup.meta.index, begun_ms)
         self._prune(expired(chains, file, spec.keep_ms))
 
     def _hold_back_full_backups(self) -> None:
@@ -260,13 +260,15 @@ class Follower:
         self._next_full_ms = now_ms + self._gap_ms
         self._gap_ms = min(2 * self._gap_ms, LAST_GAP_MS)
 
-    def _note_stored(self, index: int, read_ms: int) -> None:
+    def _note_stored(self, file: ChainFile, index: int, read_ms: int) -> None:
         """Rule 14. A host that misses this shows an older backup, which errs on the safe side."""
         self._stored_ms, now_ms = read_ms, clock.now_ms()
         if self._announced_ms is None or now_ms >= self._announced_ms + MINUTE_MS:
-            self._announced_ms, view = now_ms, self._connected().view
-            stored = RecordBackup(index=index, age_ms=now_ms - read_ms)
-            announce_backup(view.directory, view.file, stored)
+            view = self._connected().view
+            if view.file.cluster_id == file.cluster_id:  # a late record may be of a lost cluster
+                self._announced_ms = now_ms
+                stored = RecordBackup(index=index, age_ms=now_ms - read_ms)
+                announce_backup(view.directory, view.file, stored)
 
     def _prune(self, chains: list[Chain]) -> None:
         try:
