@@ -112,7 +112,7 @@ _FOR_THIS_MACHINE = (
 
 PRINT_STORED_DATA = re.compile(
     r"zraft (?:call|sql|trace|logs \w+|kv (?:get|scan|ls|watch|txn|cas|incr)|lease (?:show|list)"
-    r"|queue (?:show|list)|sqlite shell|snapshot show|node inspect)"
+    r"|queue (?:show|list)|sqlite (?:shell|undo)|snapshot show|node inspect)"
 )
 """The commands whose output is private. Others print data only at times, and see to it then."""
 

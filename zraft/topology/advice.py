@@ -22,7 +22,7 @@ from zraft.topology.paths import ACCESS_FILE_CLUSTER, DEFAULT_CLUSTER, selected_
 HARMFUL = (
     r"zraft (?:cluster (?:down|restart|deploy)|node (?:stop|kill|pause|restart|remove|replace)"
     r"|host rekey|(?:key|lease|user|role) revoke|(?:kv|user|role) delete|kv (?:compact|rm|import)"
-    r"|user (?:passwd|disable-auth)|sqlite drop|queue (?:purge|cancel|retry))\b"
+    r"|user (?:passwd|disable-auth)|sqlite (?:drop|undo)|queue (?:purge|cancel|retry))\b"
 )
 """The commands that stop, delete, overwrite or rekey something."""
 _NOUNS = (

@@ -24,7 +24,7 @@ CONNECT_TIMEOUT_S = 5
 TASK = """(
     __import__("distributed").get_worker().address,
     __import__("subprocess").run(
-        [__import__("sys").executable, "-m", "zraft.testing.sim.worker", *arguments],
+        [__import__("sys").executable, "-P", "-m", "zraft.testing.sim.worker", *arguments],
         input=seed,
         capture_output=True,
         timeout=timeout_s,
