@@ -5,6 +5,7 @@ import io
 import json
 import random
 import re
+import tracemalloc
 from itertools import chain, repeat
 
 import pytest
@@ -59,6 +60,24 @@ def test_a_statement_of_many_lines_is_read_once(line):
 def test_input_without_an_end_is_refused_at_the_size_of_a_request(first):
     with pytest.raises(TooLargeError, match="longer than"):
         next(statements_in(chain([first], repeat("x" * 1000))))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["1", '1,"Ada","London",-1/2'])
+def test_a_statement_of_short_lines_needs_little_more_memory_than_its_text(line):
+    limit = 100_000
+    tracemalloc.start()
+    try:
+        with pytest.raises(TooLargeError):
+            next(statements_in(repeat(line), limit))
+        assert tracemalloc.get_traced_memory()[1] < 5 * limit
+    finally:
+        tracemalloc.stop()
+
+
+def test_a_long_line_is_split_only_outside_its_quotes():
+    statements = [f"SELECT {', '.join([repr('a;--b')] * count)};" for count in range(45, 105)]
+    assert [*statements_in([" ".join(statements)])] == statements
 
 
 @pytest.mark.parametrize("show", [print_rows, print_csv])

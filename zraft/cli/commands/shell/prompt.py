@@ -20,7 +20,11 @@ _QUOTED = r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^]]*]"""
 _COMMENT_OR_QUOTED = re.compile(rf"--[^\n]*|/\*.*?\*/|({_QUOTED})", re.DOTALL)
 _CLOSERS = {"'": "'", '"': '"', "`": "`", "[": "]", "--": "\n", "/*": "*/"}
 _COMMENT_CLOSERS = frozenset({"\n", "*/"})
-_OPENER_OR_END = re.compile(r"""['"`[;]|--|/\*|\Z""")
+# Some code with its closed quotes, and then any opener or semicolon. The bound limits the memory.
+_CODE = re.compile(
+    rf"""((?:[^'"`[;/-]+|{_QUOTED}|-(?!-)|/(?!\*)){{0,100}})(['"`[;]|--|/\*|)""",
+)
+_SHORT_PART = 1000  # a string for each line would need several times the memory of the text
 
 
 class Splitter:
@@ -52,13 +56,13 @@ class Splitter:
             if self._closer:
                 at = self._read_enclosed(line, at)
                 continue
-            found = _OPENER_OR_END.search(line, at)
-            assert found is not None, "it matches at the end"
-            self._closer = _CLOSERS.get(found[0], "")
-            code = line[at : found.start()].strip()
+            found = _CODE.match(line, at)
+            assert found is not None, "both groups may be empty"
+            code, mark = found[1].strip(), found[2]
+            self._closer = _CLOSERS.get(mark, "")
             if code or (self._closer and self._closer not in _COMMENT_CLOSERS) or self._parts:
-                self._add(line[at : found.end()])
-            if found[0] == ";" and not self._is_within_trigger():
+                self._add(found[0])
+            if mark == ";" and not self._is_within_trigger():
                 yield from self.finish()
             at = found.end()
 
@@ -81,7 +85,10 @@ class Splitter:
         return end
 
     def _add(self, part: str) -> None:
-        self._parts.append(part)
+        if len(self._parts) > self._trigger_parts and len(self._parts[-1]) < _SHORT_PART:
+            self._parts[-1] += part
+        else:
+            self._parts.append(part)
         self._length += len(part)
         if self._length > self._max_characters:
             (statement,) = self.finish()
