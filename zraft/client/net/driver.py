@@ -38,7 +38,7 @@ from zraft.client.engine.sessions import ClientSession
 from zraft.client.net.discovery import DiscoveredCluster
 from zraft.client.net.polling import Poller
 from zraft.client.net.sockets import FRAMES_PER_TURN, Connection, Sockets, is_refused_argument
-from zraft.client.net.threads import Process, green_library, original, start_thread
+from zraft.client.net.threads import Mutex, Process, green_library, original, start_thread
 from zraft.client.net.turns import Turns
 from zraft.errors import ControlError
 from zraft.protocol.client import Consistency, Flag
@@ -46,6 +46,7 @@ from zraft.protocol.request_ids import WriteId
 
 FIRST, SHARED = -1, -2  # the pollers of the first thread, and of those that take turns
 UNSUBSCRIBE_S = 0.1  # the longest wait for the mutex
+STEP_POLL_S = 0.001
 SEND_WAIT_S = 0.1
 """Between calls, nothing sends a backlog. So a large frame is sent whole unless its node hangs."""
 
@@ -76,7 +77,7 @@ class Driver:
         self._spare: Driver | None = None
         self.identity = object()
         """By this, a session notices that it is in another process or cluster."""
-        self.mutex = original("_thread", "RLock")()  # greenlets never switch while they hold it
+        self.mutex: Any = Mutex()  # greenlets never switch while they hold it
         self.local = original("_thread", "_local")()
         """Its attribute `caller` is the current thread's, once `add_caller` has made one."""
         self.callers = 0
@@ -319,6 +320,8 @@ class Driver:
         has_waited = False
         try:
             while self.process.is_current[0]:
+                if self.mutex._is_owned():
+                    self._let_step_end()
                 with self.mutex:
                     try:
                         inbox.wake = None
@@ -338,9 +341,7 @@ class Driver:
                         now_ms = clock.now_ms()
                         if has_waited and now_ms >= until_ms:
                             return
-                        for connection in self.sockets.send(now_ms):
-                            if connection.has_frames():  # the send may have consumed its signal
-                                self._unchecked.append(connection.socket_descriptor)
+                        self._send(now_ms)  # no loop here; see `Mutex`
                         deadline_ms = self.core.next_deadline_ms()
                         if deadline_ms is None or inbox:
                             return
@@ -362,6 +363,13 @@ class Driver:
                     with self.mutex:  # this call may have left them a request or a timer
                         self._wake_pollers()
 
+    def _let_step_end(self) -> None:
+        """Wait for a greenlet whose step a finalizer has left: the mutex knows only the thread."""
+        green = green_library()
+        if green is not None and green.can_switch() and _is_outermost_call():
+            while self.mutex._is_owned():
+                green.make_event().wait(STEP_POLL_S)
+
     def _wake_pollers(self) -> None:
         """Wake those that are in use; once the driver is closed, close the others."""
         for poller in [*self._pollers.values()]:
@@ -379,6 +387,11 @@ class Driver:
         return self._pollers[thread]
 
     # Steps under the mutex
+
+    def _send(self, now_ms: int) -> None:
+        for connection in self.sockets.send(now_ms):
+            if connection.has_frames():  # the send may have consumed its signal
+                self._unchecked.append(connection.socket_descriptor)
 
     def _read(self, ready: Iterable[int]) -> None:
         """Read the sockets that may have something: replies first, then lost connections."""

@@ -28,6 +28,7 @@ __all__ = [
     "Event",
     "Eventlet",
     "Gevent",
+    "Mutex",
     "Process",
     "green_library",
     "make_event",
@@ -39,13 +40,37 @@ _PATCHED = ("socket", "select", "time")  # any of these, or the threads, means g
 _MODULES = {"_thread": _thread, "os": os, "select": select}  # a finalizer at exit cannot import
 
 
+class Mutex(_thread.RLock):  # type: ignore[misc]
+    """A real, reentrant lock that no signal handler's exception leaves held.
+
+    Its block must have no loop that ends in an `if`, and no comprehension with one: an exception
+    at such a loop's jump skips every handler of the function in Python 3.14. Use a function or a
+    generator for that. `tests/newest/test_mutexes.py` checks the bytecode.
+    """
+
+    # From 3.14 on, Python runs handlers after an `__enter__` in C, and then skips `__exit__`. It
+    # runs none after a function in Python, but it does before one, so `__exit__` must stay in C.
+    # https://github.com/python/cpython/issues/148874
+    if sys.version_info >= (3, 14):
+
+        def __enter__(self) -> None:
+            try:
+                self.acquire()
+            except BaseException:
+                try:  # noqa: SIM105  # an interrupt could follow any other call, and skip the release
+                    self.release()
+                except RuntimeError:  # it was not acquired
+                    pass
+                raise
+
+
 class ProcessIdentity:
     """What belongs to one process, and not to its forks."""
 
     def __init__(self, is_current: ForkFlag) -> None:
         self.is_current = is_current
         """`is_current[0]` is a faster `is Process.current`, for the path of each call."""
-        self.lock = original("_thread", "RLock")()
+        self.lock = Mutex()
         self.pid = os.getpid()
         self.forks: dict[int, ProcessIdentity] = {}
 
@@ -81,13 +106,16 @@ class _Process:
         identity = parent.forks.setdefault(os.getpid(), ProcessIdentity(fork_flag()))
         with identity.lock:
             if self._identity is parent:
-                for event in self.events:  # a thread of the parent may have held its lock
-                    was_set = event.is_set()
-                    type(event).__init__(event)
-                    if was_set:
-                        event.set()
+                self._renew_events()
                 self._identity = identity
         return identity
+
+    def _renew_events(self) -> None:
+        for event in self.events:  # a thread of the parent may have held its lock
+            was_set = event.is_set()
+            type(event).__init__(event)
+            if was_set:
+                event.set()
 
 
 class _Elapsed(Exception):
@@ -233,7 +261,7 @@ class _GreenEvent(Event):
     def __init__(self) -> None:
         self._is_set = False
         self._waiters: set[int] = set()
-        self._guard = original("_thread", "RLock")()  # never held across a switch
+        self._guard = Mutex()  # never held across a switch
 
     def is_set(self) -> bool:
         return self._is_set

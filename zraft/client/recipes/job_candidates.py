@@ -10,7 +10,7 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from zraft import clock
-from zraft.client.net.threads import original
+from zraft.client.net.threads import Mutex
 from zraft.client.recipes.job_order import CANDIDATES, QueueMemory, StoredJob
 
 CHAINED_CANDIDATES = CANDIDATES - 2  # the acknowledgement and the check of the order nest too
@@ -32,7 +32,7 @@ class Candidates:
     def __init__(self, memory: QueueMemory, consumers: int) -> None:
         self._memory = memory
         self._siblings = consumers - 1
-        self._lock = original("_thread", "allocate_lock")()  # never held across a request
+        self._lock = Mutex()  # never held across a request
         self._ready: list[StoredJob] = []
         self._drawn: set[StoredJob] = set()  # a read may be older than the claims of these
         self._revision = 0
@@ -73,7 +73,7 @@ class Candidates:
         """Return the jobs of a search to try, while so many other consumers search too."""
         with self._lock:
             self._drawn.intersection_update(found)
-            first, *others = [job for job in found if job not in self._drawn] or found
+            first, *others = [*(job for job in found if job not in self._drawn)] or found
             self._drawn.add(first)
         self.discard(first.slot)
         return [first, *(others[searching:] or others)]
@@ -86,7 +86,7 @@ class Candidates:
     def discard(self, slot: bytes) -> None:
         """Drop a job that a consumer has found by a search, or got instead of its first choice."""
         with self._lock:
-            self._ready = [job for job in self._ready if job.slot != slot]
+            self._ready = [*(job for job in self._ready if job.slot != slot)]  # see `Mutex`
 
     def forget(self) -> None:
         """Drop all jobs, because another one may go before them."""

@@ -69,6 +69,6 @@ class Turnstile:
 
     def _remove(self, entry: _Entry | None) -> None:
         with Process.lock:
-            self._queue = [other for other in self._queue if other is not entry]
+            self._queue = [*(other for other in self._queue if other is not entry)]  # see `Mutex`
             if self._queue and self._queue[0].is_first is not None:
                 self._queue[0].is_first.set()
