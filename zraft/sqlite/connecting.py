@@ -83,7 +83,7 @@ def connect(
             database. `":memory:"` is a private database in memory, and needs no cluster.
         timeout: for how many seconds a write waits for its turn.
         factory: a subclass of `zraft.sqlite.Connection`.
-        uri: lets `ATTACH` take URIs. `database` is always a name.
+        uri: has no effect. `database` is always a name, and `ATTACH` always takes URIs.
         cluster: as for `zraft.Client`: by default `$ZRAFT_CLUSTER`, then the cluster of the access
             file `$ZRAFT_ACCESS_FILE`, then `default`.
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import functools
 import inspect
+import sys
+import threading
 import weakref
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar, cast
@@ -17,6 +19,8 @@ from zraft.client.values.hearing import Listener, current_listener, note_answer
 
 REUSE_MS = 100
 """For so long a check serves. Without a limit, a loop that polls would never see a change."""
+
+_THREADS_INHERIT = getattr(sys.flags, "thread_inherit_context", False)  # from Python 3.14 on
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -93,9 +97,15 @@ class Block(Listener):
         self.process = Process.current
         self._statement = weakref.ref(statement)  # it ends even if Ctrl-C has skipped `__exit__`
         self._check: _Check | None = None
+        self.thread = threading.get_ident()
         self.outer = current_listener.get()
-        while isinstance(self.outer, Block) and not self.outer.is_open:
-            self.outer = self.outer.outer
+        # Unlink all that have ended. Tasks that each start the next would build an endless chain.
+        inner: Listener = self
+        while (outer := inner.outer) is not None:
+            if isinstance(outer, Block) and not outer.is_open:
+                inner.outer = outer.outer
+            else:
+                inner = outer
 
     @property
     def is_open(self) -> bool:
@@ -122,4 +132,7 @@ class Block(Listener):
 def current_block() -> Block | None:
     """Return the block that the caller is in."""
     block = current_listener.get()
-    return block if isinstance(block, Block) and block.is_open else None
+    if not (isinstance(block, Block) and block.is_open):
+        return None
+    # A pool's thread that has started in the block would keep it while it works for others.
+    return None if _THREADS_INHERIT and block.thread != threading.get_ident() else block

@@ -5,23 +5,19 @@ from __future__ import annotations
 import functools
 import inspect
 import os
-import re
 import sqlite3
 import sqlite3.dbapi2
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qsl, unquote
 
 from zraft.sqlite import connecting, frameworks, placeholder
 from zraft.sqlite.dbapi.connection import Connection, Target
 from zraft.sqlite.dbapi.cursor import Cursor
+from zraft.sqlite.file_uris import parse_uri
 from zraft.sqlite.store.vfs import PREFIX
 
-# https://www.sqlite.org/uri.html
-_URI = re.compile(r"file:(?://(?:localhost)?(?=/)|(?!//))(?P<path>[^?#]*)\??(?P<query>[^#]*)")
-_TRUE = {"1", "yes", "true", "on"}
 _SIGNATURE = inspect.signature(connecting.connect)
 
 
@@ -71,7 +67,7 @@ def redirect(
         OperationalError: the text cannot be written or read.
     """
     connecting.check_name(name)
-    file, _ = _parse(path)
+    file = parse_uri(path).file
     if file is None:
         raise sqlite3.ProgrammingError(f"cannot redirect {path!r}, because it names no file")
     if file.startswith("~") or "://" in file:  # the library would open another path, locally
@@ -99,24 +95,13 @@ class _Connect:
 
     def __call__(self, *arguments: Any, **options: Any) -> Any:
         try:
-            file, is_read_only = _parse(arguments[0] if arguments else options.get("database"))
+            file, is_read_only = parse_uri(arguments[0] if arguments else options.get("database"))
             found = _find(file) if file else None
         except (TypeError, ValueError, OSError):
             found = None  # `sqlite3` has its own words for what is no path
         if found is None:
             return self._local(*arguments, **options)
         return _open(found, is_read_only, _SIGNATURE.bind(*arguments, **options).arguments)
-
-
-def _parse(database: Any) -> tuple[str | None, bool]:
-    """Return the file that an argument of `connect` names, and whether it may only be read."""
-    file, query = os.fsdecode(database), {}
-    if uri := _URI.match(file):  # many builds of SQLite take a URI even without `uri=True`
-        file, query = unquote(uri["path"], errors="surrogateescape"), dict(parse_qsl(uri["query"]))
-    is_in_memory = query.get("mode") == "memory" or query.get("vfs") == "memdb"
-    if is_in_memory or file in {"", connecting.MEMORY}:
-        return None, False
-    return file, query.get("mode") == "ro" or query.get("immutable", "").lower() in _TRUE
 
 
 def _find(file: str) -> _Redirect | None:
@@ -141,7 +126,6 @@ def _open(to: _Redirect, is_read_only: bool, options: dict[str, Any]) -> Connect
     def make(target: Target, **options: Any) -> Connection:
         if is_read_only:
             target = replace(target, filename=f"file:{target.filename}?mode=ro")
-            options["uri"] = True
         made: Connection = factory(target, **options)
         if isinstance(made, _Connection):
             made._redirect = to

@@ -167,7 +167,17 @@ def test_the_argument_names_the_cluster(cluster, name, path, monkeypatch):
 
 
 @pytest.mark.usefixtures("redirected")
-@pytest.mark.parametrize("query", ["mode=ro", "mode=ro&nolock=1", "immutable=1"])
+@pytest.mark.parametrize("mode", ["RO", "readonly", ""])
+def test_a_uri_with_a_wrong_mode_is_refused(path, mode):
+    with pytest.raises(sqlite3.OperationalError, match="no such access mode"):
+        sqlite3.connect(f"{path.as_uri()}?mode={mode}", uri=True)
+
+
+@pytest.mark.usefixtures("redirected")
+@pytest.mark.parametrize(
+    "query",
+    ["mode=ro", "mode=ro&nolock=1", "mode=ro&mode=rw", "immutable=1", "immutable=2&immutable=0"],
+)
 def test_a_uri_that_only_reads(path, query):
     with closing(sqlite3.connect(f"{path.as_uri()}?{query}", uri=True)) as db:
         db.execute("PRAGMA query_only = OFF")

@@ -3,6 +3,7 @@
 Exceptions, `Row`, adapters, converters and constants are `sqlite3`'s own objects.
 
 connection      `Connection`, and the `Target` that it opens
+opening         opens APSW's connection, without the hooks of other libraries
 cursor          `Cursor`
 handle          what a connection and its cursors share: APSW's connection, and one call at a time
 door            the way back into a connection for the program's own functions

@@ -16,6 +16,7 @@ from zraft import clock
 from zraft.sqlite.store import errors
 from zraft.sqlite.store.cluster import SharedCluster
 from zraft.sqlite.store.file import File, Owner
+from zraft.sqlite.store.local_files import LocalFile
 
 PREFIX = "zraft:"
 
@@ -57,7 +58,8 @@ def _open(owner: Owner, name: str | apsw.URIFilename | None, flags: list[int]) -
         raise errors.cannot_open("a transaction cannot write to several databases")
     path = name.filename() if isinstance(name, apsw.URIFilename) else name or ""
     if not path.startswith(PREFIX):
-        return apsw.VFSFile("", name, flags)
+        is_shared = path and wanted & (apsw.SQLITE_OPEN_MAIN_DB | apsw.SQLITE_OPEN_WAL)
+        return LocalFile(path, name, flags) if is_shared else apsw.VFSFile("", name, flags)
     if wanted & apsw.SQLITE_OPEN_WAL:  # its commits would stay in this process
         raise errors.cannot_open("a database in the cluster cannot use WAL")
     if not wanted & apsw.SQLITE_OPEN_MAIN_DB:

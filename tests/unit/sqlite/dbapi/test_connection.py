@@ -6,7 +6,7 @@ from contextlib import closing
 import apsw
 import pytest
 
-from zraft.sqlite.dbapi.connection import Connection, Target
+from zraft.sqlite.dbapi.connection import Connection
 from zraft.sqlite.dbapi.cursor import Cursor
 
 SINCE_PYTHON_3_12 = {"autocommit", "getconfig", "setconfig"}
@@ -52,15 +52,29 @@ def test_the_vfs_learns_the_timeout(disk):
     assert disk.pragmas == [("busy_timeout", "1500")]
 
 
-def test_attach_takes_a_uri_only_on_request(disk, tmp_path, monkeypatch):
+@pytest.mark.parametrize("uri", [False, True])
+def test_attach_always_takes_a_uri(disk, tmp_path, monkeypatch, uri):
     monkeypatch.chdir(tmp_path)
-    with closing(Connection(Target(":memory:", None), uri=True)) as db:
+    with closing(Connection(":memory:", uri=uri)) as db:
         db.execute("ATTACH 'file:db?mode=ro' AS other")
         with pytest.raises(sqlite3.OperationalError, match="readonly"):
             db.execute("DELETE FROM other.t")
-    with closing(Connection(":memory:")) as db:
-        db.execute("ATTACH 'file:db?mode=ro' AS other")
-        assert db.execute("SELECT * FROM other.sqlite_master").fetchall() == []
+
+
+@pytest.mark.parametrize("kind", [list, tuple])
+def test_the_hooks_of_other_libraries_apply_only_to_their_connections(monkeypatch, kind):
+    def hook(db):
+        db.pragma("foreign_keys", True)
+
+    def has_foreign_keys(db):
+        with closing(db):
+            return db.execute("PRAGMA foreign_keys").fetchall() == [(1,)]
+
+    monkeypatch.setattr(apsw, "connection_hooks", kind([hook]))
+    assert not has_foreign_keys(Connection(":memory:"))
+    assert has_foreign_keys(apsw.Connection(":memory:"))
+    apsw.connection_hooks.remove(hook)
+    assert not has_foreign_keys(apsw.Connection(":memory:"))
 
 
 def test_subclasses_may_have_attributes_of_their_own():

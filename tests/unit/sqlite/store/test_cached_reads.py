@@ -2,12 +2,13 @@
 
 import asyncio
 import inspect
+from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
 
 import pytest
 
 from tests.support.sqlite_bench import Site, error_of, one
-from zraft.sqlite import cached_reads
+from zraft.sqlite import cached_reads, read_blocks
 from zraft.sqlite.store.database import StoredDatabase
 
 INCREMENT = "UPDATE t SET v = v + 1"
@@ -176,6 +177,28 @@ def test_rule_5_the_block_is_not_that_of_another_context(page):
     with cached_reads():
         page.fall_behind()
         assert Context().run(page.is_current)
+
+
+@pytest.mark.parametrize("threads_inherit", [False, True])
+def test_rule_5_where_threads_inherit_it_serves_only_its_own(page, monkeypatch, threads_inherit):
+    monkeypatch.setattr(read_blocks, "_THREADS_INHERIT", threads_inherit)
+    page.db = page.process.connect(check_same_thread=False)
+    with cached_reads(), ThreadPoolExecutor(1) as pool:
+        page.fall_behind()
+        assert pool.submit(copy_context().run, page.is_current).result() == threads_inherit
+
+
+def test_rule_5_blocks_that_have_ended_leave_the_chain():
+    def chain():
+        older = cached_reads()
+        older.__enter__()
+        for _ in range(10):  # like tasks that each start the next, and then end
+            (newer := cached_reads()).__enter__()
+            Context().run(older.__exit__)
+            older = newer
+        return read_blocks.current_block().outer.outer
+
+    assert Context().run(chain) is None
 
 
 def test_rule_5_it_ends_for_a_task_that_outlives_it(page):

@@ -1,8 +1,12 @@
 """Which files are in the cluster, and which of SQLite's modes are refused or ignored."""
 
 import gc
+import os
 import shutil
 import sqlite3
+import subprocess
+import sys
+import tempfile
 import time
 from contextlib import closing
 
@@ -40,9 +44,54 @@ def test_a_local_path_may_lead_through_a_symlink(site, tmp_path):
         assert one(copy) == 1
 
 
+@pytest.mark.parametrize("mode", ["WAL", "DELETE"])
+def test_rule_19_a_file_that_sqlite3_has_open_is_refused(site, tmp_path, mode):
+    db, path = site.connect(), tmp_path / "file"
+    (link := tmp_path / "link").symlink_to(path)
+    with closing(sqlite3.connect(path)) as local:
+        local.executescript(f"PRAGMA journal_mode = {mode}; CREATE TABLE u AS SELECT 5 AS w")
+        for name in (str(link), f"{path.as_uri()}?mode=ro"):
+            assert "close the other" in error_of(db.execute, "ATTACH ? AS file", [name])[1]
+    db.execute("ATTACH ? AS file", [str(path)])
+    assert one(db, "SELECT w FROM u") == 5
+
+
+@pytest.mark.slow
+def test_rule_19_sqlite3_cannot_open_an_attached_file_in_wal_mode(tmp_path):
+    program = """if True:  # in a process of its own, which keeps the audit hook
+        import sqlite3
+        from zraft.sqlite.connecting import SharedCluster, Vfs
+        from zraft.sqlite.dbapi.connection import Connection, Target
+
+        files = Vfs(SharedCluster(None))  # a local file needs no client
+        db = Connection(Target(":memory:", files.name))
+        db.executescript("ATTACH 'file' AS f; PRAGMA f.journal_mode = WAL; CREATE TABLE f.u (w)")
+        for name in ("other", "file", "file:./file?mode=ro"):
+            try:
+                sqlite3.connect(name, uri=True).close()
+                print("opened")
+            except sqlite3.OperationalError as error:
+                print("DETACH it first" in str(error))
+        db.execute("DETACH f")
+        print(*sqlite3.connect("file").execute("SELECT count(*) FROM u").fetchone())
+    """
+    printed = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True)
+    assert printed.split() == ["opened", "True", "True", "0"]
+
+
+def test_rule_19_other_connections_and_pythons_own_files_may_have_it_open(site, tmp_path):
+    descriptor, path = tempfile.mkstemp(dir=tmp_path)
+    site.connect().execute("VACUUM INTO ?", [path])
+    os.close(descriptor)
+    with open(path, "rb"):
+        for db in (site.connect(), site.connect()):
+            db.execute("ATTACH ? AS file", [path])
+            assert one(db, "SELECT v FROM file.t") == 0
+
+
 def test_an_attached_database_can_be_read_beside_a_write(site):
     site.connect("other").execute("CREATE TABLE u AS SELECT 5 AS w")
-    db = site.connect(uri=True)
+    db = site.connect()
     db.execute("ATTACH 'file:zraft:other?mode=ro' AS other")
     db.executescript("BEGIN IMMEDIATE; UPDATE t SET v = (SELECT w FROM u); COMMIT")
     assert site.rows() == [(5,)]
@@ -107,7 +156,7 @@ def test_rule_13_a_transaction_cannot_write_to_two_databases(site):
 
 @pytest.mark.parametrize("option", ["nolock", "immutable"])
 def test_rule_13_a_file_without_locks_is_refused(site, option):
-    db = site.connect("other", uri=True)
+    db = site.connect("other")
     assert option in error_of(db.execute, f"ATTACH 'file:zraft:db?{option}=1' AS x")[1]
 
 
