@@ -14,7 +14,8 @@ EXPECTED_FAILURES = {
         "backends.base.test_base.DatabaseWrapperLoggingTests.test_commit_debug_log",
         "backends.sqlite.tests.TestTransactionMode.test_default_transaction_mode",
     ),
-    "A lock is the writer's turn: SQLite sees only a comment, and no row can be skipped.": (
+    "A lock is the writer's turn: SQLite sees only a comment, and all rows are locked.": (
+        "get_or_create.tests.UpdateOrCreateTransactionTests.test_creation_in_transaction",
         "select_for_update.tests.SelectForUpdateTests.test_for_update_after_from",
         "select_for_update.tests.SelectForUpdateTests.test_skip_locked_skips_locked_rows",
     ),

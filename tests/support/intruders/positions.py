@@ -59,12 +59,10 @@ def at_signals(sources, is_due, intrude):
     """A handler's exception comes at the start of a function, or after a call of C."""
     place = _Place(sources, is_due, intrude)
 
-    def profile(frame, event, function):
+    def profile(frame, event, _function):
         # A generator also gets a "call" when it is freed, where no signal can strike.
         is_start = event == "call" and not frame.f_code.co_flags & CO_GENERATOR
-        # Only Python 3.14 lets one strike after `__enter__`, and the client's page warns of that.
-        is_return = event == "c_return" and function.__name__ != "__enter__"
-        place.follow(frame, event, may_stop=is_start or is_return)
+        place.follow(frame, event, may_stop=is_start or event == "c_return")
 
     sys.setprofile(profile)
     try:

@@ -37,7 +37,9 @@ class Stage:
         self.cluster, self.elsewhere, self.sources = cluster, elsewhere, sources
         self.settle = settle
         """Does, or awaits, what the process has left to the background."""
-        self.observer = open_in(elsewhere, "main", isolation_level=None, timeout=0)
+        self.observer = open_in(
+            elsewhere, "main", isolation_level=None, timeout=0, check_same_thread=False
+        )
         self.observer.executescript(SCHEMA)
         with closing(open_in(elsewhere, "side")) as side:
             side.executescript(SCHEMA)
@@ -85,6 +87,7 @@ class Stage:
             if not (run.has_intruded or run.raises):
                 run.intrude(intrude)
             run.afterwards()
+            run.ends()
             run.judge()
         if run.raises:  # Python can only print an exception that strikes in a finalizer
             faults.discard("Interrupt is printed")
@@ -104,7 +107,9 @@ class Run:
         self.stores = None
         """Two rows, "now", or "later" with a commit."""
         self.is_atomic = True
-        self.closes = False
+        self.closes = self.is_locked_out = False
+        self.ends = lambda: None
+        """Ends what it has begun beside the call."""
         # What the intruder does:
         self.does = None
         self.raises = False
@@ -145,7 +150,7 @@ class Run:
         self._judge_error("next call", error_of(lambda: self._go_on(db, len(stored))), [])
 
     def _judge_errors(self, done):
-        excuses = ["database is locked"] * (self.does == "write elsewhere")
+        excuses = ["database is locked"] * (self.does == "write elsewhere" or self.is_locked_out)
         excuses += ["closed database"] * self.closes + [REFUSAL] * self.may_be_refused
         self._judge_error("intruder", self.intruders_error, excuses)
         if not isinstance(self.error, Interrupt):
@@ -178,6 +183,8 @@ class Run:
     def _go_on(self, db, rows):
         # If a cursor were left open, the connection would miss this commit.
         self.stage.observer.execute("INSERT INTO log VALUES (200, 'next', 0)")
+        with closing(db.execute("SELECT n FROM three")):
+            self.expect(not self.stage.turns(), "a query takes the turn")
         with db:
             db.execute("INSERT INTO log VALUES (201, 'next', 0)")
         for one in (db, self.stage.observer):

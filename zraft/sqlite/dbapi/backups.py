@@ -20,13 +20,16 @@ def copy(source: Handle, name: str, target: Handle, pages: int, progress: Progre
         assert progress is not None
         progress(apsw.SQLITE_DONE if is_done else apsw.SQLITE_OK, remaining, total)
 
+    def take_steps(backup: apsw.Backup) -> None:
+        while not backup.step(pages):
+            if progress is not None:  # a statement on the target would commit half a copy
+                source.door.run(report, False, backup.remaining, backup.page_count)
+
     def run() -> None:
         try:
             target.db.file_control("main", WILL_WRITE, 1)
             with target.db.backup("main", source.db, name) as backup:
-                while not backup.step(pages):
-                    if progress is not None:  # a statement on the target would commit half a copy
-                        source.door.run(report, False, backup.remaining, backup.page_count)
+                take_steps(backup)  # Ctrl-C could skip this `with` from a loop here; see `Mutex`
                 if progress is not None:
                     source.door.run(target.door.run, report, True, 0, backup.page_count)
         finally:

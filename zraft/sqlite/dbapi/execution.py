@@ -116,9 +116,8 @@ class Execution:
         db.file_control("main", WILL_WRITE if is_certain else MAY_WRITE, 1)
 
     def _withdraw(self) -> None:
-        """End the announcement, or a later read would take the writer's turn."""
         if self._announced:
-            self._handle.db.file_control("main", WILL_WRITE, 0)
+            self._handle.withdraw()
             self._announced = False
 
 

@@ -64,7 +64,7 @@ class Turn:
         self._database = database
         self._process = Process.current
         self._place: _Place | None = None
-        self._kept: list[_Place] = []  # shared with the background; `pop` decides who gets it
+        self._kept: list[_Place] = []  # shared with the background; who removes it gets it
         self.snapshot = database.cache.newest(database.name)
         """The newest snapshot, as long as the turn is ours."""
 
@@ -156,16 +156,18 @@ class Turn:
     def keep(self) -> None:
         """Stay first in the queue for a moment, so that a second attempt cannot be overtaken."""
         assert self._place is not None, "only a holder keeps the turn"
-        self._kept = [self._place]
-        self._database.client.run_in_background(partial(_release_later, self._kept))
-        self._place = None
+        kept = [self._place]
+        self._database.client.run_in_background(partial(_release_later, kept))
+        self._kept, self._place = kept, None  # at once, so that Ctrl-C leaves only one of them
 
     def reclaim(self) -> bool:
         """Use the turn again after `keep`; return False if it is too late."""
         try:
-            self._place = self._kept.pop()
+            place = self._kept[0]
+            del self._kept[0]  # not `pop`: a signal handler could raise after it, and lose the key
         except IndexError:
             return False
+        self._place = place
         return True
 
 
@@ -219,7 +221,7 @@ class _View:
             ahead = order.index(self._own_key)
             if not ahead:
                 return True
-            if clock.now_ms() >= deadline_ms:
+            if clock.now_ms() >= deadline_ms or self._holds_up(queue[:ahead], queue[ahead]):
                 holder = f"{describe_writer(queue[0])} has the turn to write"
                 raise errors.locked(f"{holder} ({order[0].decode()})")
             try:
@@ -230,6 +232,11 @@ class _View:
                 page = self._database.first_page(self._keys.through_turns(self._keys.head))
                 self._items = {item.key: item for item in page.items}
                 self._revision = page.revision
+
+    def _holds_up(self, ahead: list[KeyValue], own: KeyValue) -> bool:
+        """Return whether we are a handler or a finalizer, and keep a thread ahead from going on."""
+        is_ours_ahead = any(item.value == own.value for item in ahead)
+        return is_ours_ahead and self._database.client._holds_up_threads()
 
     def _follow(self, deadline_ms: int) -> None:
         """Wait for the next changes, and apply them."""

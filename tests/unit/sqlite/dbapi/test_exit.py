@@ -33,3 +33,28 @@ def test_an_exit_within_a_transaction_rolls_it_back_and_does_not_crash(tmp_path)
     )
     assert (done.returncode, done.stderr) == (0, "")
     assert [path.name for path in tmp_path.iterdir()] == ["db"]
+
+
+SHARED = """
+import threading
+from zraft.sqlite import connect
+
+class Store:
+    def __del__(self):
+        self.db.close()
+        print("closed")
+
+store, has_begun = Store(), threading.Event()
+store.db = connect(":memory:", check_same_thread=False)
+store.db.create_function("begin_", 0, has_begun.set)
+store.db.create_function("wait", 0, threading.Event().wait)
+threading.Thread(target=store.db.execute, args=["SELECT begin_(), wait()"], daemon=True).start()
+has_begun.wait()
+"""
+
+
+def test_a_finalizer_closes_a_connection_in_whose_call_python_has_stopped_a_thread():
+    done = subprocess.run(
+        [sys.executable, "-c", SHARED], capture_output=True, text=True, check=False, timeout=60
+    )
+    assert (done.returncode, done.stdout, done.stderr) == (0, "closed\n", "")
