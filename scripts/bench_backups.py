@@ -1,0 +1,202 @@
+"""Measure a continuous backup to a folder: a database on three nodes, with 10 commits a second.
+
+    .venv/bin/python scripts/bench_backups.py [--megabytes 200] [--rounds 3] [--records 8640]
+
+1. Commits run with the follower stopped by a signal, and with it running, in alternating rounds.
+2. The follower is killed. The commits that a fetch then lacks are what the loss of all hosts costs.
+3. A day's chain is made of real pages, one for each commit, and is fetched.
+
+It needs Linux, the extra `sqlite`, and about 3 GB in $TMPDIR.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import random
+import re
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import closing
+from pathlib import Path
+
+import psutil
+
+import zraft
+import zraft.sqlite
+from zraft.cluster.backup.continuous.chains import Chain, ChainFile, chains_in
+from zraft.cluster.backup.continuous.folder import Folder
+from zraft.cluster.backup.continuous.records import Record, decode_record, encode_record
+from zraft.cluster.backup.fold import store_reader
+from zraft.storage.backups import open_backup, read_sections
+
+ZRAFT = [sys.executable, "-m", "zraft"]
+ROW_BYTES = 1_000
+ROUND_S = 20
+COMMITS_PER_RECORD = 100
+COPY = Path("copy")
+rng = random.Random(1)
+
+
+def run(*words: str) -> tuple[float, float, int]:
+    """Run a command, and return its seconds, its processor's seconds, and its peak bytes."""
+    begun = time.monotonic()
+    with subprocess.Popen([*ZRAFT, *words, "-q"]) as process:
+        peak_bytes = 0
+        while os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
+            peak_bytes = max(peak_bytes, peak_of(process.pid))
+            time.sleep(0.05)
+        busy_s = busy_of(process.pid)
+    assert process.returncode == 0, words
+    return time.monotonic() - begun, busy_s, peak_bytes
+
+
+def peak_of(pid: int) -> int:
+    found = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
+    return int(found[1]) << 10 if found else 0
+
+
+def busy_of(pid: int) -> float:
+    times = psutil.Process(pid).cpu_times()
+    return times.user + times.system
+
+
+def row() -> str:
+    return rng.randbytes(ROW_BYTES // 2).hex()  # it compresses to about half
+
+
+def chain() -> Chain | None:
+    return next(reversed(chains_in(Folder(COPY).paths())), None)
+
+
+class Load:
+    """Each commit replaces a random row, and notes its own time."""
+
+    def __init__(self, db: zraft.sqlite.Connection, megabytes: int) -> None:
+        self._db, self._rows = db, megabytes * 10**6 // 1024
+        self.last_time = self.oldest_copy_s = 0.0
+        db.executescript(
+            "CREATE TABLE notes (id INTEGER PRIMARY KEY, text); CREATE TABLE last (at)"
+        )
+        with db:
+            db.execute("INSERT INTO last VALUES (0)")
+        for start in range(0, self._rows, 2_000):
+            with db:
+                ids = range(start, min(start + 2_000, self._rows))
+                db.executemany("INSERT INTO notes VALUES (?, ?)", [(one, row()) for one in ids])
+
+    def commits(self, seconds: float) -> list[float]:
+        """Commit for a while, and return the durations."""
+        durations, begun = [], time.monotonic()
+        for number in range(int(10 * seconds)):
+            time.sleep(max(0, begun + number / 10 - time.monotonic()))
+            values = row(), rng.randrange(self._rows)
+            started, self.last_time = time.monotonic(), time.time()
+            with self._db as db:
+                db.execute("UPDATE notes SET text = ? WHERE id = ?", values)
+                db.execute("UPDATE last SET at = ?", [self.last_time])
+            durations.append(time.monotonic() - started)
+            if (copy := chain()) and copy.last.time_ms / 1000 > time.time() - number / 10:
+                age_s = time.time() - copy.last.time_ms / 1000  # of a file from these commits
+                self.oldest_copy_s = max(self.oldest_copy_s, age_s)
+        return durations
+
+
+def measure_follower(load: Load, rounds: int) -> None:
+    alone: list[float] = []
+    beside: list[float] = []
+    with subprocess.Popen([*ZRAFT, "backup", "follow", str(COPY), "-q"]) as follower:
+        try:
+            begun = time.monotonic()
+            while chain() is None:
+                assert follower.poll() is None
+                load.commits(0.5)
+            full_s, full_busy_s = time.monotonic() - begun, busy_of(follower.pid)
+            print(f"start and full backup: {full_s:.1f} s, {full_busy_s:.1f} s of processor time")
+            for _ in range(rounds):
+                follower.send_signal(signal.SIGSTOP)
+                alone += load.commits(ROUND_S / 2)
+                follower.send_signal(signal.SIGCONT)
+                beside += load.commits(ROUND_S)
+            share = (busy_of(follower.pid) - full_busy_s) / (rounds * 1.5 * ROUND_S)
+            print(f"follower: {share:.2%} of a core, peak {peak_of(follower.pid) / 1e6:.0f} MB")
+            load.commits(9)  # nearly the worst moment
+        finally:
+            follower.kill()
+    for figure in (statistics.median, statistics.mean):
+        without, with_it = figure(alone) * 1000, figure(beside) * 1000
+        print(
+            f"commit, {figure.__name__}: {without:.2f} ms alone, {with_it:.2f} ms with a follower"
+        )
+    print(f"greatest age of the copy: {load.oldest_copy_s:.1f} s")
+
+
+def measure_loss(load: Load) -> None:
+    run("backup", "fetch", str(COPY), "last.zbak")
+    run("backup", "restore", "last.zbak", "-C", "again", "-n", "1", "--yes")
+    with closing(zraft.sqlite.connect("bench", cluster="again")) as db:
+        (restored,) = db.execute("SELECT at FROM last").fetchone()
+    print(f"lost with all hosts: {load.last_time - restored:.1f} s of commits")
+    run("cluster", "down", "--purge", "--yes", "-C", "again")
+
+
+def measure_day(records: int) -> None:
+    copy = chain()
+    assert copy is not None
+    full = open_backup(COPY / copy.files[0].path)
+    items = (item for items in store_reader(read_sections(full)).items() for item in items)
+    keys = [item[0] for item in items if len(item[1]) > ROW_BYTES]  # those of the rows' pages
+    real = [decode_record((COPY / file.path).read_bytes()) for file in copy.files[1:]]
+    pages = [put[1] for record in real for put in record.puts if len(put[1]) > ROW_BYTES]
+    last, size_bytes = copy.last, 0
+    for number in range(last.number + 1, records + 1):
+        file = ChainFile(last.chain, number, last.time_ms + 1, last.revision + 1)
+        moved = zip(
+            rng.sample(keys, COMMITS_PER_RECORD), rng.sample(pages, COMMITS_PER_RECORD), strict=True
+        )
+        puts = [(key, page, 2, file.revision, number, 0) for key, page in moved]
+        data = encode_record(Record(file.path, last.revision, puts, [], {}))
+        size_bytes, last = (COPY / file.path).write_bytes(data), file
+    print(f"full backup: {full.meta.size_bytes / 1e6:.0f} MB; a record: {size_bytes / 1e3:.0f} kB")
+    seconds, busy_s, peak_bytes = run("backup", "fetch", str(COPY), "day.zbak")
+    print(
+        f"fetch of {last.number} records: {seconds:.1f} s, {busy_s:.1f} s of processor time,"
+        f" peak {peak_bytes / 1e6:.0f} MB, result {Path('day.zbak').stat().st_size / 1e6:.0f} MB"
+    )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--megabytes", type=int, default=200)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--records", type=int, default=8_640)
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as home:
+        os.chdir(home)
+        for name in [name for name in os.environ if name.startswith("ZRAFT_")]:
+            del os.environ[name]
+        os.environ["ZRAFT_HOME"] = f"{home}/state"
+        COPY.mkdir()
+        try:
+            run("cluster", "up", "-n", "3")
+            with closing(zraft.sqlite.connect("bench")) as db:
+                load = Load(db, options.megabytes)
+                measure_follower(load, options.rounds)
+            with closing(zraft.Cluster.open("default", os.environ)) as cluster:
+                peaks = [peak_of(one.pid) for one in cluster.statuses().values() if one]
+            print(f"smallest peak of a node: {min(peaks) / 1e6:.0f} MB")
+            run("cluster", "down", "--purge", "--yes")
+            measure_loss(load)
+            measure_day(options.records)
+        finally:
+            for name in ("default", "again"):
+                down = ["cluster", "down", "--purge", "--yes", "-C", name]
+                subprocess.run([*ZRAFT, *down], check=False, capture_output=True)
+
+
+if __name__ == "__main__":
+    main()
