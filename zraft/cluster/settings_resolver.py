@@ -91,7 +91,18 @@ def resolve_settings(
     if recorded is not None:
         machine = _kept(recorded.machine, machine)
     machine = _with_classes(machine or config.machine, config.machine, given.objects)
+    if given.machine is not None or given.objects:  # a restore names neither
+        check_new_code(machine, recorded)
     return Resolved(replace(config, machine=machine), origins)
+
+
+def check_new_code(machine: Machine, recorded: Config | None) -> None:
+    """Raise ConfigError for a new class that would be tolerated only if it were in a log."""
+    known = Machine() if recorded is None else recorded.machine
+    if machine != known:
+        from zraft.machine.object_settings import check_new_classes
+
+        check_new_classes(machine, known)
 
 
 @contextmanager

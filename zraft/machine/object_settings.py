@@ -21,6 +21,7 @@ from zraft.machine.build import Build, imported_build
 from zraft.machine.load import directory_of, find_class, load_machine, make_machine
 from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import Replicated
+from zraft.machine.objects.machine import ObjectMachine
 from zraft.system.search_path import search_in
 
 FLAG = "--object"
@@ -97,6 +98,19 @@ def with_objects(machine: Machine, added: Sequence[type | str], directory: str =
     if names.keys() - new.keys():
         directories += filter(os.path.isdir, known)
     return _listing(machine, [*(names | new).values()], directories)
+
+
+def check_new_classes(machine: Machine, recorded: Machine) -> None:
+    """Raise ConfigError if a loaded class that is not recorded has a field that cannot be kept."""
+    known = {_class_of(name) for name in (recorded.name, *split_names(recorded.objects))}
+    for name in (machine.name, *split_names(machine.objects)):
+        module_name, _, class_name = name.partition(":")
+        # A class of the running program is in `__main__`. An import would run that file again.
+        kind = getattr(sys.modules.get(module_name, sys.modules["__main__"]), class_name, None)
+        if kind is None or class_name in known:
+            continue
+        if isinstance(made := make_machine(kind, name), ObjectMachine):
+            made.refuse_plain_dicts()
 
 
 def found_here(machine: Machine) -> Machine:

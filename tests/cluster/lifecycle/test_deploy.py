@@ -94,6 +94,23 @@ def test_a_restart_refuses_another_signature_and_a_sole_voter_deploys_it(place):
     assert charge(project) == START - 6
 
 
+def test_a_counter_field_is_refused_in_a_deploy_but_starts_and_is_restored(place):
+    project = charged_once(place, 1)
+    with_counter = "    counts: dict[str, int] = __import__('collections').Counter()\n    balance:"
+    project.write(source(1).replace("    balance:", with_counter, 1))
+    assert "Account.counts cannot be replicated" in project.run("cluster deploy", exits=78)
+    project.run("cluster down")
+    project.run("cluster up --object bank:Account")
+    project.run("cluster restart")
+    assert charge(project) == START - 2
+    project.run("backup save saved.zbak")
+    project.run("cluster down --purge --yes")
+    project.environ["ZRAFT_MACHINE_OBJECTS"] = "bank:Account"
+    assert "Account.counts cannot be replicated" in project.run("cluster up", exits=78)
+    project.run("backup restore saved.zbak -n 1 --yes")
+    assert charge(project) == START - 3
+
+
 def test_after_a_clean_stop_up_starts_with_another_signature_and_names_the_class(place):
     project = charged_once(place, 3)
     project.run("cluster down")

@@ -82,7 +82,7 @@ def test_no_request_stops_a_node_and_all_nodes_have_the_same_initial_value(tmp_p
 
 class Requests(zraft.Replicated):
     last: str = HTTPMethod.GET
-    counts: dict[str, int] = Counter()  # noqa: RUF012  # a field
+    counts: dict[str, int] = {}  # noqa: RUF012  # a field
 
     @zraft.command
     def note(self, method: str) -> tuple[str, int]:
@@ -91,7 +91,7 @@ class Requests(zraft.Replicated):
         return before, HTTPStatus.OK
 
 
-def test_members_of_enums_work_and_a_counter_warns_at_the_lines_of_the_program() -> None:
+def test_members_of_enums_work_and_an_assigned_counter_warns_at_the_line_of_the_program() -> None:
     with (
         home() as place,
         pytest.warns(RuntimeWarning, match="is stored as a plain dict") as seen,
@@ -99,7 +99,6 @@ def test_members_of_enums_work_and_a_counter_warns_at_the_lines_of_the_program()
     ):
         assert cluster.proxy(Requests, timeout=60).note(HTTPMethod.PUT) == ("GET", 200)
     assert [(one.filename, str(one.message)[:25]) for one in seen] == [
-        (__file__, "the Counter in Requests.c"),
         (__file__, "Requests.note was applied"),
     ]
 

@@ -1,10 +1,12 @@
 """One resolver makes the settings of every start, and each caller keeps its sources."""
 
+from collections import Counter
 from pathlib import Path
 from types import MappingProxyType
 
 import pytest
 
+import zraft
 from zraft.cluster.settings_resolver import Given, OtherMachine, resolve_settings
 from zraft.config import RECORDED, Config, Machine, Timing, load_config, to_jsonable, to_recorded
 from zraft.errors import ConfigError
@@ -123,3 +125,25 @@ def test_an_installed_class_needs_no_right_to_enter_the_working_directory(monkey
         patch.setattr("os.chdir", refuse)  # a mode would not stop root
         config, _ = resolve_settings(given)
     assert getattr(config.machine, setting) == "examples.inventory:Inventory"
+
+
+class Words(zraft.Replicated):
+    counts: Counter[str] = Counter()  # noqa: RUF012  # a field
+
+    @zraft.command
+    def see(self, word: str) -> None:
+        self.counts[word] += 1
+
+
+@pytest.mark.filterwarnings("ignore:the Counter in Words.counts")
+def test_a_counter_field_is_refused_unless_its_class_is_in_a_log():
+    name = f"{__name__}:Words"
+    for given, recorded in [
+        (Given(machine=Machine(name)), None),
+        (Given(objects=[Words]), None),
+        (Given(objects=[Words]), Config()),
+    ]:
+        with pytest.raises(ConfigError, match=r"Words\.counts cannot be replicated"):
+            resolve_settings(given, recorded)
+    restored = resolve_settings(Given(variables={"ZRAFT_MACHINE_OBJECTS": name})).config
+    assert resolve_settings(Given(objects=[Words]), restored).config.machine == restored.machine

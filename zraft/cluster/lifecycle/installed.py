@@ -60,6 +60,10 @@ def check_installed(
     }
     if isinstance(machine, ObjectMachine):
         classes[""] = machine
+    if request.against and request.held:  # a deploy, which is the time to correct the code
+        for one in classes.values():
+            if isinstance(one, ObjectMachine):
+                one.refuse_plain_dicts()
     versions = []
     if request.against and classes:
         load_access_file(cluster.name, os.environ)

@@ -139,6 +139,18 @@ class ObjectMachine:
         self._fields_sum = 0  # their part of the digest
         self.level = FIRST.number
 
+    def refuse_plain_dicts(self) -> None:
+        """Raise ConfigError for a field that would not stay a `Counter` or the like.
+
+        This is only for code that is about to enter a log. A class that is in one must still load.
+        """
+        for field, kind in self.plain_dicts.items():
+            raise ConfigError(
+                f"the field {self.kind.__name__}.{field} cannot be replicated",
+                why=f"the next call would find a plain dict in place of its {kind.__name__}",
+                try_=f"declare it like `{field}: dict[str, int] = {{}}`, and use get or setdefault",
+            )
+
     @property
     def level(self) -> int:
         """The level in force, which the replica sets."""

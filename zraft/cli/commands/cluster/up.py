@@ -313,10 +313,18 @@ def _http_address(run: CommandContext, flags: UpFlags) -> str | None:
 def _make_spec(
     run: CommandContext, flags: UpFlags, host: str, port: int, listen: str | None
 ) -> UpSpec:
+    import msgspec
+
     from zraft.cluster.control import UpSpec
+    from zraft.cluster.settings_resolver import check_new_code
+    from zraft.cluster.supervisors.record import recorded_config
+    from zraft.config import Machine
 
     settings = cluster_settings(run, flags.file, flags.faults, flags.machine, objects=flags.objects)
     cluster = _cluster_file(run)
+    if settings is not None:  # a file or a variable may name classes too
+        machine = msgspec.convert(settings["machine"], Machine)
+        check_new_code(machine, None if cluster is None else recorded_config(cluster))
     recorded = {} if cluster is None else cluster.settings.get("etcd", {})
     return UpSpec(
         name=run.cluster,
