@@ -395,7 +395,7 @@ def test_rule_13_old_chains_go_two_at_a_time_and_the_newest_two_stay(live, dest,
     with driven(live, dest, time, keep_ms=2000 * DAY_MS):
         assert left() == names[2:]
     time.advance(1000 * DAY_MS)
-    for _ in range(2):
+    for _ in range(3):  # the last one finds only two chains, and spares the newer
         with driven(live, dest, time) as last:
             time.advance(1000 * DAY_MS)
     assert left() == []
