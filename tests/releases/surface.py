@@ -167,11 +167,11 @@ def commands(command, path):
     options = [one for one in parameters if one.param_type_name == "option"]
     arguments = [one for one in parameters if one.param_type_name == "argument"]
     yield path
-    yield from (f"{path} {flag}" for one in options for flag in (*one.opts, *one.secondary_opts))
     yield from (f"{path} {flag} twice" for one in options if one.multiple for flag in one.opts)
     for option in options:
         form = "without" if option.is_flag or option.count else "with"
-        yield from (f"{path} {flag} {form} a value" for flag in option.opts)
+        for flag in (*option.opts, *option.secondary_opts):
+            yield from (f"{path} {flag}", f"{path} {flag} {form} a value")
     if not any(one.required for one in options):
         yield f"{path} without flags"
     least = sum(one.required for one in arguments)
@@ -182,8 +182,9 @@ def commands(command, path):
 
 
 def words(names):
-    """Return the commands, settings and events, and the codes of the errors among `names`."""
+    """Return the commands, settings, events and problems, and the errors among `names`."""
     from zraft.cli.main import make_program
+    from zraft.cluster.health.problems.codes import CODES
     from zraft.config import KEYS
     from zraft.events.catalog import EVENTS
 
@@ -192,6 +193,7 @@ def words(names):
     return [
         *commands(make_program(), "zraft"),
         *(f"setting {key}" for key in KEYS),
+        *(f"problem {code}" for code in CODES),
         *(f"event {name}" for name in EVENTS),
         *(
             f"event {name} has {field}"

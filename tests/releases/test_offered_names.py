@@ -92,6 +92,8 @@ def test_the_surface_has_each_kind_of_offer_and_no_internals(today):
         "zraft kv put with 2 arguments",
         "zraft kv put without flags",
         "zraft cluster wait --for twice",
+        "zraft dashboard export --no-values without a value",
+        "problem versions-differ",
         "event election.won",
         "error Busy is busy, exit 6",
         "error UpFailed is a ZraftError",
