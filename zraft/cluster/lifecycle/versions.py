@@ -25,7 +25,8 @@ def check_versions(cluster: ClusterView) -> None:
             why=", ".join(f"{one.name} runs {one.version}" for one in old),
             try_=(
                 f"without an outage: upgrade all nodes to {LAST_RELEASE} first",
-                f"or stop all nodes: zraft cluster down -C {cluster.name}",
+                "or take the steps of docs/operate/older-releases.md#before-you-stop",
+                f"then stop all nodes: zraft cluster down -C {cluster.name}",
                 f"then, with {__version__} on each host: zraft cluster up -C {cluster.name}",
             ),
         )

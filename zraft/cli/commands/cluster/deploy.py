@@ -110,6 +110,7 @@ def deploy(
 def _run_step(run: CommandContext, name: str) -> int:
     """Run --check, --prepare or --finish."""
     from zraft.cluster.deploy.image_deploy import ImageDeploy
+    from zraft.cluster.lifecycle.versions import check_versions
 
     told: set[str] = set()
 
@@ -126,13 +127,14 @@ def _run_step(run: CommandContext, name: str) -> int:
                 )
             elif (found := _open_unless_first_start(run, deadline)) is None:
                 result = _unchecked(run, deadline)
-            elif name == "check":
-                result = ImageDeploy(found, run.environ, deadline.timeout_ms, show).check()
             else:
-                hold = partial(found.deploy, hold_only=True, progress=show)
-                result = ImageDeploy(found, run.environ, deadline.timeout_ms, show).prepare(
-                    lambda: hold(timeout_ms=deadline.timeout_ms).repaired
-                )
+                check_versions(found)  # or commands are held for containers that cannot start
+                step = ImageDeploy(found, run.environ, deadline.timeout_ms, show)
+                if name == "check":
+                    result = step.check()
+                else:
+                    hold = partial(found.deploy, hold_only=True, progress=show)
+                    result = step.prepare(lambda: hold(timeout_ms=deadline.timeout_ms).repaired)
     except KeyboardInterrupt:
         run.out.message(f"\nTo go on: zraft cluster deploy --{name}{run.safe_suffix}")
         raise
