@@ -1,4 +1,4 @@
-"""Each of three hosts has computed another result. A deploy keeps the one that the client got."""
+"""Hosts whose setting differs: a client's result stays, and the advice of status ends each wait."""
 
 import os
 from contextlib import contextmanager
@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.harness import wait_until
 from tests.hosts.clusters import HostCluster
-from tests.hosts.network import PROGRAM, hosts
-from tests.support.advice import steps_in
+from tests.hosts.network import hosts
+from tests.support.advice import commands_in
 from tests.support.shops import STEADY, WAIT_S, source
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
@@ -18,49 +19,53 @@ FAULTY = source("from pathlib import Path", 'int(Path(__file__).with_name("fee")
 
 
 @contextmanager
-def hosts_that_differ():
-    """Sell once for the leader's fee of 7, and install the corrected class."""
+def hosts_with_fees(*fees):
+    """Yield three hosts, of which the first leads."""
     with hosts(3, STEADY | {"ZRAFT_MACHINE_OBJECTS": "shop:Shop"}) as made:
-        for fee, host in enumerate(made, 7):
+        for fee, host in zip(fees, made, strict=True):
             path = [host.directory, ROOT, ROOT / "supervisor"]
             host.environ["PYTHONPATH"] = os.pathsep.join(map(str, path))
             (host.directory / "shop.py").write_text(FAULTY)
             (host.directory / "fee").write_text(str(fee))
         HostCluster(made).whole()
         made[0].zraft("node transfer-leadership --to n1")
-        assert made[0].zraft("call Shop.sell --timeout 60s") == "7\n"
-        for host in made:
-            (host.directory / "shop.py").write_text(source())
         yield made
 
 
-def check_all_agree(host):
-    host.zraft("call Shop.sell --timeout 60s")
-    assert host.zraft("call Shop.fees") == "[7, 1]\n"
-    host.zraft("cluster wait --for up=3 --for converged --timeout 50s")
-    status = host.zraft("cluster status")
-    assert "equal on n1 n2 n3" in status
-    assert "quorum 3/3" in status
+def wait_for_problem(host, code):
+    def find():
+        problems = host.json("cluster status")["problems"]
+        return next((one for one in problems if one["code"] == code), None)
+
+    return wait_until(code, find, timeout_ms=60_000)
 
 
-def test_a_deploy_on_a_follower_replaces_it_and_the_other():
-    with hosts_that_differ() as (_, b, c):
-        assert b.json("cluster deploy", timeout_s=WAIT_S)["repaired"] == ["n2", "n3"]
-        check_all_agree(c)
+def test_a_deploy_on_a_follower_keeps_the_result_that_three_hosts_computed_differently():
+    with hosts_with_fees(7, 8, 9) as (a, b, c):
+        assert a.zraft("call Shop.sell --timeout 60s") == "7\n"
+        assert "(the command Shop.sell)" in wait_for_problem(c, "results-differ")["text"]
+        for host in a, b, c:
+            (host.directory / "shop.py").write_text(source())
+        b.zraft("cluster deploy", timeout_s=WAIT_S)
+        c.zraft("call Shop.sell --timeout 60s")
+        assert c.zraft("call Shop.fees") == "[7, 1]\n"
+        assert c.json("cluster status")["code_warnings"] == []
 
 
-def test_with_a_host_down_the_deploy_is_refused_and_its_advice_succeeds():
-    with hosts_that_differ() as (a, b, c):
-        c.power_off()
-        assert "bring back" not in a.zraft("cluster status")
-        for line in ("cluster deploy --hold", "cluster deploy"):
-            refusal = b.run(f"sh -c '{PROGRAM} {line} 2>&1'", exits=6, timeout_s=WAIT_S)
-        *repair, promote_third = steps_in(refusal)
-        for line in repair:
-            b.zraft(line, timeout_s=WAIT_S)
-        assert b.zraft("call Shop.fees") == "[7]\n"
-
-        c.power_on()
-        c.zraft("cluster up", timeout_s=WAIT_S)
-        b.zraft(promote_third, timeout_s=WAIT_S)
-        check_all_agree(c)
+@pytest.mark.parametrize("way_out", ["start", "correct", "remove"])
+def test_with_a_host_down_two_that_disagree_wait_and_each_advice_ends_that(way_out):
+    with hosts_with_fees(7, 8, 7) as (a, b, c):
+        if way_out == "start":
+            a.zraft("node stop n3")
+        else:
+            c.power_off()
+        a.zraft("call Shop.sell --timeout 1s", exits=7)
+        problem = wait_for_problem(b, "voter-awaited")
+        assert problem["text"].startswith("n1 computes another result than n2 for entry ")
+        assert problem["text"].endswith(" (the command Shop.sell), so requests wait for n3")
+        (_, start), (_, remove), *_ = commands_in(problem["advice"])
+        if way_out == "correct":
+            (b.directory / "fee").write_text("7")
+        lines = {"start": start, "correct": "node restart n2", "remove": f"{remove} --yes"}
+        b.zraft(lines[way_out], timeout_s=WAIT_S)
+        assert b.zraft("call Shop.fees --timeout 60s") == "[7]\n"

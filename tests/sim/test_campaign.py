@@ -63,14 +63,14 @@ def test_a_seed_that_fails_in_a_search_fails_the_campaign() -> None:
 
 
 def test_a_campaign_counts_the_seeds_that_were_excused() -> None:
-    ended = Outcome(1, TIME_S, marks={"unseen_edit_diverged": 1, "stopped_by_tie": 5})
+    ended = Outcome(1, TIME_S, marks={"result_lost_in_a_power_cut": 1, "stopped_by_tie": 5})
     totals = Totals()
     for outcome in ended, Outcome(2, TIME_S, marks={"stopped_by_tie": 3, "split_vote": 1}):
         totals.add(to_document(outcome))
     report = "\n".join(totals.lines())
-    for text in " 1 seeds ended early", " 2  stopped_by_tie:", " 0  unseen_edit_replayed:":
+    for text in " 1 seeds ended early", " 2  stopped_by_tie:", " 0  history_forked:":
         assert text in report
-    assert summary(ended)[-1].startswith("  ended early: an edit that the build missed")
+    assert summary(ended)[-1].startswith("  ended early: a power cut took a vote")
 
 
 CHEAPER_SEEDS = {"worker": 5417, "members": 1742, "turn-stalls": 1594}

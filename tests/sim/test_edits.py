@@ -8,7 +8,7 @@ from tests.support.sim_worlds import MS, busy_with, hand_over, make_plan, reach,
 from zraft.core.model import ChangeKind, MemberChange, MemberInfo
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.node.server.user_code.holds import Holds
-from zraft.node.server.user_code.settling.disputes import Disputes
+from zraft.node.server.user_code.settling.recorder import Recorder
 from zraft.testing.sim.checks.edits import LimitReached
 from zraft.testing.sim.env.code import BROKEN_DISK
 from zraft.testing.sim.faults.edits import settler_of
@@ -16,6 +16,7 @@ from zraft.testing.sim.features import TILL
 from zraft.testing.sim.marks import WITH_EDITS, WITH_WORKER
 from zraft.testing.sim.world import World
 from zraft.testing.zoo.catalog import planted
+from zraft.testing.zoo.edit_bugs import vote_in_memory
 
 pytestmark = pytest.mark.slow
 
@@ -65,9 +66,9 @@ class Shop:
         self.user.install(self.user.edited(fee=fee, **options))
         return before
 
-    def kill(self, *nodes):
+    def kill(self, *nodes, power=False):
         for node in nodes or self.world.nodes.values():
-            node.crash(power=False)
+            node.crash(power=power)
 
     def restart(self, node):
         node.stop()
@@ -96,15 +97,10 @@ def lead_with_another_fee(fee="b", is_seen=True):
     shop = Shop()
     shop.edit(fee, is_seen=is_seen)
     shop.restart(shop.follower)
-    run(shop.world, 2000)  # or the checks excuse a changed result, as the node was out of reach
     hand_over(shop.world, shop.leader, shop.follower)
     shop.charge_until_a_node_stops()
     run(shop.world, 500)
     assert shop.stopped == [shop.follower]
-
-
-def lead_with_a_broken_disk():
-    lead_with_another_fee(BROKEN_DISK, is_seen=False)
 
 
 def kill_all_after_an_edit():
@@ -125,15 +121,15 @@ def kill_all_after_a_comment():
     assert shop.charge() == "a"
 
 
-def replay_beside_a_hung_leader(hangs_ms=700, is_seen=False):
-    """Only the leader has applied the first charge, when the others restart with another fee."""
+def replay_beside_a_hung_leader(hangs_ms=700, is_seen=False, power=False):
+    """Only the leader has settled the first charge, when the others restart with another fee."""
     shop = Shop()
     shop.edit(is_seen=is_seen)
     shop.client.is_charging = True
     shop.wait("a charge", lambda: shop.world.checks.last_index_without("b"), step_us=20)
     shop.client.is_charging = False
     shop.leader.pause()
-    shop.kill(shop.follower, shop.other)
+    shop.kill(shop.follower, shop.other, power=power)
     run(shop.world, hangs_ms)
     shop.leader.resume()
     edited = shop.follower, shop.other
@@ -142,7 +138,7 @@ def replay_beside_a_hung_leader(hangs_ms=700, is_seen=False):
 
 
 def replay_while_the_leader_is_away():
-    replay_beside_a_hung_leader(hangs_ms=2000, is_seen=True)
+    replay_beside_a_hung_leader(hangs_ms=3000, is_seen=True)
 
 
 def roll_back_after_the_first_result(has_met_the_old_code=False):
@@ -156,6 +152,15 @@ def roll_back_after_the_first_result(has_met_the_old_code=False):
     run(shop.world, 3000)
     shop.do(shop.user.lose_first_result(before, [shop.leader, shop.follower]))
     assert shop.world.history.fees[:1] in ("", "b")
+
+
+def lose_the_first_to_settle():
+    shop = Shop()
+    before = shop.user.installed
+    others = [shop.leader, shop.follower, shop.other]
+    shop.user.start(shop.user.lose_first_result(shop.user.edited(fee="b"), others))
+    run(shop.world, 2400)
+    assert shop.user.installed != before
 
 
 def disagree_while_one_is_down(**changes):
@@ -289,11 +294,9 @@ def start_old_code_after_a_deploy():
 
 BUGS = {
     "answered-before-settled": (lead_with_another_fee, "a result has changed"),
-    "builds-not-compared": (lead_with_another_fee, "a result has changed"),
-    "local-error-answered": (lead_with_a_broken_disk, "its own host|has changed"),
     "record-kept-in-memory": (kill_all_after_an_edit, "a result has changed"),
-    "new-build-stops-a-node": (kill_all_after_a_comment, "is sound, and was stopped"),
-    "replays-outvote-a-live-node": (replay_beside_a_hung_leader, "a result has changed"),
+    "vote-not-recorded": (replay_while_the_leader_is_away, "a result has changed"),
+    "follower-counts-votes": (lose_the_first_to_settle, "a result has changed"),
     "tie-never-broken": (disagree_while_one_is_down, "no progress: a repair"),
     "tie-goes-to-the-edit": (disagree_while_one_is_down, "the wrong node"),
     "unsettled-state-in-a-snapshot": (
@@ -311,8 +314,6 @@ BUGS = {
     "old-process-outlives-a-deploy": (deploy_a_data_file_without_a_member, "before the deploy"),
     "old-build-outlives-a-deploy": (start_old_code_after_a_deploy, "no progress: its stop"),
     "differing-nodes-stop": (replay_beside_a_hung_leader, "a node has stopped"),
-    "witness-missed-the-edit": (roll_back_after_the_first_result, "a result has changed"),
-    "edited-nodes-forget-a-voter": (replay_while_the_leader_is_away, "a result has changed"),
 }
 """The scene that finds each bug without any luck, and what it says."""
 
@@ -330,20 +331,23 @@ def test_each_rule_is_needed(bug):
         scene()
 
 
-def test_after_an_unseen_edit_a_silent_leader_takes_its_last_results_with_it():
-    with pytest.raises(LimitReached, match="unseen_edit_replayed"):
-        replay_beside_a_hung_leader(hangs_ms=2000)
+def test_after_an_unseen_edit_a_silent_leader_keeps_its_last_results():
+    replay_beside_a_hung_leader(hangs_ms=2000)
 
 
-def test_a_node_that_is_lost_during_a_change_of_code_may_take_a_result_with_it():
-    with pytest.raises(LimitReached, match="result_lost_among_mixed_code"):
-        roll_back_after_the_first_result(has_met_the_old_code=True)
+@pytest.mark.parametrize("has_met_the_old_code", [False, True])
+def test_a_node_that_is_lost_during_a_change_of_code_takes_no_result_with_it(has_met_the_old_code):
+    roll_back_after_the_first_result(has_met_the_old_code)
 
 
-def test_a_node_cannot_excuse_itself_by_calling_its_build_old(monkeypatch):
-    monkeypatch.setattr(Disputes, "has_new_build", False)
-    with pytest.raises(AssertionError, match="a result has changed"):
-        replay_while_the_leader_is_away()
+def test_a_power_cut_may_take_the_votes_for_the_results_of_a_silent_leader(monkeypatch):
+    monkeypatch.setattr(Recorder, "write_vote", vote_in_memory)  # no sector of them survives
+    with pytest.raises(LimitReached, match="result_lost_in_a_power_cut"):
+        replay_beside_a_hung_leader(hangs_ms=3000, power=True)
+
+
+def test_a_comment_and_a_kill_stop_no_node():
+    kill_all_after_a_comment()
 
 
 def test_a_leader_cannot_excuse_an_old_process_by_leaving_it_out_of_the_release(monkeypatch):
@@ -354,9 +358,9 @@ def test_a_leader_cannot_excuse_an_old_process_by_leaving_it_out_of_the_release(
         run(shop.world, 500)
 
 
-def test_an_edit_that_the_build_misses_may_split_the_nodes_after_their_start():
-    with pytest.raises(LimitReached, match="unseen_edit_diverged"):
-        lead_with_another_fee(is_seen=False)
+@pytest.mark.parametrize("fee", ["b", BROKEN_DISK])
+def test_a_leader_with_an_edit_that_the_build_misses_gives_way(fee):
+    lead_with_another_fee(fee, is_seen=False)
 
 
 @pytest.mark.thorough

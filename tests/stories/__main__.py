@@ -19,19 +19,18 @@ def main(arguments=None):
     if not chosen:
         parser.error(f"no series has these words; one is named: {search.ALL_SERIES[0]}")
     pinned, played, complaints = search.read_pinned(), {}, []
-    counts = {"inside": Counter(), "outside": Counter()}
+    counts = Counter()
     for series in chosen:
         verdicts = played[str(series)] = search.play(series)
         sys.stdout.write(f"{series} {verdicts}\n")
         sys.stdout.flush()
-        counts["inside" if series.is_guaranteed else "outside"].update(verdicts.replace("-", ""))
-        if not given.rewrite or search.breaks_guarantee(series, verdicts):
+        counts.update(verdicts.replace("-", ""))
+        if not given.rewrite or search.breaks_guarantee(verdicts):
             complaints += filter(None, [search.complaint(series, verdicts, pinned)])
     if given.rewrite:
         search.write_pinned(pinned | played)
-    for where, count in counts.items():
-        parts = ", ".join(f"{count[letter]} {text}" for letter, text in LETTERS.items())
-        sys.stdout.write(f"{count.total()} stories {where} the guarantee: {parts}\n")
+    parts = ", ".join(f"{counts[letter]} {text}" for letter, text in LETTERS.items())
+    sys.stdout.write(f"{counts.total()} stories: {parts}\n")
     for complaint in complaints:
         sys.stdout.write(f"✗ {complaint}\n")
     return 8 if complaints else 0

@@ -33,10 +33,6 @@ class Series(NamedTuple):
     def __str__(self):
         return f"{self.shape} {self.kind} n{self.victim} {self.loss.value} {self.sequel}"
 
-    @property
-    def is_guaranteed(self):
-        return self.shape.is_guaranteed(self.victim, self.loss, self.sequel)
-
 
 ALL_SERIES = [
     Series(shape, kind, victim, loss, sequel)
@@ -89,13 +85,13 @@ def is_notable(verdicts):
     return bool(verdicts.strip(".-"))
 
 
-def breaks_guarantee(series, verdicts):
-    return series.is_guaranteed and not {"C", "S"}.isdisjoint(verdicts)
+def breaks_guarantee(verdicts):
+    return not {"C", "S"}.isdisjoint(verdicts)
 
 
 def complaint(series, verdicts, pinned):
     """Return what is wrong with the verdicts of a series, or None."""
-    if breaks_guarantee(series, verdicts):
+    if breaks_guarantee(verdicts):
         return f"{series}: {verdicts} breaks the guarantee"
     if pinned.get(str(series)) != (verdicts if is_notable(verdicts) else None):
         return f"{series}: {verdicts}, and {PINNED.name} has {pinned.get(str(series), 'no line')}"

@@ -38,21 +38,16 @@ class Restarts:
 
     @property
     def losses(self):
-        may_presume_a_vote = DOWN in self.before and self.edit != "C" and len({*self.before}) == 3
-        return Loss.KILLED, Loss.MUTED, *[Loss.TWICE] * may_presume_a_vote
+        may_need_a_promise = DOWN in self.before and self.edit != "C" and len({*self.before}) == 3
+        return Loss.KILLED, Loss.MUTED, *[Loss.TWICE] * may_need_a_promise
 
     def sequels(self, victim):
         sequels = map("".join, product((STAYS, "A", self.edit), repeat=2))
-        return [one for one in sequels if self.edit != "F" or self._edited(victim, one) == 1]
+        return [one for one in sequels if self.edit not in "FD" or self._edited(victim, one) == 1]
 
     def _edited(self, victim, sequel):
         after = sequel[: victim - 1] + STAYS + sequel[victim - 1 :]
         return sum(self.edit in codes for codes in zip(self.before, after, strict=True))
-
-    def is_guaranteed(self, victim, loss, sequel):
-        is_rollback = "A" not in self.before and sequel == "AA"
-        is_covered = self.edit == "C" or self._edited(victim, sequel) <= 1 or is_rollback
-        return is_covered and loss is not Loss.TWICE
 
     def play(self, stage, sequel):
         for node, code in zip(stage.ids, self.before, strict=True):
@@ -85,9 +80,6 @@ class _Procedure:
         # No check can find a host that has kept its old data file.
         codes = "D" if self.edit == "D" else ("A", self.edit)
         return [f"{when}-{code}" for when in ("soon", "late") for code in codes]
-
-    def is_guaranteed(self, victim, loss, sequel):
-        return True
 
     def play(self, stage, sequel):
         when, code = sequel.split("-")
@@ -151,9 +143,6 @@ class AbandonedDeploy:
     def sequels(self, victim):
         return ["late-D"]
 
-    def is_guaranteed(self, victim, loss, sequel):
-        return True
-
     def play(self, stage, sequel):
         stage.installed = dict.fromkeys(stage.ids, self.edit)
         assert _hold(stage, self.edit)
@@ -210,7 +199,7 @@ def _restarts(edit):
     for leader in "A", edit:
         for followers in combinations_with_replacement(("A", edit, DOWN), 2):
             before = leader + "".join(followers)
-            if before.count(DOWN) < 2 and before.count("F") < 2:
+            if before.count(DOWN) < 2 and before.count("F") + before.count("D") < 2:
                 yield Restarts(edit, before)
 
 
@@ -220,6 +209,7 @@ SHAPES = (
     *map(AbandonedDeploy, range(4)),
     CleanStop("B"),
     *_restarts("F"),
+    *_restarts("D"),
     *_restarts("B"),
     *_restarts("C"),
 )

@@ -27,7 +27,7 @@ CODES = {
     "F": Source(BROKEN_DISK),  # a failure of the host
 }
 SETTINGS = Settings(level=NEWEST.number, heartbeat_ms=150, election_min_ms=300, election_max_ms=450)
-PATIENCE_MS = 5_000  # a start, a tie and a presumed vote take a second each
+PATIENCE_MS = 5_000  # a start, a tie and a repair may take a second each
 ASK_MS = 400
 RESTART_MS = 100
 

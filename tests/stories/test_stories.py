@@ -5,11 +5,9 @@ from collections import defaultdict
 
 import pytest
 
-from tests.stories import search
-from zraft.node.server.user_code.holds import Holds
-from zraft.node.server.user_code.settling.settler import Settler
+from tests.stories import search, shuffle
 from zraft.testing.zoo.catalog import ZOO
-from zraft.testing.zoo.patches import Patch, patched
+from zraft.testing.zoo.patches import patched
 
 SEED = 1
 BY_NAME = {str(series): series for series in search.ALL_SERIES}
@@ -31,8 +29,8 @@ def test_the_verdicts_are_the_pinned_ones(series):
 
 
 def test_no_pinned_story_breaks_the_guarantee():
-    assert [name for name in PINNED if search.breaks_guarantee(BY_NAME[name], PINNED[name])] == []
-    assert any("C" in verdicts for verdicts in PINNED.values()), "then widen the guarantee"
+    assert [name for name in PINNED if search.breaks_guarantee(PINNED[name])] == []
+    assert PINNED.keys() <= BY_NAME.keys()
 
 
 def test_a_new_wait_is_noticed_and_so_is_one_that_has_gone():
@@ -42,9 +40,9 @@ def test_a_new_wait_is_noticed_and_so_is_one_that_has_gone():
 
 
 WITHOUT_A_RULE = {
-    "restarts:B:BB- class n1 killed AA": ZOO["witness-missed-the-edit"].patches,
-    "abandoned:1 class n3 silent late-D": [Patch(Holds, "_may_hide_restart", lambda *_: False)],
-    "restarts:F:AAF class n1 killed A=": [Patch(Settler, "_loses_ties", Settler._is_changed.fget)],
+    "restarts:B:BB- class n1 killed AA": ZOO["vote-not-recorded"].patches,
+    "restarts:B:AAA class n2 killed BB": ZOO["follower-counts-votes"].patches,
+    "restarts:D:DAA class n1 killed ==": ZOO["answered-before-settled"].patches,
 }
 
 
@@ -57,3 +55,22 @@ def test_without_one_of_its_rules_the_guarantee_breaks(name):
         verdicts = search.play(series)
     assert "C" in verdicts
     assert "breaks the guarantee" in search.complaint(series, verdicts, PINNED)
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(range(1, 3), marks=pytest.mark.slow, id="few"),
+        pytest.param(range(3, 24), marks=pytest.mark.thorough, id="more"),
+    ],
+)
+@pytest.mark.parametrize("mode", shuffle.MODES)
+def test_no_random_story_changes_a_result(mode, seeds):
+    verdicts = {seed: shuffle.Shuffle(mode, seed).play() for seed in seeds}
+    assert {seed: one for seed, one in verdicts.items() if one in shuffle.FAILURES} == {}
+
+
+@pytest.mark.slow
+def test_random_stories_find_a_vote_that_is_not_recorded():
+    with patched(ZOO["vote-not-recorded"].patches):
+        assert any(shuffle.Shuffle("aimed", seed).play() == "changed" for seed in range(20))

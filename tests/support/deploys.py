@@ -115,9 +115,10 @@ class Tills(ServerBench):
             pass
 
     def lose_records(self, *nodes):
-        """Let nodes lose the digests of their records, but not the builds, as a power cut may."""
+        """Let nodes lose their digests and votes, but not the builds, as a power cut may."""
         for node in nodes:
             file = self._record_file(node)
+            file.vote = NO_VERIFIED_DIGEST
             file.replace(NO_VERIFIED_DIGEST, file.build)
 
     def close(self):
@@ -163,10 +164,13 @@ class Tills(ServerBench):
 
 
 class Nodes(Tills):
-    """`exits` has the error of each node that has stopped itself."""
+    """`exits` has the error of each node that has stopped itself.
+
+    `gave_way` has that of each process that has found its result to be the wrong one.
+    """
 
     def __init__(self, form, nodes, level):
-        self.exits = {}
+        self.exits, self.gave_way = {}, {}
         self.reports = 0
         self.loses_reports = False
         self.hides_edits = False
@@ -181,6 +185,13 @@ class Nodes(Tills):
         server = super()._server(me, *arguments)
         flush, on_message = server.flush, server.on_message
         self.exits.pop(me, None)
+        self.gave_way.pop(me, None)
+        repairs = server.user_code.settler.repairs
+        begin_repair = repairs.begin
+
+        def give_way(error, *arguments, **options):
+            self.gave_way[me] = error
+            begin_repair(error, *arguments, **options)
 
         def flush_or_exit(*, now_ms):
             try:
@@ -195,7 +206,7 @@ class Nodes(Tills):
             if not (self.loses_reports and type(message) is DigestReport):
                 on_message(message, now_ms=now_ms)
 
-        server.flush, server.on_message = flush_or_exit, receive
+        server.flush, server.on_message, repairs.begin = flush_or_exit, receive, give_way
         return server
 
     def run_for(self, duration_ms):
@@ -219,6 +230,18 @@ class Nodes(Tills):
             self.first.transfer(node, now_ms=self.now_ms)
             self.run_for(100)
         assert self.leader() == node
+
+    def settler(self, node):
+        return self.servers[node].user_code.settler
+
+    def pay_unannounced(self):
+        """Return the result of a payment, before the leader tells anybody that it is settled."""
+        request = self.send("pay", 1)
+        while not self.answers[request]:
+            assert self.step()
+        return decode_result(
+            self.kind, newest_methods(self.kind)["pay"], self.only_answer(request).body
+        )
 
     def erase(self, *nodes):
         for node in nodes:

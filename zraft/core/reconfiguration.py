@@ -92,7 +92,8 @@ def on_committed(st: RaftState) -> None:
     if configuration.index > st.commit_index:
         return  # until then, the old voters alone could still elect a leader
     if configuration.is_joint:
-        _append(st, final(configuration))
+        if st.joint_limit is None or configuration.index <= st.joint_limit:
+            _append(st, final(configuration))
     elif configuration.joining:
         maybe_promote(st)
 

@@ -242,8 +242,8 @@ CORE_EVENTS: dict[str, EventSpec] = {
         "first last",
         "entries {first} to {last} ran with changed code, and no record has their earlier results",
         "The node's build has changed since it stored these entries, and neither its own record nor"
-        " a peer has a digest for them. That happens if they were never applied, after a power cut"
-        " of all hosts, or if the leader that answered them is down.",
+        " a peer has settled them. So no client has got their results, unless a majority of"
+        " the hosts has lost power, or the replay was accepted.",
     ),
     "migration.late": _log(
         "warning",
@@ -260,6 +260,20 @@ CORE_EVENTS: dict[str, EventSpec] = {
         "entries from {first} on ran again with changed code, and their effect is unchecked",
         "The state machine's digest() returns None, so the node could compare only what these"
         " commands returned. Deploy each edit before a node can crash.",
+    ),
+    "result.disputed": _log(
+        "warning",
+        "entry peers",
+        "computes another result than {peers} for {entry}",
+        "No quorum has this leader's result, so no client has got it. The leader hands over, or"
+        " waits for a voter that is down.",
+    ),
+    "result.imposed": _log(
+        "warning",
+        "entry peers",
+        "no majority agrees on {entry}, so {peers} must take this node's result",
+        "The command is not deterministic, or the nodes' code differs. The others get this leader's"
+        " state as a snapshot, and only then does the client get its answer.",
     ),
     "repair.begun": _log(
         "warning",

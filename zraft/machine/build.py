@@ -3,7 +3,7 @@
 It covers the source that importing the user's classes loads, the versions of those libraries,
 Python's minor version, and SQLite's version and compile options. It misses data files, environment
 variables and imports inside of methods, and it changes with a comment. So a build never decides
-whether a node is right. It only says when to compare digests, and what to tell the user.
+whether a node is right. It only says who gives way in a tie, and what to tell the user.
 """
 
 from __future__ import annotations

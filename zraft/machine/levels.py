@@ -121,9 +121,6 @@ WITH_LAZY_COMPARES = 7
 WITH_HOLDS = 8
 """The level at which the log can hold a class's commands, and record its shape again."""
 
-WITH_SETTLING = 8
-"""The level from which every member reports its build and its digests."""
-
 WITH_CLOCK = 8
 """The level from which the leader stamps the entries of a user's code with its wall clock."""
 
@@ -171,9 +168,6 @@ WITH_ROLLOUTS = 9
 
 WITH_FREE_COMMANDS = 9
 """The level from which digests, and not signatures, decide whether a class may run the log."""
-
-WITH_REPAIRS = 9
-"""Programs that can run this level send a snapshot to a member that cannot reproduce a result."""
 
 REVISION_NS = 10_000
 """A restore skips one revision for each such time: no cluster sustains 100,000 a second."""

@@ -22,6 +22,7 @@ SOURCE = """
 import os, sys, time
 import zraft
 from zraft.machine.database.machine import DatabaseMachine
+from zraft.machine.kv.store import KV
 
 def has(quirk):
     node = os.path.basename(sys.argv[sys.argv.index("--dir") + 1]) if "--dir" in sys.argv else ""
@@ -31,6 +32,7 @@ while has("slow-start"):
     time.sleep(0.05)
 if has("other-sqlite"):
     DatabaseMachine.sqlite_version = "3.99.0"
+KV.digest = lambda store, digest=KV.digest: digest(store) ^ has("other-store")
 
 class Account(zraft.Replicated):
     paid: int = 0
@@ -159,38 +161,33 @@ def test_a_deploy_loads_the_same_sqlite_everywhere(bank):
     bank.follow("sqlite-differs")
 
 
-def test_a_deploy_ends_the_doubt_of_a_node_whose_replay_differed(bank):
+def test_a_deploy_ends_the_warning_of_a_node_whose_replay_differed(bank):
     bank.charge(1)
     bank.run("cluster wait --for converged")
     bank.run("node kill n3")
     bank.give("other-fee", "n3")
     bank.run("node start n3")
-    bank.follow("results-unchecked")
+    bank.follow("results-differ")
 
 
 def test_a_node_that_diverges_stays_critical_after_it_has_stopped(bank):
-    bank.give("other-fee", "n3")
-    bank.charge(INTERVAL)
+    bank.give("other-store", "n3")
+    with zraft.Client(NAME, environ=bank.environ, timeout=60) as client:
+        for _ in range(INTERVAL):
+            client.kv.put("key", "value")
     bank.wait_for_stop("n3")
     bank.follow("states-differ")
 
 
-def test_an_edit_is_undone_if_the_awaited_voter_cannot_replay_with_it(bank):
-    bank.run("snapshot take all")  # or the edit would change the results of earlier charges
-    bank.give("frozen", "n2", "n3")
-    bank.charge(1)
-    bank.run("node kill all")
-    bank.end_quirks()
-    fee = bank.blanks["fee"]
-    bank.edit(fee=fee + 1)
-    bank.run("node start n2,n3")
-    advice = wait_for_problem(bank.cluster, "voter-awaited").advice
-    (_, start), (_, up), *_last_resort = commands_in(advice)
-    # The command returns once a majority is down, so it sees n1 stop only if n1 is not the last.
-    said = bank.run(start, exits={0, 78})
-    assert "n1 started, and then ended" in said or "has not caught up yet" in said
-    bank.wait_for_stop("n1", "n2", "n3")
-    assert bank.cluster.table()["n1"].last_exit.code == 78
-    bank.edit(fee=fee)
-    bank.run(up)
+def test_two_nodes_that_disagree_wait_until_the_third_starts(bank):
+    bank.run("node stop n3")
+    bank.give("other-fee", "n2")
+    with pytest.raises(zraft.OutcomeUnknown):
+        bank.charge(1, timeout=1)
+    problem = wait_for_problem(bank.cluster, "voter-awaited")
+    assert "n1 computes another result than n2 for entry" in problem.text
+    assert "(the command Account.charge)" in problem.text
+    (_, start), *_other_ways = commands_in(problem.advice)
+    bank.run(start)
     wait_for_end(bank.cluster, "voter-awaited")
+    bank.follow("results-differ")

@@ -242,28 +242,20 @@ def test_each_accident_ends_in_a_clear_error_and_one_command_repairs_it(tmp_path
 
 
 @pytest.mark.thorough
-def test_a_command_that_touches_a_damaged_row_names_the_node_that_diverges():
-    def pass_a_comparison():
-        for _ in range(1100):
-            client.noop()
-
+def test_a_snapshot_repairs_a_running_node_whose_command_touches_a_damaged_row():
     # With a short log, n3 might lag and get a snapshot, which replaces the damaged row.
-    with site_of(3, snapshot=KEPT_LOG, **STEADY) as site, site.cluster.client(timeout=60) as client:
+    with site_of(3, snapshot=KEPT_LOG, **STEADY) as site:
         site.sql.run(MARKED)
         site.fill()
         site.run("node", "stop", "n3")
         site.damage("n3")
         site.cluster.restart("n3")
-        # A node that differs during its start gets a snapshot too, so the command comes after it.
-        pass_a_comparison()
         site.cluster.wait("up=3", "converged")
-        assert site.cluster.events("digest.differed") == []
+        assert site.cluster.events("repair.begun") == []
         site.sql.run("DELETE FROM t WHERE name = 'marked'")
-        pass_a_comparison()
-        (failed, *_) = wait_until("n3 stops", lambda: site.cluster.events("node.failed") or None)
-        assert (failed["node"], "differs" in failed["error"]) == ("n3", True), failed
-        err = site.state("n3").with_name("err")
-        wait_until("its advice", lambda: "names the way out" in err.read_text() or None)
+        (ended,) = wait_until("a repair", lambda: site.cluster.events("repair.ended") or None)
+        assert ended["node"] == "n3"
+        site.check_equal()
 
 
 @pytest.mark.thorough

@@ -97,7 +97,7 @@ def test_start(caplog):
     with zraft.start(objects=[Notes]) as cluster:
         cluster.proxy(Notes, timeout=60).add(False)
         cluster.wait("converged", "up=3")
-    assert "states differ" in caplog.text
+    assert "(the command Notes.add)" in caplog.text
 """
 BESIDE_A_REAL_ONE = """
 import os, pytest, zraft

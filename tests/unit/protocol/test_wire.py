@@ -15,7 +15,6 @@ from zraft.core.messages import (
     AppendEntriesResponse,
     DigestPurpose,
     DigestReport,
-    DigestsAndTail,
     InstallSnapshot,
     InstallSnapshotResponse,
     MarksAndStarts,
@@ -23,7 +22,6 @@ from zraft.core.messages import (
     Pace,
     ReadIndex,
     ReadIndexResponse,
-    ReportTail,
     RequestVote,
     RequestVoteResponse,
     StateDigest,
@@ -188,7 +186,7 @@ NEWER_FIELDS: dict[type, int] = {
     AppendEntries: 1,
     AppendEntriesResponse: 5,
     Watermarks: 1,
-    DigestReport: 5,
+    DigestReport: 9,
 }
 """How many fields of a message a decoder has a default for: they came after the first format."""
 
@@ -204,16 +202,12 @@ def test_term_starts_follow_the_fields_of_0_6_0():
             decode(pack([*unpack(encode(old)), wrong]))
 
 
-def test_the_tail_of_a_digest_report_follows_the_fields_of_0_8_0():
+def test_a_digest_report_of_0_14_0_has_no_vote_and_is_settled_alone():
     (old,) = (message for message in EXAMPLES if type(message) is DigestReport)
-    tail = ReportTail(can_repair=True, wanted_index=9, start_index=8, start_term=7)
-    frame = encode(old._replace(digests=DigestsAndTail(old.digests, tail, (("Till", 2),))))
-    assert (decode(frame), decode(frame).tail) == (old, tail)
-    assert decode(frame).needed_versions == (("Till", 2),)
-    from_0_10_0 = decode(pack(unpack(frame)[:-1]))
-    assert (from_0_10_0.tail, from_0_10_0.needed_versions) == (tail, ())
-    from_0_8_0 = decode(pack(unpack(frame)[:-5]))
-    assert (from_0_8_0, from_0_8_0.tail) == (old, ReportTail())
+    old = old._replace(needed_versions=(("Till", 2),))
+    new = old._replace(vote_index=9, vote_digest=6, promise_index=9, settles_alone=False)
+    assert decode(encode(new)) == new
+    assert decode(pack(unpack(encode(new))[:-4])) == old
 
 
 def test_a_field_that_is_newer_has_a_default() -> None:

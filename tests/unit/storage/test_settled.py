@@ -43,6 +43,16 @@ def test_the_last_write_survives_the_process_without_a_sync(tmp_path):
     assert (found.verified, found.build) == (VerifiedDigest(9, 2, 2**64 - 1), BUILD)
 
 
+def test_the_vote_of_the_latest_term_is_read_even_if_its_entry_is_earlier(tmp_path):
+    file = written(tmp_path)
+    for vote in VerifiedDigest(9, 1, 99), VerifiedDigest(7, 2, 77):
+        file.vote = vote
+        file.write(VerifiedDigest(5, 1, 55))
+        file.sync()
+        assert VerifiedDigestFile(tmp_path, ME).vote == vote
+    file.close()
+
+
 @pytest.mark.parametrize("slot", [0, 1])
 def test_a_torn_slot_leaves_the_other_one(tmp_path, slot):
     records = [VerifiedDigest(5, 1, 55), VerifiedDigest(6, 1, 66)]

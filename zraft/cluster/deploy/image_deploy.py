@@ -18,7 +18,6 @@ from zraft import clock
 from zraft.cluster.access.contexts import may_ask_supervisors
 from zraft.cluster.access.host_settings import classes_by_host, with_host_settings
 from zraft.cluster.access.view import ClusterView, NotYet
-from zraft.cluster.deploy.differences import differing_followers
 from zraft.cluster.deploy.holding import (
     UNDO_MS,
     DeployEvent,
@@ -233,8 +232,7 @@ class ImageDeploy(HoldingOperation):
         self._try_migrations(checked, self._deadline.step_ms)
         is_quick = not quick.over
         leader = self._leader()
-        has_image = leader.hold is None and self._running_builds() <= {"", self._build}
-        if has_image and not self._differing_followers():  # a corrected variable restarts them too
+        if leader.hold is None and self._running_builds() <= {"", self._build}:
             return leader
         self._choose_members(leader)
         self._has_asked_for_hold = True
@@ -281,15 +279,12 @@ class ImageDeploy(HoldingOperation):
         """Repair nodes that differ, or got the image without a hold: the platform cannot."""
         if leader.hold is None:
             return leader
-        differing = self._differing_followers()
-        if not (differing or any(map(_has_other_results, self._cluster.table().values()))):
+        if not any(map(_has_other_results, self._cluster.table().values())):
             return leader
         try:
             with self._deadline.paused():
                 self._restarted = repair()
         except ZraftError as error:  # its host may have a third image, which the platform replaces
-            if differing:  # the platform's first restart could stop a majority
-                raise
             advice = self._cluster.advisor.complete("on a host: zraft cluster deploy --hold")
             self.warn(f"a node was not repaired ({error.what}); if the rollout halts, {advice}")
         # After `repair`, the hold names no build, so that it can end without a further restart of
@@ -297,11 +292,6 @@ class ImageDeploy(HoldingOperation):
         if self._build not in self._running_builds():
             self._hold()
         return self._leader()
-
-    def _differing_followers(self) -> list[str]:
-        # A plain deploy would release the commands to the hosts' code, which is still the old one.
-        then = "repeat this command, and go on with the release"
-        return differing_followers(self._cluster, then=then)
 
     def _give_up_untouched_hold(self) -> bool:
         """Let the old code go on, unless a node may have restarted; return if nothing is held."""

@@ -113,7 +113,7 @@ def compare_hosts(installed: Mapping[str, ClassesReply]) -> list[str]:
                 ),
             )
         if changes:
-            warnings.append(f"{difference}; so the nodes compare digests before each reply")
+            warnings.append(f"{difference}; so a command may give them different results")
     return warnings
 
 

@@ -11,7 +11,7 @@ so another one finishes or undoes a deploy that was killed, from any host.
 
 A node that is down for its code is started under the hold, and gets a snapshot if it cannot run its
 log. It is replaced by a new member if that fails, or if it has diverged: its own snapshot may then
-be wrong. So is a node that still runs, with another state than the leader's.
+be wrong.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from collections.abc import Callable, Collection
 import msgspec
 
 from zraft.cluster.access.view import ClusterView, NotYet
-from zraft.cluster.deploy.differences import differing_followers
 from zraft.cluster.deploy.holding import (
     UNDO_MS,
     HoldingOperation,
@@ -128,7 +127,6 @@ class Deploy(HoldingOperation):
             self._hold()
             self._tell("held")
             self._warn_of_snapshots()
-            self._replace_differing()
             self._repair()
             if not hold_only:
                 leader = self._roll_out()
@@ -173,7 +171,6 @@ class Deploy(HoldingOperation):
         self._watch(self._none_migrates, self._deadline, "an earlier deploy has not ended")
         self._grace = Deadline(GRACE_MS)
         self._wait_for_late_members()
-        differing_followers(self._cluster)  # it may refuse, and a start would then be bad advice
         leader = self._find_members(hold_only=hold_only)
         installed, warnings = check_deploy(
             self._cluster, self._ask, leader.name, self._present, compares=not hold_only
@@ -326,34 +323,6 @@ class Deploy(HoldingOperation):
         return None
 
     # The steps
-
-    def _replace_differing(self) -> None:
-        leader = self._cluster.wait_for_leader(self._deadline)
-        names = differing_followers(self._cluster)
-        for name in names:
-            current = self._cluster.wait_for_leader(self._deadline)
-            if current.name in {*names} - {*self._repaired}:  # the new member would get its state
-                transfer = f"zraft node transfer-leadership --to {leader.name}"
-                raise Unavailable(
-                    f"{current.name} has become the leader, with another state than {leader.name}",
-                    try_=f"{transfer} -C {self._cluster.name} && {self._command}",
-                )
-            self._replace_running(name, current)
-
-    def _replace_running(self, name: str, leader: NodeStatus) -> None:
-        # The next deploy would take it for stopped on purpose.
-        advice = f"first: zraft node replace {name} -C {self._cluster.name}"
-        self._tell("repairing", name)
-        self._stopped.add(name)
-        try:
-            self._act("stop", [name], timeout_ms=self._deadline.step_ms)
-            self._finish_repair(name, leader, must_replace=True)
-        except ZraftError as error:
-            error.try_ = (advice, *error.try_)
-            raise
-        except KeyboardInterrupt:
-            self.warn(f"the replacement of {name} has not ended; {advice}")
-            raise
 
     def _repair(self) -> None:
         leader = self._cluster.wait_for_leader(self._deadline)

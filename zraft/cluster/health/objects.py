@@ -109,13 +109,12 @@ def awaited_text(status: NodeStatus, advisor: Advisor) -> Diagnosis:
     """Return why a node with `awaited_voters` answers nothing, and what ends that."""
     names = ",".join(status.awaited_voters)
     return Diagnosis(
-        f"{status.name} has edited code and waits for {names}, which may have answered commands"
-        " with the old code",
+        f"{status.name} {status.dispute or 'has edited code'}, so requests wait for {names}",
         advisor.complete(
-            f"Run `zraft node start {names}`, or undo the edit and restart."
-            " If that start stops the nodes, undo the edit and run `zraft cluster up`."
-            " If the voter and the old code are lost:"
-            " zraft cluster down && zraft cluster up --accept-replay"
+            f"Run `zraft node start {names}`. If that is not possible, or stops the nodes, undo the"
+            " edit or the setting that differs, and restart each node that had it."
+            f" If the voter is lost for good: `zraft node remove {names}`."
+            " If the old code is lost too: zraft cluster down && zraft cluster up --accept-replay"
         ),
     )
 
@@ -125,7 +124,12 @@ def code_warnings(answers: Sequence[NodeStatus], advisor: Advisor) -> list[str]:
     waits = [
         ". ".join(awaited_text(status, advisor)) for status in answers if status.awaited_voters
     ]
-    doubts = [f"{one.name} {text}" for one in answers for text in one.code_warnings]
+    doubts = [
+        f"{one.name} {text}"
+        for one in answers
+        for text in (one.odd_result, *one.code_warnings)
+        if text
+    ]
     return [*waits, *map(advisor.complete, doubts)]
 
 

@@ -68,6 +68,11 @@ class Applier:
         """Whether the next turn could not apply `committed` either."""
         return self.is_blocked or (self._gate is not None and self._gate.is_paused)
 
+    @property
+    def awaits_votes(self) -> bool:
+        """Whether a peer's report is all that `committed` waits for. That needs no full turn."""
+        return self.must_wait and not self.is_blocked
+
     def take(self, committed: Entries) -> None:
         """Accept the next entries. The core hands them out once the last ones are applied."""
         assert self.committed is None
@@ -95,7 +100,7 @@ class Applier:
                 outcome, is_mid_entry = replica.resume(), False
             else:
                 entries = entries or self._decode_next(payloads, position)
-                if gate is not None and gate.is_checking:
+                if gate is not None:
                     del entries[gate.admit(entries) :]
                     if not entries:
                         break

@@ -225,11 +225,7 @@ OF_FEATURES = {
 """The situations that a world can reach only with a feature, by the name of that feature."""
 
 ENDINGS = {
-    "unseen_edit_diverged": "an edit that the build missed split the running nodes",
-    "unseen_edit_replayed": "after an edit that the build missed, a voter was not waited for",
-    "result_lost_among_mixed_code": "a node was lost with a result, during a change of code",
-    "result_lost_with_its_record": "no voter had a result any more: power cut, lost disk, removal",
-    "result_never_answered": "a process died before it had recorded or answered a result",
+    "result_lost_in_a_power_cut": "a power cut took a vote, and other code then ran the command",
     "history_forked": "a leader lacked a committed entry, after a restored member had taken part",
     "too_few_whole_members": "most members were restored or had stopped, so no commit was demanded",
 }

@@ -72,9 +72,12 @@ FOLLOWED_IN = {
         "migration-failed": "test_a_failed_migration_is_corrected_and_deployed",
         "worker-missing": "test_a_deploy_brings_back_a_worker_that_found_edited_code",
         "sqlite-differs": "test_a_deploy_loads_the_same_sqlite_everywhere",
-        "results-unchecked": "test_a_deploy_ends_the_doubt_of_a_node_whose_replay_differed",
+        "results-differ": "test_a_deploy_ends_the_warning_of_a_node_whose_replay_differed",
         "states-differ": "test_a_node_that_diverges_stays_critical_after_it_has_stopped",
-        "voter-awaited": "test_an_edit_is_undone_if_the_awaited_voter_cannot_replay_with_it",
+        "voter-awaited": "test_two_nodes_that_disagree_wait_until_the_third_starts",
+    },
+    "cluster/state/test_divergence_advice.py": {
+        "results-unchecked": "test_a_deploy_ends_the_doubt_after_a_replay_without_a_digest",
     },
     "cluster/state/test_fatal_entries.py": {
         "command-running": "test_each_way_to_stop_is_found_and_nothing_else_is_skipped",

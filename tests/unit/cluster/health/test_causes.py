@@ -174,28 +174,17 @@ def test_a_host_that_has_lost_its_directory_gets_advice_that_needs_no_supervisor
 DIVERGED = {"every": {"build": "a"}, "n1": {"state_hash": "ab"}}
 
 
-@pytest.mark.parametrize("state", ["down", "fatal", "running", "unknown"])
-@pytest.mark.parametrize("down", [["n2"], ["n2", "n3"]])
-def test_no_advice_starts_a_node_before_different_states_are_resolved(down, state):
-    rows = {"state": state, "desired": "down" if state == "down" else "up"}
-    first, *others = judge(facts(**DIVERGED, down=down, rows=rows)).problems
-    assert (first.code, "start no node" in first.advice) == ("states-differ", True)
-    starting = [one.advice for one in others if {*one.nodes} & {*down}]
-    assert starting
-    assert all(one.startswith("resolve states-differ before you start a node;") for one in starting)
+def test_states_that_are_not_settled_may_differ():
+    assert "call any command" in problem("states-differ", **DIVERGED).advice
+    situation = DIVERGED | {"n1": {"state_hash": "ab", "settled_index": 1}}
+    assert judge(facts(**situation)).problems == []
 
 
-def test_advice_to_deploy_does_not_bring_back_a_voter_while_states_differ():
-    situation = DIVERGED | {"n1": {"state_hash": "ab", "build": "b"}, "down": ["n3", "n4"]}
-    advice = problem("builds-differ", **situation).advice
-    assert advice.startswith("writes stop while the others restart; install the same code")
-
-
-def test_without_a_quorum_different_states_do_not_forbid_the_only_way_out():
-    situation = DIVERGED | {"down": ["n2", "n3", "n4"], "rows": {"desired": "down"}}
-    assert "start no node" not in text_of(**situation)
-    assert "copy the nodes' directories" in problem("states-differ", **situation).advice
-    assert problem("no-quorum", **situation).advice == "zraft node start n2 n3 n4"
+def test_a_dispute_names_the_command_and_the_voter_to_start():
+    dispute = "computes another result than n2 for entry 7 (the command Shop.sell)"
+    found = problem("voter-awaited", n1={"dispute": dispute, "awaited_voters": ["n3"]})
+    assert found.text == f"n1 {dispute}, so requests wait for n3"
+    assert found.advice.startswith("Run `zraft node start n3")
 
 
 def test_builds_that_differ_are_shown_with_their_tags():

@@ -178,6 +178,7 @@ SITUATIONS = {  # most with effects, which must not be named
     "builds-differ": {"every": {"build": "a"}, "n1": {"build": "b"}},
     "class-waiting": {"n1": {"loaded_objects": {"Secret": 1}}},
     "voter-awaited": {"every": {"awaited_voters": ["n1"]}},
+    "results-differ": {"n1": {"odd_result": "differs on Secret"}},
     "results-unchecked": {"n1": {"code_warnings": ["doubts Secret"]}},
     "classes-missing": {"row1": {"start_warning": "lacks Secret"}},
     "worker-missing": {"every": {"worker_problem": "Secret has changed"}},

@@ -47,7 +47,7 @@ def test_what_follows_from_the_operating_system_is_only_a_warning():
     assert compare() == []
     for difference in ({"SQLite": "3.46#4"}, {"module_yaml": "6.0#9"}, {"module_distro": "1#1"}):
         (warning,) = compare(**difference)
-        assert "compare digests before each reply" in warning
+        assert "may give them different results" in warning
 
 
 def test_a_restart_goes_ahead_under_a_supervisor_that_does_not_answer():

@@ -19,7 +19,7 @@ from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.classes import newest_methods
 from zraft.machine.rights import messages
 from zraft.node.server.ports import Limits, SnapshotLimits
-from zraft.node.server.user_code.inner_turns import describe_running
+from zraft.node.server.user_code.entry_names import describe_entry
 from zraft.node.server.user_code.ports import InnerTurnPort
 from zraft.protocol.client import Code, Consistency, Flag, as_user
 from zraft.protocol.entries import EntryCodec, decode_entry, pack
@@ -340,7 +340,7 @@ def test_reads_that_have_timed_out_are_not_kept_until_the_entry_ends(bench, cons
 def test_a_malformed_call_has_a_name_too(bench, body):
     """A start replays its refusal from SQLite's notes, which may offer an inner turn."""
     entry = decode_entry(EntryCodec().encode(Command(body), term=1, log_time_ms=0))
-    assert describe_running(entry, bench.server.replica) == "a command"
+    assert describe_entry(entry, bench.server.replica) == "a command"
 
 
 def test_a_snapshot_that_is_requested_meanwhile_has_the_whole_entry(bench):

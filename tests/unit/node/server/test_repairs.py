@@ -5,9 +5,8 @@ from contextlib import contextmanager
 import pytest
 
 from tests.support.deploys import COMMENT, FAILS_TO_READ, FORMS, HIGHER_FEE, OTHER_SIGNATURE, Nodes
-from zraft.core.thrift import STREAM_PROPOSALS
 from zraft.machine.kv.commands import DeleteAll, Set, Txn, encode_put, encode_txn
-from zraft.machine.levels import WITH_REPAIRS
+from zraft.machine.levels import NEWEST
 from zraft.node.server.ports import Limits, SnapshotLimits
 
 pytestmark = pytest.mark.slow
@@ -23,45 +22,49 @@ def form():
 
 
 @pytest.fixture
-def nodes(form):
-    nodes = Nodes(form, 3, WITH_REPAIRS)
+def size():
+    return 3
+
+
+@pytest.fixture
+def nodes(form, size):
+    nodes = Nodes(form, size, NEWEST.number)
     nodes.lead(1)
     assert nodes.call("pay", 10) == 11
     yield nodes
     nodes.close()
 
 
-def stop_after_the_leader_alone_has_paid(nodes):
-    for node in (2, 3):
-        nodes.servers[node]._applier.apply_until = lambda ends_ns: None  # it still appends
-    nodes.slow |= {2, 3}
-    assert nodes.call("pay", 1) == 13
+def stop_after_the_leader_alone_has_settled(nodes):
+    for server in nodes.live:
+        server.snapshots.request()
+    nodes.run_for(500)
+    assert nodes.pay_unannounced() == 13
     for node in nodes.ids:
         nodes.stop(node)
-    nodes.slow.clear()
 
 
 @both_kinds
 @pytest.mark.parametrize("leader", [1, 2])
 def test_after_a_stop_at_different_entries_any_edit_starts(nodes, leader):
-    stop_after_the_leader_alone_has_paid(nodes)
+    stop_after_the_leader_alone_has_settled(nodes)
     nodes.install(HIGHER_FEE, OTHER_SIGNATURE)
     nodes.start(1, 2, 3)
     assert nodes.servers[leader].campaign(now_ms=nodes.now_ms)
     nodes.run_for(3000)
     assert nodes.totals() == {1: 13, 2: 13, 3: 13}
     assert nodes.call("pay", 1, "note") == 19
-    assert not any(server.user_code.settler.is_checking for server in nodes.live)
     assert not any(one.is_reshaped for one in nodes.first.replica.classes.values())
 
 
 @both_kinds
 def test_edited_nodes_wait_for_the_voter_that_may_have_answered_and_name_it(nodes):
-    stop_after_the_leader_alone_has_paid(nodes)
+    stop_after_the_leader_alone_has_settled(nodes)
     nodes.install(HIGHER_FEE)
     nodes.start(2, 3)
-    nodes.run_for(3000)
-    assert [server.user_code.settler.awaited_voters for server in nodes.live] == [[1], [1]]
+    nodes.run_for(4000)
+    assert nodes.settler(nodes.leader()).awaited_voters == [1]
+    assert "than the one that was recorded for" in nodes.settler(nodes.leader()).dispute
     nodes.start(1)
     nodes.run_for(3000)
     assert nodes.totals() == {1: 13, 2: 13, 3: 13}
@@ -69,7 +72,7 @@ def test_edited_nodes_wait_for_the_voter_that_may_have_answered_and_name_it(node
 
 @pytest.mark.parametrize(("accepts_replay", "total"), [(False, 13), (True, 17)])
 def test_without_that_voter_an_undo_or_an_accepted_replay_helps(nodes, accepts_replay, total):
-    stop_after_the_leader_alone_has_paid(nodes)
+    stop_after_the_leader_alone_has_settled(nodes)
     nodes.install(HIGHER_FEE)
     nodes.start(2, 3)
     nodes.run_for(1500)
@@ -91,11 +94,10 @@ def test_edited_nodes_do_not_wait_if_their_logs_have_no_command_left_to_run(node
     assert nodes.call("pay", 1) == 17
 
 
-def test_a_member_without_the_edit_spares_the_others_that_wait(nodes):
-    stop_after_the_leader_alone_has_paid(nodes)
-    nodes.start(2)
+def test_after_a_harmless_edit_nobody_waits_for_that_voter(nodes):
+    stop_after_the_leader_alone_has_settled(nodes)
     nodes.install(COMMENT)
-    nodes.start(3)
+    nodes.start(2, 3)
     nodes.run_for(2000)
     assert nodes.totals() == {2: 13, 3: 13}
 
@@ -108,15 +110,12 @@ def test_a_member_that_has_missed_the_edit_is_no_witness_for_a_rollback(nodes):
     nodes.start(1, 2)
     nodes.run_for(2000)
     nodes.lead(1)
-    nodes.servers[2]._applier.apply_until = lambda ends_ns: None
-    nodes.slow.add(2)
-    assert nodes.call("pay", 1) == 17
-    nodes.slow.clear()
+    assert nodes.pay_unannounced() == 17
     nodes.down.add(1)
     nodes.install()
     nodes.start(2, 3)
-    nodes.run_for(3000)
-    assert nodes.servers[2].user_code.settler.awaited_voters == [1]
+    nodes.run_for(4000)
+    assert nodes.settler(nodes.leader()).awaited_voters == [1]
     nodes.down.clear()
     nodes.run_for(4000)
     assert nodes.totals() == {1: 17, 2: 17, 3: 17}
@@ -135,20 +134,20 @@ def test_a_node_stops_at_its_second_difference_if_the_quorum_can_spare_it(nodes)
     nodes.kill_and_start(3)
     assert nodes.totals() == {1: 11, 2: 11, 3: 11}
     assert nodes.call("pay", 1) == 13
+    nodes.run_for(200)
     assert nodes.exits.keys() == {3}
 
 
 @both_kinds
-def test_a_failure_on_two_of_three_hosts_never_costs_the_quorum(nodes):
+def test_a_failure_on_two_of_three_hosts_is_the_result_and_costs_no_quorum(nodes):
     nodes.hides_edits = True
     nodes.install(FAILS_TO_READ)
     nodes.kill_and_start(2, 3)
-    for total in (13, 15):
-        assert nodes.call("idle") is None
-        nodes.run_for(2000)
-        assert nodes.call("pay", 1) == total
-    assert nodes.totals() == {1: 15, 2: 15, 3: 15}
-    assert "compares digests before each reply" in nodes.servers[2].user_code.settler.warnings[0]
+    request = nodes.send("idle")
+    nodes.run_for(2000)
+    assert (nodes.results_of(request), nodes.gave_way.keys()) == ([], {1})
+    assert nodes.call("pay", 1) == 13
+    assert nodes.totals() == {1: 13, 2: 13, 3: 13}
 
 
 @pytest.mark.parametrize("leader", [2, 3])
@@ -189,7 +188,7 @@ def test_a_repair_keeps_the_entries_that_the_node_has_acknowledged(nodes):
 
 
 def test_a_leader_does_not_count_a_follower_that_gave_way_to_a_claim_it_never_heard(nodes):
-    stop_after_the_leader_alone_has_paid(nodes)
+    stop_after_the_leader_alone_has_settled(nodes)
     nodes.erase(2, 3)
     nodes.install(HIGHER_FEE)
     nodes.start(1, 3)
@@ -326,12 +325,11 @@ def test_a_forced_compaction_waits_for_a_restore_that_ends_a_large_delete(nodes)
 def test_a_snapshot_that_ends_before_the_old_commands_do_is_not_the_last_chance(nodes):
     nodes.down.add(3)
     assert nodes.call("pay", 1) == 13
-    nodes.servers[2]._applier.apply_until = lambda ends_ns: None  # it still appends
-    nodes.slow.add(2)
-    assert nodes.call("pay", 1) == 15
+    nodes.servers[2].snapshots.request()
+    nodes.run_for(500)
+    assert nodes.pay_unannounced() == 15
     nodes.stop(1)
     nodes.stop(2)
-    nodes.slow.clear()
 
     nodes.install(HIGHER_FEE)
     nodes.start(1, 2, 3)
@@ -343,27 +341,7 @@ def test_a_snapshot_that_ends_before_the_old_commands_do_is_not_the_last_chance(
     assert nodes.totals() == {1: 15, 2: 15, 3: 15}
 
 
-@pytest.mark.parametrize("amount", range(1, 5))  # the order of the digests matters
-def test_a_node_that_restores_gives_a_diverged_member_no_second_vote(nodes, amount):
-    nodes.stop(2)
-    nodes.hides_edits = True
-    nodes.install(HIGHER_FEE)
-    nodes.kill_and_start(2)
-    nodes.hides_edits = False
-    nodes.install()
-    assert nodes.call("pay", amount) == 12 + amount
-
-    nodes.install(OTHER_FEE)
-    nodes.start(3)
-    with stalled_restore(nodes, 3):
-        for _ in range(20):
-            tick(nodes)
-    nodes.run_for(4000)
-    assert nodes.exits.keys() == {2}
-
-
 def run_two_nodes_with_different_fees(nodes):
-    nodes.stop(3)
     for node, edit in {1: HIGHER_FEE, 2: OTHER_FEE}.items():
         nodes.stop(node)
         nodes.install(edit)
@@ -373,7 +351,8 @@ def run_two_nodes_with_different_fees(nodes):
 
 
 @both_kinds
-def test_a_reply_waits_until_the_follower_that_counts_as_agreeing_has_its_snapshot(nodes):
+@pytest.mark.parametrize("size", [2])
+def test_a_reply_waits_until_the_follower_that_has_promised_has_its_snapshot(nodes):
     run_two_nodes_with_different_fees(nodes)
     requests = [nodes.send("pay", 1)]
     with stalled_restore(nodes, 2):
@@ -386,6 +365,7 @@ def test_a_reply_waits_until_the_follower_that_counts_as_agreeing_has_its_snapsh
 
 
 @both_kinds
+@pytest.mark.parametrize("size", [2])
 def test_calls_that_each_need_a_repair_are_answered_within_the_default_timeout(nodes):
     run_two_nodes_with_different_fees(nodes)
     for total in (17, 23, 29):
@@ -408,25 +388,6 @@ def test_replies_leave_while_a_steady_load_keeps_a_follower_in_repair(nodes):
         tick(nodes, 20)
     # The first half is at least three seconds old.
     assert all(map(nodes.results_of, requests[:150]))
-
-
-def test_a_peer_that_has_settled_another_result_releases_no_reply(nodes):
-    run_two_nodes_with_different_fees(nodes)
-    leader, request = nodes.first, nodes.send("pay", 1)
-    index = leader.applied_index + 1
-    tick_until(nodes, lambda: leader.settled_index >= index)
-    nodes.cut.add(1)
-    nodes.network.clear()
-    nodes.install()
-    nodes.start(2, 3)
-    nodes.run_for(2500)
-    assert nodes.call("read", node=2) == 13
-
-    is_reachable = nodes.reachable
-    nodes.reachable = lambda src, dst: is_reachable(src, dst) and {src, dst} != {1, 3}
-    nodes.cut.clear()
-    nodes.run_for(200)
-    assert nodes.results_of(request) == []
 
 
 def test_a_full_backlog_does_not_keep_a_new_leader_from_repairing_it(nodes):
@@ -503,23 +464,3 @@ def test_a_node_that_is_repaired_again_and_again_frees_its_disk(nodes):
     assert len(repaired_at) == 5
     assert server.storage.load().entries.first_index > repaired_at[-2]
     assert len(server._env.store._directory.names()) <= 2
-
-
-@both_kinds
-@pytest.mark.parametrize("down", [set(), {3}], ids=["all up", "one down"])
-def test_a_leader_that_alone_checks_digests_answers_a_steady_load_at_once(nodes, down):
-    nodes.hides_edits = True
-    nodes.install(FAILS_TO_READ)
-    nodes.kill_and_start(2)
-    nodes.call("idle")
-    nodes.run_for(2000)
-    nodes.lead(2)
-    assert [one.user_code.settler.is_checking for one in nodes.live] == [False, True, False]
-    nodes.down |= down
-    state = nodes.servers[2].raft.state
-    state.settings = state.settings._replace(thrifty=True)
-    for _ in range(2 * STREAM_PROPOSALS):
-        request = nodes.send("pay", 1)
-        nodes.settle()
-        assert nodes.results_of(request)
-        nodes.run_for(30)

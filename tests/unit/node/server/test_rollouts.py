@@ -173,11 +173,10 @@ def test_a_deploy_may_return_to_the_code_of_a_member_that_has_missed_the_last(ti
     assert tills.call("pay", 1, node=3) == 13
 
 
-def test_a_member_that_was_down_checks_its_digests_for_as_long_as_it_runs(tills):
+def test_a_member_that_was_down_serves_with_the_deployed_code(tills):
     deploy_without_node_3(tills, HIGHER_FEE)
     tills.kill_and_start(3)
     assert (tills.call("pay", 1), tills.call("read", node=3)) == (17, 17)
-    assert tills.servers[3].user_code.settler.is_checking
 
 
 def test_a_member_with_the_old_code_stops_at_each_start(tills):

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support import server_bench
 from tests.support.deploys import FORMS, Tills
-from zraft.errors import DivergedError, UnusableStateError
+from zraft.errors import UnusableStateError
 from zraft.machine.database import scans
 from zraft.node.admin.status import _preparation
 from zraft.node.server.user_code.databases import checkpoints
@@ -15,8 +15,6 @@ from zraft.node.server.user_code.databases.scans import KEEP_MS
 from zraft.protocol.client import Code, Consistency
 
 pytestmark = pytest.mark.slow
-
-DIGEST_INTERVAL = 32
 
 
 class Nodes(Tills):
@@ -36,13 +34,12 @@ class Nodes(Tills):
 
     def _server(self, me, *arguments):
         server = super()._server(me, *arguments)
-        server.digests.interval = server.digests.next_index = DIGEST_INTERVAL
 
         def or_exit(method):
             def call(*arguments, **options):
                 try:
                     return method(*arguments, **options)
-                except (DivergedError, UnusableStateError) as error:
+                except UnusableStateError as error:
                     self.exits[me] = error
                     self.down.add(me)
                     return False
@@ -50,14 +47,7 @@ class Nodes(Tills):
             return call
 
         server.flush = or_exit(server.flush)
-        server.digests.on_message = or_exit(server.digests.on_message)
         return server
-
-    def run_into_a_tie(self):
-        """Apply commands until nodes 1 and 2 have compared their digests."""
-        for _ in range(DIGEST_INTERVAL):
-            self.send("pay", 0)
-        self.run_for(6000)
 
     def tables(self, node):
         return self.servers[node].replica.durables.databases[0]._file.tables
@@ -135,7 +125,9 @@ def test_a_damaged_node_votes_for_as_long_as_it_is_needed_but_answers_no_client(
         nodes.run_for(5)
     nodes.down.add(3)
     nodes.run_for(2 * KEEP_MS)
-    assert (nodes.exits, nodes.leader(), nodes.call("pay", 0)) == ({}, 2, 33)
+    request = nodes.send("pay", 0)  # it differs on the damaged node, which gives way
+    nodes.run_for(3000)
+    assert (nodes.exits, nodes.leader(), nodes.result("pay", request)) == ({}, 2, 33)
     request = nodes.request(1, b"", consistency=Consistency.STALE)
     nodes.run_for(100)
     assert nodes.only_answer(request).code == Code.NOT_LEADER
@@ -265,8 +257,8 @@ def test_without_a_majority_a_snapshot_that_no_scan_has_passed_makes_room_for_on
 def test_a_scan_does_not_let_a_later_snapshot_pass(nodes):
     let_3_ask_and_leave(nodes)
     nodes.run_for(2 * KEEP_MS)
-    nodes.damage(1)
     nodes.call("pay", 0)
+    nodes.damage(1)
     nodes.first.snapshots.request()
     nodes.run_for(100)
     nodes.down.add(2)
@@ -336,27 +328,12 @@ def test_the_mark_of_a_scan_grows_only_while_it_advances(nodes, advances):
 
 
 @pytest.mark.parametrize("damaged", [1, 2])
-def test_the_sound_node_wins_a_tie_of_digests_whichever_leads(nodes, damaged):
+def test_no_client_gets_a_result_from_a_damaged_row_while_the_third_voter_is_away(nodes, damaged):
     nodes.damage(damaged)
-    nodes.run_into_a_tie()
-    assert nodes.exits.keys() == {damaged}
-
-
-def test_the_leader_wins_a_tie_that_scans_do_not_decide(nodes):
-    nodes.damage(1, 2)
-    tables = nodes.tables(2)
-    tables.sums.drop_triggers()
-    tables.sqlite.execute("UPDATE paid SET amount = 2000 WHERE amount = 21")
-    tables.sums.create_triggers()
-    nodes.run_into_a_tie()
-    assert nodes.exits.keys() == {2}
-
-
-def test_a_leader_without_room_for_a_scan_wins_a_tie(nodes, monkeypatch):
-    monkeypatch.setattr(scans, "spare_bytes", lambda directory: 0)
-    nodes.damage(2)
-    nodes.run_into_a_tie()
-    assert nodes.exits.keys() == {2}
+    request = nodes.send("pay", 0)
+    nodes.run_for(3000)
+    assert (nodes.answers[request], nodes.exits) == ([], {})
+    assert nodes.first.user_code.settler.awaited_voters == [3]
 
 
 @pytest.mark.parametrize("level", [7])

@@ -7,10 +7,10 @@ from tests.support.deploys import COMMENT, FAILS_TO_READ, FORMS, HIGHER_FEE, Nod
 from zraft.core.thrift import STREAM_PROPOSALS
 from zraft.errors import CorruptLogError, DivergedError
 from zraft.machine.kv.commands import encode_put
+from zraft.machine.levels import NEWEST
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.node.server.user_code.settling.replies import MAX_DEFER_MS
-from zraft.protocol.client import Flag
 from zraft.storage.settled import NO_VERIFIED_DIGEST
 
 pytestmark = pytest.mark.slow
@@ -33,11 +33,6 @@ def size():
 
 
 @pytest.fixture
-def level():
-    return 8
-
-
-@pytest.fixture
 def events(monkeypatch):
     found = []
     monkeypatch.setattr(server_bench, "ignore", lambda name, /, **fields: found.append(name))
@@ -45,8 +40,8 @@ def events(monkeypatch):
 
 
 @pytest.fixture
-def nodes(form, size, level, events):
-    nodes = Nodes(form, size, level)
+def nodes(form, size, events):
+    nodes = Nodes(form, size, NEWEST.number)
     nodes.lead(1)
     assert nodes.call("pay", 10) == 11
     yield nodes
@@ -57,12 +52,11 @@ def nodes(form, size, level, events):
 
 
 @in_memory
-@pytest.mark.parametrize("level", [7, 8])
 def test_a_replay_with_an_edit_is_refused_without_a_quorum_and_undoing_it_helps(nodes):
     nodes.down |= {2, 3}
     nodes.install(HIGHER_FEE)
     nodes.start(1)
-    nodes.settle()
+    nodes.run_for(6000)  # it waits that long for a peer with the result
     error = nodes.exits[1]
     assert (error.exit_code, error.code) == (78, "changed_result")
     assert f"to {nodes.record(1).index}" in error.what
@@ -99,8 +93,8 @@ def test_the_leaders_record_outranks_a_majority_of_replays(nodes):
     nodes.install()
     nodes.start(1)
     nodes.run_for(3000)
-    assert nodes.exits.keys() == {2, 3}
-    assert "Compared with 1, here module till has other source code" in nodes.exits[2].why
+    assert nodes.gave_way.keys() == {2, 3}
+    assert "Compared with 1, here module till has other source code" in nodes.gave_way[2].why
 
 
 def test_a_restart_repairs_a_record_that_a_flipped_bit_has_spoiled(nodes):
@@ -108,7 +102,7 @@ def test_a_restart_repairs_a_record_that_a_flipped_bit_has_spoiled(nodes):
     assert nodes.call("pay", 1) == 13
     assert nodes.record(3) != nodes.record(2)
     nodes.kill_and_start(3)
-    assert not nodes.exits
+    assert not nodes.gave_way
     assert nodes.record(3).digest == nodes.servers[1].replica.history.at(nodes.record(3).index)
     assert nodes.totals() == {1: 13, 2: 13, 3: 13}
 
@@ -145,7 +139,7 @@ def test_the_notes_of_a_database_vouch_for_their_entries(nodes):
 
 
 @every_form
-def test_a_leader_with_other_code_stops_before_it_answers(nodes):
+def test_a_leader_with_other_code_gives_way_before_it_answers(nodes):
     nodes.stop(3)
     nodes.install(HIGHER_FEE)
     nodes.kill_and_start(3)
@@ -153,9 +147,9 @@ def test_a_leader_with_other_code_stops_before_it_answers(nodes):
     request = nodes.send("pay", 1)
     nodes.run_for(1000)
     assert not nodes.results_of(request)
-    assert nodes.exits.keys() == {3}
-    assert f"entry {nodes.record(1).index} " in nodes.exits[3].what
-    assert nodes.totals() == {1: 13, 2: 13}
+    assert nodes.gave_way.keys() == {3}
+    assert f"entry {nodes.record(1).index} (the command Till.pay) " in nodes.gave_way[3].what
+    assert nodes.totals() == {1: 13, 2: 13, 3: 13}
 
 
 @every_form
@@ -164,7 +158,8 @@ def test_undoing_the_edit_repairs_a_node_that_has_differed(nodes):
     nodes.install(HIGHER_FEE)
     nodes.kill_and_start(3)
     assert nodes.call("pay", 1) == 13
-    assert nodes.exits.keys() == {3}
+    nodes.run_for(200)
+    assert nodes.gave_way.keys() == {3}
     nodes.install()
     nodes.kill_and_start(3)
     assert nodes.totals() == {1: 13, 2: 13, 3: 13}
@@ -182,13 +177,13 @@ def test_a_lagging_member_with_an_edit_answers_no_stale_read_from_it(nodes):
     request = nodes.read_stale(3)
     nodes.run_for(300)
     nodes.loses_reports = False
-    nodes.run_for(100)
-    assert nodes.exits.keys() == {3}
+    nodes.run_for(300)
+    assert nodes.gave_way.keys() == {3}
     assert not nodes.results_of(request)
 
 
 @pytest.mark.parametrize("leader", [1, 2])
-def test_of_two_nodes_that_differ_the_edited_one_stops(nodes, leader):
+def test_of_two_nodes_that_differ_the_edited_one_gives_way(nodes, leader):
     nodes.stop(2)
     nodes.install(HIGHER_FEE)
     nodes.kill_and_start(2)
@@ -196,10 +191,11 @@ def test_of_two_nodes_that_differ_the_edited_one_stops(nodes, leader):
     nodes.down.add(3)
     request = nodes.send("pay", 1)
     nodes.run_for(900)
-    assert not nodes.exits
+    assert not nodes.gave_way
     nodes.run_for(2000)
-    assert nodes.exits.keys() == {2}
-    assert not nodes.results_of(request)
+    assert nodes.gave_way.keys() == {2}
+    assert len(nodes.results_of(request)) == (leader == 1)
+    assert nodes.totals() == {1: 13, 2: 13}
 
 
 def test_a_majority_with_the_edit_decides_what_no_node_has_answered_yet(nodes):
@@ -209,7 +205,8 @@ def test_a_majority_with_the_edit_decides_what_no_node_has_answered_yet(nodes):
         nodes.kill_and_start(node)
     nodes.lead(2)
     assert nodes.call("pay", 1) == 17
-    assert nodes.exits.keys() == {1}
+    nodes.run_for(200)
+    assert nodes.gave_way.keys() == {1}
 
 
 @pytest.mark.parametrize("size", [5])
@@ -220,7 +217,7 @@ def test_replays_do_not_outvote_the_last_node_that_ran_the_command(nodes):
     nodes.install(HIGHER_FEE)
     nodes.start(2, 3, 4, 5)
     nodes.run_for(4000)
-    assert 1 not in nodes.exits
+    assert 1 not in nodes.gave_way
     assert all(server.settled_index <= nodes.record(1).index for server in nodes.live[1:])
 
 
@@ -233,7 +230,7 @@ def test_replays_wait_for_a_member_that_answers_late(nodes):
     assert nodes.servers[2].applied_index > nodes.record(1).index
     nodes.cut.clear()
     nodes.run_for(2000)
-    assert nodes.exits.keys() == {2, 3}
+    assert nodes.gave_way.keys() == {2, 3}
 
 
 def test_replays_settle_nothing_on_their_way_to_a_claim(nodes):
@@ -247,43 +244,19 @@ def test_replays_settle_nothing_on_their_way_to_a_claim(nodes):
     nodes.slow |= {2, 3}
     nodes.slow_us = 1_000_000  # one entry in each slice
     nodes.run_for(3000)
-    assert nodes.exits.keys() == {2, 3}
+    assert nodes.gave_way.keys() == {2, 3}
     assert max(nodes.record(node).index for node in (2, 3)) < first_payment
 
 
-def test_the_vote_of_a_process_that_has_ended_does_not_count(nodes):
-    nodes.install(COMMENT)
-    nodes.kill_and_start(2, 3)
-    nodes.lead(2)
-    nodes.down.add(1)
-    follower = nodes.servers[3]
-    nodes.slow.add(3)
-    follower._applier.apply_until = lambda ends_ns: None
-    nodes.send("pay", 1)
-    nodes.run_for(100)
-    nodes.down.add(2)
-    follower.peers.incarnation = lambda peer: 99 if peer == 2 else 1
-    del follower._applier.apply_until
-    nodes.run_for(100)
-    assert follower.settled_index < follower.replica.last_call_index
-
-
-def test_a_node_checks_as_soon_as_it_hears_of_a_new_process(nodes):
-    follower = nodes.servers[3]
-    nodes.loses_reports = True
-    follower.peers.incarnation = lambda peer: 99 if peer == 2 else 1
-    assert nodes.call("pay", 1) == 13
-    assert follower.settled_index < follower.replica.last_call_index
-
-
-def test_a_node_whose_settled_state_differs_from_a_majority_has_diverged(nodes):
-    nodes.install(COMMENT)
-    nodes.kill_and_start(3)
-    nodes.servers[3].replica._running ^= 1
+@pytest.mark.parametrize("node", [1, 3], ids=["leader", "follower"])
+def test_a_node_whose_store_has_diverged_is_repaired_at_the_next_call(nodes, node):
+    nodes.servers[node].replica._running ^= 1
     nodes.request(1, encode_put(b"key", b"value"))
     nodes.run_for(100)
-    assert {node: type(error) for node, error in nodes.exits.items()} == {3: DivergedError}
-    assert nodes.record(3) == NO_VERIFIED_DIGEST
+    nodes.send("pay", 1)
+    nodes.run_for(1000)
+    assert (nodes.gave_way.keys(), nodes.exits) == ({node}, {})
+    assert len({server.replica.running_digest for server in nodes.live}) == 1
 
 
 @every_form
@@ -332,7 +305,7 @@ def test_a_failure_of_one_host_is_not_its_result(nodes, failure):
     nodes.lead(3)
     request = nodes.send("idle")
     nodes.run_for(1000)
-    assert nodes.exits.keys() == {3}
+    assert nodes.gave_way.keys() == {3}
     assert not nodes.results_of(request)
 
 
@@ -341,24 +314,7 @@ def test_an_oserror_on_all_hosts_is_a_result(nodes):
     nodes.kill_and_start(1, 2, 3)
     with pytest.raises(FileNotFoundError):
         nodes.call("idle")
-    assert not nodes.exits
-    assert not any(server.user_code.settler.is_checking for server in nodes.live)
-
-
-def test_a_suspect_result_in_a_stream_does_not_wait_for_a_heartbeat(nodes):
-    nodes.install(FAILS_TO_READ)
-    nodes.kill_and_start(1, 2, 3)
-    nodes.run_for(1000)
-    leader = nodes.servers[nodes.leader()].raft
-    leader.state.settings = leader.state.settings._replace(thrifty=True)
-    for _ in range(STREAM_PROPOSALS):
-        nodes.run_for(20)
-        nodes.send("pay", 1)
-    nodes.run_for(20)
-    assert nodes.servers[nodes.follower()].applied_index < leader.commit_index
-    request = nodes.send("idle")
-    nodes.settle()
-    assert nodes.answers[request]
+    assert not nodes.gave_way
 
 
 def _search_in_idle(nodes, statement):
@@ -381,14 +337,14 @@ def test_a_misused_full_text_index_gives_a_result_and_stops_no_node(nodes):
 
 
 @databases
-def test_a_damaged_full_text_index_stops_its_node_before_it_answers(nodes):
+def test_a_damaged_full_text_index_is_repaired_before_its_node_answers(nodes):
     _search_in_idle(nodes, "SELECT rowid FROM f WHERE f MATCH 'red'")
     nodes.lead(3)
     (database,) = nodes.servers[3].replica.durables.databases
     database._file.tables.sqlite.execute("DELETE FROM f_data WHERE id > 10")
     request = nodes.send("idle")
     nodes.run_for(1000)
-    assert (nodes.exits.keys(), nodes.results_of(request)) == ({3}, [])
+    assert (nodes.gave_way.keys(), nodes.results_of(request)) == ({3}, [])
 
 
 def test_a_deliberate_oserror_is_not_logged_as_a_bug(nodes, events):
@@ -396,24 +352,8 @@ def test_a_deliberate_oserror_is_not_logged_as_a_bug(nodes, events):
     nodes.kill_and_start(1, 2, 3)
     with pytest.raises(PermissionError, match="not yours"):
         nodes.call("idle")
-    assert not nodes.exits
+    assert not nodes.gave_way
     assert "apply.failed" not in events
-
-
-def test_the_record_covers_the_replies_before_a_suspect_result(nodes):
-    nodes.hides_edits = True
-    nodes.install(FAILS_TO_READ)
-    nodes.kill_and_start(3, 2, 1)
-    nodes.lead(1)
-    nodes.loses_reports = True
-    request = nodes.send("pay", 1)
-    nodes.request(1, b"", flags=Flag.BARRIER)  # it ends the run, whose replies are then sent
-    in_the_same_run = nodes.send("pay", 1)
-    nodes.send("idle")
-    nodes.settle()
-    (reply,) = nodes.results_of(request)
-    assert nodes.record(1).index >= reply.index
-    assert nodes.results_of(in_the_same_run) == []
 
 
 @pytest.mark.parametrize("size", [1, 3])
@@ -442,7 +382,7 @@ def test_an_edited_node_that_has_heard_no_build_does_not_take_its_own_for_the_co
     nodes.down.add(3)
     nodes.send("pay", 1)
     nodes.run_for(3000)
-    assert nodes.exits.keys() == {2}
+    assert nodes.gave_way.keys() == {2}
 
 
 @pytest.mark.parametrize("size", [2])
@@ -455,19 +395,17 @@ def test_two_members_that_have_diverged_do_not_wait_for_each_other_without_end(n
     nodes.run_for(100)
     nodes.send("pay", 1)
     nodes.run_for(3000)
-    assert nodes.exits.keys() == {2}
+    assert nodes.gave_way.keys() == {2}
     nodes.kill_and_start(2)
     nodes.run_for(1000)
     assert nodes.totals() == {1: 13, 2: 13}
 
 
-def test_a_follower_checks_the_entries_of_a_leader_that_was_added_while_it_lagged(nodes):
-    follower = nodes.servers[3]
-    assert not follower.user_code.settler.is_checking
-    follower.raft.state.leader_id = 4
-    nodes._peers[3].heard[4] = 1
-    follower.user_code.settler.begin_slice()
-    assert follower.user_code.settler.is_checking
+def test_a_follower_asks_a_leader_that_was_added_while_it_lagged(nodes):
+    nodes.servers[3].raft.state.leader_id = 4
+    nodes.settler(3).reports.ask(everybody=True)
+    nodes.servers[3].send_commits()
+    assert {message.dst for message in nodes.network} == {1, 2, 4}
 
 
 # Harmless changes
@@ -485,12 +423,11 @@ def test_a_comment_stops_no_node_and_delays_no_call(nodes):
         assert nodes.results_of(request)
     nodes.run_for(100)
     assert nodes.totals() == dict.fromkeys(nodes.ids, total)
-    assert not any(server.user_code.settler.is_checking for server in nodes.live)
 
 
-def test_members_with_one_build_exchange_nothing(nodes):
+def test_without_calls_the_members_exchange_nothing(nodes):
     nodes.reports = 0
-    assert nodes.call("pay", 1) == 13
+    nodes.request(1, encode_put(b"key", b"value"))
     nodes.run_for(3000)
     assert nodes.reports == 0
     assert all(server.user_code.settler.is_idle for server in nodes.live)
@@ -518,7 +455,7 @@ def test_a_reply_waits_for_lost_reports_but_not_without_end(nodes):
     nodes.send("pay", 1)
     nodes.run_for(MAX_DEFER_MS + 100)
     assert len(nodes.first.user_code.settler.replies) == 0
-    assert not nodes.exits
+    assert not nodes.gave_way
 
 
 def test_a_start_with_a_member_down_waits_a_second_at_most(nodes):
@@ -595,52 +532,23 @@ def forget_digests(server, through=1 << 62):
     history.first_index += count
 
 
-@every_form
-@pytest.mark.parametrize("is_record_lost", [False, True])
-def test_new_code_settles_nothing_until_a_quorum_is_past_the_old_commands(
-    nodes, monkeypatch, is_record_lost
-):
-    """Or the lagging member could run the log with neither code, and the quorum would be lost."""
-    nodes.lead(2)
-    nodes.slow.add(3)
-    nodes.servers[3]._applier.apply_until = lambda ends_ns: None  # it still appends and answers
-    assert nodes.call("pay", 1) == 13
-    nodes.down.add(2)
-    nodes.stop(1)
-    nodes.stop(3)
-    nodes.slow.clear()
-    if is_record_lost:
-        nodes.lose_records(1)
-    # The new processes never hear of node 2.
-    monkeypatch.setattr(type(nodes.servers[1].peers), "incarnation", lambda _, peer: int(peer != 2))
-    nodes.install(HIGHER_FEE)
-    nodes.start(1)
-    nodes.run_for(2000)
-    nodes.start(3)
-    assert nodes.servers[1].campaign(now_ms=nodes.now_ms)
-    nodes.run_for(500)
-    request = nodes.send("pay", 1)
-    nodes.run_for(2000)
-    assert nodes.exits.keys() == {3}
-    assert not nodes.results_of(request)
-    nodes.install()
-    nodes.start(1, 3)
-    nodes.run_for(3000)
-    assert nodes.totals() == {1: 15, 3: 15}
+@pytest.mark.parametrize("gap_ms", [1, 30], ids=["burst", "stream"])
+@pytest.mark.parametrize("down", [set(), {3}], ids=["all up", "one down"])
+def test_thrifty_replication_delays_no_vote(nodes, down, gap_ms):
+    nodes.down |= down
+    state = nodes.first.raft.state
+    state.settings = state.settings._replace(thrifty=True)
+    for _ in range(2 * STREAM_PROPOSALS):
+        request = nodes.send("pay", 1)
+        nodes.settle()  # no time passes
+        assert nodes.results_of(request)
+        nodes.now_ms += gap_ms
+        nodes.first.on_timer(now_ms=nodes.now_ms, inbox_empty=True)
+    assert state.leadership.burst.is_deferring == (gap_ms == 1)
 
 
-def test_a_follower_asks_for_prompt_appends_only_while_replies_need_its_vote(nodes):
-    def is_prompt():
-        return nodes.servers[3].raft.state.clients_until_ms > nodes.now_ms
-
-    nodes.lead(1)
-    nodes.start(3)
-    nodes.run_for(100)
-    assert not nodes.servers[3].user_code.settler.is_checking
-    assert not is_prompt()
-    nodes.install(COMMENT)
-    nodes.kill_and_start(2)
-    assert is_prompt()
+def withhold_repairs(nodes):
+    nodes.first.snapshots.sending.on_repairs = lambda repairs: None
 
 
 def lag_behind_a_migration(nodes):
@@ -661,9 +569,10 @@ def lag_behind_a_migration(nodes):
 @databases
 def test_a_migration_waits_until_the_entries_before_it_are_settled(nodes):
     before = lag_behind_a_migration(nodes)
+    withhold_repairs(nodes)
     nodes.install(NEW_TABLE, HIGHER_FEE)
     nodes.kill_and_start(3)
-    assert nodes.exits.keys() == {3}
+    assert nodes.gave_way.keys() == {3}
     assert stored_index(nodes.servers[3]) == before
     nodes.install(NEW_TABLE)
     nodes.kill_and_start(3)
@@ -694,10 +603,11 @@ def test_rows_that_were_stored_unchecked_are_not_answered_from_after_a_restart(n
     lag_behind_a_migration(nodes)
     for node in (1, 2):
         forget_digests(nodes.servers[node])
+    withhold_repairs(nodes)
     nodes.install(NEW_TABLE, HIGHER_FEE)
     nodes.kill_and_start(3)
     nodes.run_for(2000)
-    assert nodes.exits.keys() == {3}
+    assert nodes.gave_way.keys() == {3}
     settled_index = nodes.servers[3].settled_index
     assert stored_index(nodes.servers[3]) > settled_index
     nodes.cut.add(3)
@@ -724,7 +634,7 @@ def test_a_leader_settles_without_the_vote_of_a_follower_that_awaits_its_snapsho
     nodes.loses_reports = False
     nodes.start(2)
     nodes.run_for(3000)
-    assert not nodes.exits
+    assert not nodes.gave_way
     assert nodes.totals() == {1: 15, 2: 15}
 
 
@@ -748,6 +658,7 @@ def test_a_member_that_stays_far_behind_still_settles_and_commits(nodes):
         nodes.send("pay", 1)
         for node in (1, 2):
             forget_digests(nodes.servers[node], through=follower.applied_index + 5)
+        nodes.now_ms += 5
         nodes.step()
     assert follower.applied_index < nodes.first.applied_index
     assert stored_index(follower) > before + 20

@@ -6,6 +6,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from zraft.cluster.health.failures import COMPARE_LOGS
+from zraft.protocol.node import DIVERGENCE_CAUSES
 
 Severity = Literal["critical", "warning", "note"]
 State = Literal["stopped", "no_quorum", "degraded", "ok"]
@@ -421,9 +422,15 @@ CODES = {
         stops=True,
     ),
     "voter-awaited": _critical(
-        "Nodes with edited code answer nothing until a missing voter confirms their results.",
-        "start that voter; if it is lost, or the nodes then stop, undo the edit and restart",
+        "The running nodes disagree on a command's result, so requests wait for a missing voter.",
+        "start that voter, or undo the edit or the setting that differs, and restart its node",
         explains="overloaded",
+    ),
+    "results-differ": _warning(
+        "A command has had different results on the nodes. Clients have seen only one of them.",
+        f"look for {DIVERGENCE_CAUSES}; remove the cause, then zraft cluster deploy",
+        explains="results-unchecked",
+        stops=True,
     ),
     "results-unchecked": _warning(
         "A node could not check or reproduce the results of your code.",

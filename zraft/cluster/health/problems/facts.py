@@ -27,7 +27,6 @@ class Finding(NamedTuple):
     advice: str = ""
     explains: str = ""
     stops: Sequence[str] | None = None  # the nodes that its advice stops
-    forbids_starts: bool = False  # any other advice to start a node has to wait
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,7 +6,6 @@ Each check reports all that it finds. A finding that another one explains is the
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from typing import NamedTuple, get_args
 
@@ -15,10 +14,6 @@ from zraft.cluster.health.problems.codes import CODES, Problem, Severity, State
 from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.cluster.health.stops import stop_warning
 from zraft.inputs.text import join_and
-
-_STARTS_NODES = re.compile(
-    r"zraft (node (start|restart)|cluster (up|restart))|bring back|start (the|that|any|every)\b"
-)
 
 
 class Unchecked(NamedTuple):
@@ -47,11 +42,10 @@ def judge(facts: Facts) -> Health:
     found = [*consensus.check(facts), *hosts.check(facts), *state.check(facts)]
     found.sort(key=lambda one: get_args(Severity).index(CODES[one.code].severity))
     effects = [one for one in found if any(_explains(cause, one) for cause in found)]
-    urgent = next((one for one in found if one.forbids_starts), None)
     return Health(
         min((CODES[one.code].state for one in found), key=get_args(State).index, default="ok"),
-        [_problem(one, facts, urgent) for one in found if one not in effects],
-        [_problem(one, facts, urgent) for one in effects],
+        [_problem(one, facts) for one in found if one not in effects],
+        [_problem(one, facts) for one in effects],
         [one for one in _unchecked(facts) if one.nodes],
     )
 
@@ -62,20 +56,13 @@ def _explains(cause: Finding, effect: Finding) -> bool:
     return not cause.nodes or not {*cause.nodes}.isdisjoint(effect.nodes)
 
 
-def _problem(finding: Finding, facts: Facts, urgent: Finding | None) -> Problem:
-    """Return a finding with its advice, in which no node starts before `urgent` is resolved."""
+def _problem(finding: Finding, facts: Facts) -> Problem:
+    """Return a finding with its advice."""
     kind, nodes = CODES[finding.code], sorted(finding.nodes)
     first = min(nodes, default="")
     on = f"on {facts.hosts[first]}: " if first in facts.hosts else ""
     advice = finding.advice or kind.advice.format(nodes=",".join(nodes), node=first, on=on)
     warning = _stop_warning(finding, facts)
-    if urgent is not None and finding is not urgent:
-        if _STARTS_NODES.search(warning):  # "first bring back n3, or writes stop ..."
-            warning = warning.partition(", or ")[2]
-        # A deploy needs the supervisors, and a new one adopts the nodes that run.
-        only_adopts = finding.code == "supervisor-down" and {*nodes}.isdisjoint(facts.silent)
-        if _STARTS_NODES.search(advice) and not only_adopts:
-            warning = f"resolve {urgent.code} before you start a node; {warning}".rstrip("; ")
     if warning:
         advice = f"{warning}; {advice}"
     return Problem(

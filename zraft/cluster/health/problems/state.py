@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from zraft.cluster.checks.settings import value_text
 from zraft.cluster.health import objects, replicas
+from zraft.cluster.health.conditions import settled_index
 from zraft.cluster.health.failures import divergence_advice, has_diverged
 from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.inputs.text import join_and
@@ -32,7 +33,8 @@ def _data(facts: Facts) -> Iterator[Finding]:
 
 def _divergence(facts: Facts) -> Iterator[Finding]:
     """Under writes, nodes seldom answer at the same index. But one that differs soon stops."""
-    state = replicas.compare_states(facts.answers)
+    settled = [status for status in facts.answers if settled_index(status) == status.applied]
+    state = replicas.compare_states(settled)
     if names := [name for name in facts.silent if has_diverged(facts.rows[name])]:
         yield Finding(
             "states-differ",
@@ -46,24 +48,9 @@ def _divergence(facts: Facts) -> Iterator[Finding]:
         )
     elif not state.equal:
         text = f"the nodes' states differ at index {state.index}"
-        deploy = f"look for {DIVERGENCE_CAUSES}; remove the cause, then zraft cluster deploy"
-        if not any(status.build for status in facts.answers):
-            yield Finding("states-differ", [], text, stops=[])
-        elif len(facts.quorum.answering) < facts.quorum.need:
-            advice = (
-                "a deploy needs a quorum, but a start may stop the nodes that differ: copy the"
-                f" nodes' directories before you bring one back; {deploy}"
-            )
-            yield Finding("states-differ", [], text, advice=advice, stops=[])
-        else:
-            advice = (
-                f"{deploy}; before that, start no node, not even one that is down, or a majority"
-                " may stop"
-            )
-            # The usual warning would say to bring back a missing voter first.
-            if facts.quorum.verdict == "ok" and not facts.quorum.spare:
-                advice = f"writes stop while the deploy restarts the nodes; {advice}"
-            yield Finding("states-differ", [], text, advice=advice, stops=[], forbids_starts=True)
+        advice = "call any command of your classes: the nodes that differ then get a snapshot"
+        has_classes = any(status.build for status in facts.answers)
+        yield Finding("states-differ", [], text, advice=advice if has_classes else "", stops=[])
 
 
 def _long_entries(facts: Facts) -> Iterator[Finding]:
@@ -104,6 +91,8 @@ def _results(facts: Facts) -> Iterator[Finding]:
         text, advice = objects.awaited_text(status, facts.advisor)
         yield Finding("voter-awaited", status.awaited_voters, text, advice=advice)
     for status in facts.answers:
+        if status.odd_result:
+            yield Finding("results-differ", [status.name], f"{status.name} {status.odd_result}")
         for text in status.code_warnings:
             yield Finding("results-unchecked", [status.name], f"{status.name} {text}")
 

@@ -6,7 +6,7 @@ latest one to each new leader. The leader adds its own, and decides as soon as t
 
     a majority of voters agrees        every node that differs has diverged, even the leader
     there is no majority, and all      the largest group is right; if two are equally large, the
-    answered or a second has passed    leader's is, unless its tables are damaged (`scans`)
+    answered or a second has passed    leader's is
 
 A diverged node gets a page of digests from a correct one. It finds the first index at which its own
 digest differs and stops (exit 70), because it has served a state that no other node has. A diverged
@@ -79,14 +79,12 @@ class DigestChecker:
         *,
         interval: int = INTERVAL,
         on_diverged: Callable[[], None] | None = None,
-        may_win_tie: Callable[[list[MemberId], int], bool] | None = None,
     ) -> None:
         """Start before the first entry.
 
         Args:
             history: that of this node's replica.
             on_diverged: called before this node stops because it has lost the vote.
-            may_win_tie: whether this leader may outvote these members now; it asks until it may.
         """
         self.interval = interval
         self._me = me
@@ -106,7 +104,6 @@ class DigestChecker:
         self.compared = 0
         """The number of checkpoints at which all nodes agreed."""
         self._on_diverged = on_diverged
-        self._may_win_tie = may_win_tie
 
     # Messages from peers
 
@@ -230,12 +227,6 @@ class DigestChecker:
         since_ms = self._since_ms.setdefault(index, now_ms)
         if right is None and (complete or now_ms >= since_ms + WAIT_MS):
             right = max(groups.values(), key=lambda group: (len(group), self._me in group))
-            tied = [group for group in groups.values() if len(group) == len(right)]
-            rivals = [member for group in tied if group is not right for member in group]
-            may_win = self._may_win_tie
-            if rivals and self._me in right and may_win and not may_win(rivals, now_ms):
-                self._since_ms[index] = now_ms
-                return
         if right is None:
             return
         self._decide(index, right, groups, view, now_ms)

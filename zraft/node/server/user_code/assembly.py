@@ -56,7 +56,6 @@ def make_server_with_user_code(
         report,
         interval=limits.digest_interval,
         on_diverged=settler.on_diverged,
-        may_win_tie=None if scans is None else scans.may_win_tie,
     )
     versions = ClassUpgrader(raft, replica, report)
     code_ahead = CodeAhead(raft, replica, versions, settler, report)
@@ -142,7 +141,7 @@ def _make_replica(
             settler.on_suspect(ctx.index)
 
     def on_release(rollout: Rollout | None) -> None:
-        settler.on_release(rollout)
+        settler.processes.check_release(rollout)
 
     replica = Replica(
         machine,

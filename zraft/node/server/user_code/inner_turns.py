@@ -6,25 +6,17 @@ never call SQLite,** because the state is half changed.
 
 from __future__ import annotations
 
-from contextlib import suppress
-
-import msgspec
-
-from zraft.core.model import EntryType
 from zraft.events.spec import EventReporter
-from zraft.machine.base import CommandError
-from zraft.machine.levels import decode_class_version
-from zraft.machine.objects.addressed import decode_addressed, is_addressed
-from zraft.machine.objects.calls import decode_call
 from zraft.machine.replica import Replica
 from zraft.node.server.applying import Applier
 from zraft.node.server.requests.admission import RENEWAL_FACTOR
 from zraft.node.server.server import Server
 from zraft.node.server.user_code.busy_followers import BusyFollowers
 from zraft.node.server.user_code.early_renewals import EarlyRenewals
+from zraft.node.server.user_code.entry_names import describe_entry
 from zraft.node.server.user_code.long_calls import LongCalls
 from zraft.node.server.user_code.settling.settler import Settler
-from zraft.protocol.entries import Entry, decode_entry
+from zraft.protocol.entries import decode_entry
 from zraft.protocol.node import RunningEntry
 
 
@@ -58,7 +50,7 @@ class InnerTurns:
             return None
         index = self._replica.applied.index + 1
         entry = decode_entry(committed.entries.payloads[index - committed.entries.first_index])
-        return RunningEntry(index, describe_running(entry, self._replica), self.calls.elapsed_ms)
+        return RunningEntry(index, describe_entry(entry, self._replica), self.calls.elapsed_ms)
 
     def begin(self, server: Server, now_ms: int) -> None:
         """Do what the interrupted turn had left for after its entries, before any new input."""
@@ -100,19 +92,3 @@ class InnerTurns:
             self._report(
                 "apply.abandoned", index=entry.index, what=entry.what, elapsed_ms=entry.elapsed_ms
             )
-
-
-def describe_running(entry: Entry, replica: Replica) -> str:
-    """Name an entry that runs the user's code, without its arguments: any client may read this."""
-    whole = replica.classes.get("")
-    name = "" if whole is None else whole.kind.__name__
-    if entry.type == EntryType.LEVEL and (version := decode_class_version(entry.body)):
-        return f"the migration of {version.name or name} to version {version.number}"
-    call = entry.body
-    # A replay reads even the refusal of a malformed call from SQLite.
-    with suppress(CommandError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        if not replica.runs_users_code and is_addressed(call):
-            name, call, _ = decode_addressed(call)
-        if name:
-            return f"the command {name}.{decode_call(call).name}"
-    return "a command"

@@ -18,5 +18,5 @@ store            the last phase: lease expiry, the quota and follower memory
 user_machine     determinism and snapshots of a user's state machine
 renewals         applying the log confirms each renewal, also one that was answered early
 edits            no result changes, and no sound node stops, while a class is edited
-edit_limits      whether a changed result lies within the documented limits
+power_cuts       whether a power cut may explain a changed result
 """

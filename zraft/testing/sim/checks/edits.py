@@ -6,7 +6,7 @@
     holds     no command of the class enters the log during a hold, and no process from before a
               deploy gets past its release
 
-A result may change within the documented limits (`edit_limits`). A run that meets one ends there,
+A result may change only after a power cut (`power_cuts`). A run in which that happens ends there,
 with `LimitReached`, because it has two histories from then on.
 """
 
@@ -22,9 +22,9 @@ from zraft.machine.holds import decode_hold_change
 from zraft.machine.levels import decode_level
 from zraft.machine.objects.addressed import is_addressed
 from zraft.protocol.entries import Entry
-from zraft.testing.sim.checks.edit_limits import EditLimits, Result
 from zraft.testing.sim.checks.history import HistoryChecks
 from zraft.testing.sim.checks.invariants import Invariants
+from zraft.testing.sim.checks.power_cuts import PowerCuts
 from zraft.testing.sim.env.code import FEES
 from zraft.testing.sim.trace import Violation
 
@@ -41,6 +41,13 @@ DISPUTE_US = 2_000_000
 
 class LimitReached(Exception):
     """A result has changed in a way that the guide allows. This ends a run, which has passed."""
+
+
+class Result(NamedTuple):
+    """The first digest that a node has settled after an entry."""
+
+    digest: int
+    fee: str
 
 
 class Deploy(NamedTuple):
@@ -123,11 +130,11 @@ class EditInvariants(Invariants):
         self.fee = FEES[0]
         """That of the last charge that is settled."""
         self.standing_index = 0
-        self.limits = EditLimits(scene, nodes, self._members)
         self.on_next_result: Callable[[SimNode], None] | None = None
         """Is called once, with the node that is the first to settle another charge."""
         self._till: TillHistory = others["history"]
         self._charges = self._till.charges
+        self._power_cuts = PowerCuts()
         self._standing: dict[int, Result] = {}
         self._last_charges: dict[str, int] = {}  # by fee
         self._processes = {member_id: _Process() for member_id in scene.ids}
@@ -150,15 +157,12 @@ class EditInvariants(Invariants):
             stored_index=sum(stored == committed for stored, committed in pairs),
             checked_index=max(0, first_index - 1),
         )
-        self.limits.on_start(node)
 
     def on_turn(self, node: SimNode) -> None:
         """Also check what the node has settled."""
         super().on_turn(node)
         self._check_settled(node)
-        process = self._processes[node.member_id]
-        self.limits.on_turn(node, process.checked_index)
-        self._check_age(node, process)
+        self._check_age(node, self._processes[node.member_id])
 
     def _check_age(self, node: SimNode, process: _Process) -> None:
         st = node.raft.state
@@ -173,17 +177,11 @@ class EditInvariants(Invariants):
 
     def on_exit(self, node: SimNode, *, power: bool) -> None:
         """Check the last turn of a process, whose replies may have left."""
-        process = self._processes[node.member_id]
         if node.server is not None:
             self._check_settled(node)
             self._ended.append((self._scheduler.now_us, node.code.fee))
-        self.limits.on_exit(node, process.checked_index, power=power)
-
-    def on_report(self, node: SimNode, event: str) -> None:
-        """Also note a verified digest that could not be written."""
-        if event == "record.failed":
-            self.limits.on_disk_error(node)
-        super().on_report(node, event)
+        if power:
+            self._power_cuts.on_cut(node.member_id)
 
     def on_stopped(self, node: SimNode, error: Exception) -> None:
         """Check that a node which stops for its code has met a result of other code."""
@@ -234,9 +232,12 @@ class EditInvariants(Invariants):
             elif digest != self._standing[index].digest:
                 self._judge_change(node, index)
         process.checked_index = max(process.checked_index, server.settled_index)
+        self._power_cuts.on_turn(
+            node.member_id, server.applied_index, server.settled_index, self._scheduler.now_us
+        )
 
     def _stand(self, node: SimNode, index: int, digest: int) -> None:
-        self._standing[index] = self.limits.result_of(node, digest)
+        self._standing[index] = Result(digest, node.code.fee)
         self.standing_index = max(self.standing_index, index)
         if index in self._charges:
             self.fee = node.code.fee
@@ -247,13 +248,10 @@ class EditInvariants(Invariants):
 
     def _judge_change(self, node: SimNode, index: int) -> None:
         """Raise LimitReached if a node may settle another result here, and Violation otherwise."""
-        first = self._standing[index]
-        is_answered = sum(charge <= index for charge in self._charges) <= len(self._till.fees)
-        excuse = self.limits.excuse(node, index, first, is_answered=is_answered)
-        if excuse is None:
-            raise Violation(
-                f"a result has changed: {node.member_id} settles entry {index} with fee"
-                f" {node.code.fee!r}, and it was settled with {first.code.fee!r}"
-            )
-        self._reach(excuse)
-        raise LimitReached(excuse)
+        if self._power_cuts.may_have_lost(index):
+            self._reach("result_lost_in_a_power_cut")
+            raise LimitReached("result_lost_in_a_power_cut")
+        raise Violation(
+            f"a result has changed: {node.member_id} settles entry {index} with fee"
+            f" {node.code.fee!r}, and it was settled with {self._standing[index].fee!r}"
+        )

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 
 from zraft.core.quorum import holds_quorum
 from zraft.errors import ControlError
-from zraft.machine.levels import WITH_SETTLING
+from zraft.machine.levels import WITH_HOLDS
 from zraft.node.server.user_code.settling.settler import Settler
 from zraft.node.server.user_code.turn_hooks import UserCode
 from zraft.testing.sim.env.code import FEES, Source
@@ -106,7 +106,6 @@ class Edits:
             self._scene.scheduler.after(POLL_US, self._charge_on_demand)
 
     def _poll(self, _: None) -> None:
-        self._checks.limits.observe(self._world.network.all_links())
         self._run_one_spare()
         if self._script is not None:
             self._start_awaited_voter()
@@ -156,9 +155,9 @@ class Edits:
 
     def _edit_at_random(self) -> Script:
         self._world.operators.only_replaces = "members" not in self._scene.plan.features
-        # Below this level there are no holds, and a node has only its own record to go by.
+        # Below this level there is no deploy.
         self._client.is_charging = False
-        yield from self._await(lambda: self._world.history.level >= WITH_SETTLING)
+        yield from self._await(lambda: self._world.history.level >= WITH_HOLDS)
         self._client.is_charging = True
         yield from self._await_charge()
         while not self._is_ending:

@@ -9,10 +9,8 @@ then asks the other members to scan theirs, and compares the findings:
     all others have no tables, or wait for these        the same: there is no other copy
     otherwise                                           the snapshot waits
 
-A leader does the same before it wins a tie of digests, which would stop the sound member.
-
-A damaged node refuses clients, and hands over whenever it leads. It keeps voting until the other
-members are a quorum, because a replacement that is under way may need that vote. Then it stops.
+A damaged node refuses clients, loses ties, and hands over whenever it leads. It keeps voting until
+the others are a quorum, because a replacement that is under way may need that vote. Then it stops.
 """
 
 from __future__ import annotations
@@ -148,22 +146,6 @@ class TableScans:
         if self._own is None or self._damage is not None:
             return False
         return all(self._judge(self._own, name) is Verdict.SENDABLE for name in self._own.findings)
-
-    def may_win_tie(self, rivals: list[MemberId], now_ms: int) -> bool:
-        """Return whether this leader may outvote as many others. Call this until it may.
-
-        It may unless they prove it damaged: replicas that differ must not both keep running.
-        """
-        if self._replica.level.number < WITH_SCANS or self.lacks_room(now_ms):
-            return True
-        self._begin_inquiry(now_ms)
-        own = self._own
-        if own is None or self._damage is not None:
-            return False
-        suspects = [name for name, finding in own.findings.items() if finding.code]
-        have_answered = all(rival in self._answers_since(own) for rival in rivals)
-        is_damaged = any(self._sound_peers(own, name) for name in suspects)
-        return not suspects or (have_answered and not is_damaged)
 
     def on_message(self, message: TableScan, now_ms: int) -> None:
         """Take a peer's answer, or answer its question as soon as there is a scan."""

@@ -8,7 +8,7 @@ the deploy:
 
     its process began before the hold        it ends, and its supervisor starts a new one
     it has a build that the deploy replaced  it stops until the new code is installed
-    it was down, and has the wanted build    it runs, but compares digests before each reply
+    it was down, and has the wanted build    it runs
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Processes:
             return rollout.precedes(self._reports.start_id)
         report = self._reports.current(member)
         return report is not None and rollout.precedes(
-            EntryId(report.tail.start_index, report.tail.start_term)
+            EntryId(report.start_index, report.start_term)
         )
 
     def note_leader(self) -> None:
@@ -50,21 +50,16 @@ class Processes:
             elif st.told_ms:
                 self._first_commit = st.told_commit
 
-    def check_release(self, rollout: Rollout | None) -> bool:
-        """Return whether this process may have older data files than the others.
-
-        Raises:
-            MissedDeployError: it has certainly begun before the deploy.
-        """
+    def check_release(self, rollout: Rollout | None) -> None:
+        """Raise MissedDeployError if this process has certainly begun before the deploy."""
         me = self._st.me
         if rollout is None or me not in rollout.missed_by or self.is_fresh(me, rollout):
-            return False
+            return
         if self._first_commit is not None and self._first_commit < rollout.index:
             raise MissedDeployError(
                 f"this process began before the deploy of entry {rollout.index}",
                 why="it has run no command since. Its next start loads the installed code",
             )
-        return True
 
     def check_build(self) -> None:
         """Raise ConfigError if this member has missed a deploy, and still has the old code."""

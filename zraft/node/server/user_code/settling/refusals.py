@@ -21,17 +21,11 @@ _UNSEEN = (
 )
 
 
-def _entries(entries: range) -> str:
-    if len(entries) == 1:
-        return f"entry {entries[0]}"
-    return f"one of the entries {entries[0]} to {entries[-1]}"
-
-
-def against_record(entries: range, build: Build, earlier: Build | None) -> ChangedResultError:
+def against_record(entries: str, build: Build, earlier: Build | None) -> ChangedResultError:
     """Return the error for a replay that differs from this node's own verified digest."""
     changes = "" if earlier is None else build.changes_since(earlier)
     return ChangedResultError(
-        f"the installed code would change the result of {_entries(entries)}",
+        f"the installed code would change the result of {entries}",
         why="this node ran them before with another outcome, which clients may have seen. "
         + (f"Since then, {changes}" if changes else _UNSEEN)
         + ". No data was lost",
@@ -40,7 +34,7 @@ def against_record(entries: range, build: Build, earlier: Build | None) -> Chang
 
 
 def against_peer(
-    entries: range, peer: str, build: Build, *, peers_build: Build | None, earlier: Build | None
+    entries: str, peer: str, build: Build, *, peers_build: Build | None, earlier: Build | None
 ) -> ChangedResultError:
     """Return the error for results that differ from those of another member."""
     cause = _UNSEEN
@@ -49,7 +43,7 @@ def against_peer(
     elif earlier is not None and earlier != build:
         cause = f"Since this node last ran, {build.changes_since(earlier)}"
     return ChangedResultError(
-        f"the code on this node gives {_entries(entries)} another result than {peer} has",
+        f"the code on this node gives {entries} another result than {peer} has",
         why=f"{cause}. This node has answered nothing from that result, and no data was lost",
         try_=(f"to get that result, install what {peer} runs, then: zraft cluster up", _DEPLOY),
     )
