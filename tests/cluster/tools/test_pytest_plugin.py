@@ -22,9 +22,9 @@ lazy = zraft.Client(lazy=True, timeout=30)
 
 def test_failover(zraft_cluster):
     assert len(zraft_cluster.nodes) == 1
-    with pytest.warns(RuntimeWarning, match="proves nothing"):
+    with pytest.raises(zraft.ControlError, match="prove nothing"):
         zraft_cluster.assert_linearizable()
-    with pytest.warns(RuntimeWarning, match="did you mean election.won"):
+    with pytest.raises(zraft.ControlError, match="did you mean election.won"):
         assert not zraft_cluster.events("election.wonn")
     assert zraft_cluster.events("election.won")
     client = zraft_cluster.client()
