@@ -10,7 +10,7 @@ by its own clock, and cannot have been replaced while it can count on a quorum. 
 default, is how much two clocks may differ over one timeout; the larger of the two nodes' settings
 counts. **A lease relies on that**, and nothing else in Raft does. Never use the time of an answer:
 it may have been in transit for long. A follower that states no promise supports no lease: it has
-leases off, or runs a version before 0.6.0, whose timeout the leader cannot know.
+leases off.
 
 Do not confuse these three times: the lease ends after the minimal timeout minus the drift
 (`lease_drift_percent`); the promise lasts for the minimal timeout (`election_min_ms`); CheckQuorum

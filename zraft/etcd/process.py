@@ -112,7 +112,7 @@ async def serving(
 def own_endpoint(file: ClusterFile, node: str) -> str:
     """Return where to reach the node, which is running: if possible, without encryption.
 
-    A node before 0.10.0 has no local socket, though a newer one may have left its file behind.
+    The local socket may be missing, or a file that an earlier process has left behind.
     """
     path = str(file.local_socket(node))
     with socket.socket(socket.AF_UNIX) as probe:

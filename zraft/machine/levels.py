@@ -28,6 +28,9 @@ LEVEL entry (`zraft.node.server.members.levels`), and from the entry after it th
 force. It never decreases. A node that reads a level above its own stops before it applies anything
 at that level.
 
+The rules of every level stay, because stored logs and backups replay by them. Data of an earlier
+release also keeps its level until all members are up, so checks of the level stay too.
+
 To add something replicated: give it the next level here if the newest one has been released, and
 branch on the level in force where it is applied.
 """

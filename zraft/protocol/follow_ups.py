@@ -1,7 +1,6 @@
 """A follow-up is a question with a body: a client asks a node about its requests there.
 
-Nodes before 0.8.0 ignore the body, and answer with the voters or with nothing. So the answer is a
-map, which none of theirs can be mistaken for.
+The answer is a map, which the answer to a question without a body cannot be mistaken for.
 """
 
 from __future__ import annotations

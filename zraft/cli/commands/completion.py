@@ -1,6 +1,7 @@
 """`zraft completion`: completion scripts for bash, zsh and fish, and the words that they offer.
 
 At every Tab, a script calls `zraft completion words -- WORD…`, where the last word is incomplete.
+Users have installed those scripts, so that command stays.
 The words come from the command tree and from files: the names of clusters and nodes. Only the ids
 of faults require a request to the cluster. If something fails, there is no suggestion, and no
 message.

@@ -1,6 +1,6 @@
 """The value codec of levels 1 to 4: typed values as bytes that are the same on every node.
 
-Clients of zraft 0.4 also use this format; its bytes must never change. It
+Stored logs and snapshots have this format, so its bytes must never change. It
 converts values to their declared type. `exact` extends it for level 5.
 
 msgspec decodes and checks the values. Its encoder alone is not enough, for two reasons:

@@ -33,7 +33,7 @@ class Environment(NamedTuple):
     """Gives the user's code its dates, and the store its first revision after a restore."""
     limits: Limits
     guard: RollbackGuard | None = None
-    """Without it, this node trusts every disk, as releases before 0.6.0 do."""
+    """Without it, this node trusts every disk."""
     usage: Usage | None = None
     """Without it, all time on `clock_ns` counts as processor time."""
     reader: EntryReader | None = None
