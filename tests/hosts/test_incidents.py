@@ -393,7 +393,7 @@ def test_snapshots_keep_failing(drill):
     drill.resolve(problem)
 
 
-def test_a_log_is_deleted(drill):
+def test_the_mark_is_deleted(drill):
     drill.sh(drill.c, f"rm {drill.n3}/mark")
     problem = drill.expect("file-lost", "n3")
     if drill.is_b_lost:

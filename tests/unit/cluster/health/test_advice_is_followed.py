@@ -30,7 +30,7 @@ FOLLOWED_IN = {
         "handshakes-failing": "test_a_certificate_is_renewed_by_another_ca",
         "name-unresolved": "test_one_host_cannot_resolve_a_name",
         "disk-slow": "test_a_sync_takes_120_ms",
-        "file-lost": "test_a_log_is_deleted",
+        "file-lost": "test_the_mark_is_deleted",
         "snapshot-failing": "test_snapshots_keep_failing",
         "clock-off": "test_a_clock_is_ten_minutes_off",
         "gateway-down": "test_a_gateway_is_dead",
