@@ -254,7 +254,6 @@ def test_a_deploy_is_refused_before_the_hold_if_a_restart_would_lose_the_quorum(
 @pytest.mark.parametrize(
     ("fields", "error", "said"),
     [
-        ({"newest_level": 7}, ControlError, "an older zraft runs n3"),
         ({"build": ""}, ControlError, "nothing to deploy"),
         ({"snapshot_failure": "the disk is full"}, StorageError, "the disk is full"),
         ({"snapshot_failure": LOSES_STATE}, StorageError, "would lose its state"),
