@@ -10,9 +10,12 @@ the store's revision is raised above the dump's.
 
 from __future__ import annotations
 
+import shlex
 import tempfile
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import IO, TYPE_CHECKING, Annotated, NamedTuple
 
 import msgpack
@@ -46,6 +49,7 @@ if TYPE_CHECKING:
     from zraft.client.sync.client import Client
     from zraft.client.sync.kv import KvClient
 
+_BACKUP_HEADS = (b"zSNP\x01", bytes(8) + b"\x04" + bytes(7) + b"\xed\xda\x0c\xed")  # ours, etcd's
 MAX_FILE_BYTES = 16 << 30
 MAX_BATCH_BYTES = 256 << 10
 
@@ -100,6 +104,7 @@ def import_(
     out = run.out
     if file == STDIN and not run.no_input:
         raise ControlError("no file given, and stdin is a terminal", try_="zraft kv import FILE")
+    _refuse_backup(Path(file))
     if not dry_run:
         run.cluster_file()  # fail before a pipe is used up
     with tempfile.TemporaryFile() as spool, out.working("checking"):
@@ -238,6 +243,19 @@ def _write(run: CommandContext, dump: Dump, spool: IO[bytes], total: int, again:
         run.out.warning(f"{progress() or 'the import is incomplete'}; run it again to finish")
         raise
     return Written(is_raised, expired, kept)
+
+
+def _refuse_backup(path: Path) -> None:
+    with suppress(OSError):  # the reader reports that
+        if path.is_file():  # a pipe cannot be read twice
+            with path.open("rb") as file:
+                if file.read(max(map(len, _BACKUP_HEADS))).startswith(_BACKUP_HEADS):
+                    raise ControlError(
+                        f"{name_of(path)} is no export",
+                        why="it is a backup, or a snapshot of zraft or etcd",
+                        try_=f"zraft backup restore {shlex.quote(str(path))} -C NAME"
+                        "    makes a new cluster from it",
+                    )
 
 
 def _raise(client: Client, revision: int) -> bool:
