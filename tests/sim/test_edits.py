@@ -350,6 +350,17 @@ def test_a_comment_and_a_kill_stop_no_node():
     kill_all_after_a_comment()
 
 
+def test_processes_that_began_with_an_uncommitted_hold_may_pass_its_release():
+    shop = Shop()
+    shop.hold(shop.user.installed)
+    index, nodes = shop.leader.raft.last_id.index, shop.world.nodes.values()
+    shop.wait("the hold", lambda: all(len(n.shadow.terms) >= index for n in nodes), step_us=5)
+    assert shop.world.committed_log.index < index
+    shop.kill()
+    shop.wait("the release", lambda: shop.world.history.deploys)
+    assert shop.charge() == "a"
+
+
 def test_a_leader_cannot_excuse_an_old_process_by_leaving_it_out_of_the_release(monkeypatch):
     monkeypatch.setattr(Holds, "_is_fresh", lambda *_: True)
     shop = Shop()

@@ -117,7 +117,7 @@ class _Process:
     """What the checks know of a member's present or last process."""
 
     first_index: int = 0  # of the snapshot with which it started
-    stored_index: int = 0  # how much of the committed log it had then
+    stored_terms: tuple[int, ...] = ()  # of the entries that its log had then
     checked_index: int = 0
     joined_index: int | None = None  # what was committed when it first followed a leader
 
@@ -151,10 +151,9 @@ class EditInvariants(Invariants):
         super().on_start(node)
         assert node.server is not None
         first_index = node.server.applied_index
-        pairs = zip(node.shadow.terms, self._committed_log.terms, strict=False)
         self._processes[node.member_id] = _Process(
             first_index=first_index,
-            stored_index=sum(stored == committed for stored, committed in pairs),
+            stored_terms=tuple(node.shadow.terms),
             checked_index=max(0, first_index - 1),
         )
 
@@ -171,9 +170,14 @@ class EditInvariants(Invariants):
         if process.joined_index is None or not self._till.deploys:
             return
         hold_index, release_index, _ = self._till.deploys[-1]
-        is_past = process.joined_index < hold_index and release_index <= st.applied_index
+        is_old = process.joined_index < hold_index and not self._began_with(process, hold_index)
+        is_past = is_old and release_index <= st.applied_index
         if is_past and st.me in self._members.at(release_index).everybody:
             raise Violation(f"{node.member_id} goes on with a process from before the deploy")
+
+    def _began_with(self, process: _Process, index: int) -> bool:
+        """Return whether a process had an entry at its start. It may have been committed later."""
+        return process.stored_terms[index - 1 : index] == (self._committed_log.terms[index - 1],)
 
     def on_exit(self, node: SimNode, *, power: bool) -> None:
         """Check the last turn of a process, whose replies may have left."""
@@ -207,7 +211,7 @@ class EditInvariants(Invariants):
         """Return the mark for a process that a deploy has left behind, if that explains its end."""
         till, process = self._till, self._processes[node.member_id]
         if isinstance(error, MissedDeployError):
-            is_old = any(process.stored_index < deploy.hold_index for deploy in till.deploys)
+            is_old = not all(self._began_with(process, one.hold_index) for one in till.deploys)
             return "ended_by_a_release" if is_old else None
         if isinstance(error, LevelError):
             is_outdated = till.has_level_in_hold and not node.code.is_versioned
