@@ -6,17 +6,19 @@ import contextlib
 import json
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from tests.cluster.following import wait_for_problem
 from tests.cluster.harness import LiveCluster, wait_until
 from tests.cluster.supervised import NAME, home
 from tests.cluster.writers import writers_on
 from tests.releases.programs import COMMAND, LAST, ROOT, unpack
 from tests.support import careless
 from tests.support.accounts import Project
-from tests.support.shops import STEADY
+from tests.support.shops import STEADY, ShopProject, source
 from zraft._version import __version__
 from zraft.cluster.control import Cluster
 from zraft.machine.levels import NEWEST
@@ -107,6 +109,42 @@ def test_a_rolling_upgrade_with_a_class_and_a_database_raises_no_alarm(tmp_path)
                 assert told.items() <= client.proxy(kind).booked().items()
         project.write(careless.Release(signature=1, columns=2).source)
         assert "warning" not in project.run("cluster deploy")
+
+
+@pytest.mark.thorough
+def test_a_half_upgraded_cluster_keeps_its_results_beside_an_odd_node(tmp_path):
+    """The odd node is the last with the old release, and so still answers its own clients alone."""
+    before, installed = tmp_path / "before", tmp_path / "installed"
+    unpack(LAST, before)
+    installed.symlink_to(before)
+    with home() as place:
+        project = ShopProject(place)
+        project.environ["PYTHONPATH"] = f"{installed}:{installed}/supervisor"
+        project.write("shop.py", source("import sys", '7 + any("/n3" in w for w in sys.argv)'))
+        project.run("cluster up -n 3 --object shop:Shop")
+
+        def lead(node):
+            if project.json("cluster status")["leader"] != node:
+                project.run(f"node transfer-leadership --to {node}")
+
+        lead("n1")
+        project.run("cluster wait --for up=3 --for converged")
+        installed.unlink()
+        installed.symlink_to(ROOT)
+        project.run("cluster up")
+        project.run("node restart n2")
+        lead("n2")
+        project.run("node restart n1")
+        assert [project.call("sell") for _ in range(3)] == [7] * 3
+        project.run("node stop n1")
+        with ThreadPoolExecutor(1) as pool:
+            selling = pool.submit(project.call, "sell")
+            with contextlib.closing(Cluster.open(NAME, project.environ)) as cluster:
+                assert "Shop.sell" in wait_for_problem(cluster, "voter-awaited").text
+            project.run("node start n1")
+            selling.result()  # n3 may have answered its repetition
+        project.run("node stop n3")
+        assert project.call("fees") == [7] * 4
 
 
 @pytest.mark.thorough

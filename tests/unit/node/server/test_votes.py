@@ -280,6 +280,23 @@ def test_a_majority_that_is_bound_to_the_result_of_a_minority_lets_it_lead():
         assert {*nodes.totals().values()} == {13}
 
 
+@pytest.mark.parametrize("has_diverged", [False, True])
+def test_a_leader_gives_way_to_a_follower_of_0_14_0_only_if_their_past_is_equal(
+    nodes, has_diverged
+):
+    nodes.passes = lambda report: report.settles_alone
+    nodes.send("pay", 1)
+    nodes.run_for(200)
+    index, history = nodes.first.applied_index, nodes.first.replica.history
+    last = next(report for report in reversed(nodes.lost) if (report.src, report.dst) == (3, 1))
+    digests = [history.at(index - 1) ^ has_diverged, 7]
+    old = last._replace(claim_index=index, claim_digest=7, settled_index=index, settles_alone=True)
+    old = old._replace(first_index=index - 1, digests=digests, vote_index=0, vote_digest=0)
+    nodes.first.on_message(old, now_ms=nodes.now_ms)
+    nodes.run_for(2000)
+    assert (1 in nodes.gave_way) != has_diverged
+
+
 # Changes of members
 
 

@@ -70,6 +70,8 @@ class Claims:
             if report.claim_index <= settled_index:
                 continue
             is_certain = member == st.leader_id or not report.settles_alone
+            if not is_certain and 0 < compare(report, self._history)[1] <= settled_index:
+                continue  # its state would also replace results that are settled here
             found = [(Claim(report.claim_index, report.claim_digest), is_certain)]
             if report.first_index <= report.settled_index:  # it has answered a question
                 last = report.first_index + len(report.digests) - 1

@@ -58,7 +58,7 @@ class Findings:
         """Return the first unsettled entry for which peers show another digest, and their names."""
         recent, history = self._reports.recent(self._st.now_ms), self._replica.history
         others = {member: compare(report, history)[1] for member, report in recent.items()}
-        others = {member: index for member, index in others.items() if index > settled_index}
+        others = {member: max(at, settled_index + 1) for member, at in others.items() if at}
         return min(others.values(), default=0), sorted(map(self._name_of, others))
 
     def dispute(self, settled_index: int, own_vote: tuple[int, int]) -> str:
