@@ -190,6 +190,8 @@ class ReplicaState:
     @property
     def last_call_index(self) -> int:
         """The last entry that reached the user's code, or 0. After a restore it may be too high."""
+        if self.durables is None and not self.runs_users_code:  # each reply asks
+            return self.objects.last_change_index
         indices = {name: self.objects.changed_at(name) for name in self.objects.loaded}
         if self.runs_users_code:
             indices[MACHINE] = self._machine_index

@@ -95,6 +95,11 @@ class ObjectTable:
         """Return the last index at which a class may have changed; 0 if it is not in force."""
         return self._changed_at.get(name, 0)
 
+    @property
+    def last_change_index(self) -> int:
+        """The last index at which any class may have changed, or 0."""
+        return max(self._changed_at.values(), default=0)
+
     def fingerprint(self) -> int:
         """Return a hash of the loaded classes' names, versions and types; 0 if there are none."""
         return fingerprint_of(self.loaded)

@@ -6,11 +6,12 @@ store does not import it.
     assembly            makes a server with this part
     ports               what it needs from outside
     turn_hooks          `UserCode`: what it does at each point of a turn
+    entry_names         names a command for status and the log
     gate                which commands and queries must wait, and why
 
 Changed code:
 
-    settling/           keeps a change of the user's code from changing what a command did
+    settling/           keeps the result of a command from changing once a client has seen it
     snapshots           takes snapshots only of settled state, and one at a clean stop
     holds               begins and ends the hold of a deploy
     code_ahead          without one: pauses a class whose methods came before their migration

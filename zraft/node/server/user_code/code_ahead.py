@@ -70,6 +70,8 @@ class CodeAhead:
 
     def paused_classes(self, now_ms: int) -> set[str]:
         """On a leader, return the classes for which no quorum answers with code that fits."""
+        if not self._databases:
+            return set()
         if self._versions.is_up_to_date and not self._settler.builds_may_differ:
             return set()
         return {name for name in self._databases if self._could_decide(name, now_ms)}
