@@ -270,6 +270,31 @@ def test_select_for_update_takes_the_turn_or_raises(project):
     assert printed == ["raises", "raises", "locks", "locks", "False"]
 
 
+def test_select_for_update_accepts_a_raw_transaction_that_has_the_turn(project):
+    project.others["local"] = {"ENGINE": "zraft.sqlite.django", "NAME": ":memory:"}
+    printed = project.run("""
+        from django.db import connections
+
+        def lock(alias, begin):
+            with connections[alias].cursor() as cursor:
+                cursor.execute(begin)
+                try:
+                    Item.objects.using(alias).select_for_update(skip_locked=True).first()
+                    print(is_turn_taken(NAME))
+                except transaction.TransactionManagementError:
+                    print("raises")
+                cursor.execute("COMMIT")
+
+        create_table()
+        with connections["local"].schema_editor() as editor:
+            editor.create_model(Item)
+        lock("default", "BEGIN EXCLUSIVE")
+        lock("default", "BEGIN")
+        lock("local", "BEGIN EXCLUSIVE")
+    """)
+    assert printed == ["True", "raises", "False"]
+
+
 def test_without_autocommit_an_atomic_block_has_the_turn_and_commits_nothing(project):
     printed = project.run("""
         create_table()
