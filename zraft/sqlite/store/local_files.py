@@ -31,17 +31,26 @@ class LocalFile(apsw.VFSFile):
     """A file of an attached database, or the target of `VACUUM INTO`."""
 
     def __init__(self, path: str, name: str | apsw.URIFilename | None, flags: list[int]) -> None:
-        with Process.lock:  # or another thread's new descriptor could count as a foreign one
-            is_new = flags[0] & apsw.SQLITE_OPEN_MAIN_DB and not _is_ours(path)
-            if is_new and _is_open_elsewhere(path):
+        is_database = bool(flags[0] & apsw.SQLITE_OPEN_MAIN_DB)
+        if not self._claim(path, is_database):
+            gc.collect()  # a connection of `sqlite3` is a cycle, so a forgotten one is still open
+            if not self._claim(path, is_database):
                 raise errors.cannot_open(
                     f"this process already has {path} open, as with sqlite3. Two copies of SQLite"
-                    " would lose each other's commits to it, so close the other connection first"
+                    " would lose each other's commits to it, so close the other connection or"
+                    " descriptor first"
                 )
-            _paths[weakref.ref(self, _paths.pop)] = path
         if flags[0] & apsw.SQLITE_OPEN_WAL:
             _watch_sqlite3()
         super().__init__("", name, flags)
+
+    def _claim(self, path: str, is_database: bool) -> bool:
+        """Note the file as ours; return False instead if another copy of SQLite may have it."""
+        with Process.lock:  # or another thread's new descriptor could count as a foreign one
+            if is_database and not _is_ours(path) and _is_open_elsewhere(path):
+                return False
+            _paths[weakref.ref(self, _paths.pop)] = path
+            return True
 
 
 def _is_ours(path: str) -> bool:

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import warnings
 from contextlib import closing
 
 import apsw
@@ -53,6 +54,18 @@ def test_rule_19_a_file_that_sqlite3_has_open_is_refused(site, tmp_path, mode):
         for name in (str(link), f"{path.as_uri()}?mode=ro"):
             assert "close the other" in error_of(db.execute, "ATTACH ? AS file", [name])[1]
     db.execute("ATTACH ? AS file", [str(path)])
+    assert one(db, "SELECT w FROM u") == 5
+
+
+def test_rule_19_a_forgotten_connection_of_sqlite3_is_not_in_the_way(site, tmp_path):
+    db, path = site.connect(), str(tmp_path / "file")
+    gc.disable()
+    try:
+        with warnings.catch_warnings(action="ignore", category=ResourceWarning):
+            sqlite3.connect(path).execute("CREATE TABLE u AS SELECT 5 AS w")
+            db.execute("ATTACH ? AS file", [path])
+    finally:
+        gc.enable()
     assert one(db, "SELECT w FROM u") == 5
 
 
