@@ -29,7 +29,9 @@ def scrub(path: Path) -> str | None:
                 if finding.startswith(OF_THE_PAGES):
                     return finding.splitlines()[1]
             pages = _Pages(file, db.pragma("page_size"))
-            for number, kind, unused in db.execute("SELECT pageno, pagetype, unused FROM dbstat"):
+            # With `temp`, because a table of the program may have that name.
+            used = db.execute("SELECT pageno, pagetype, unused FROM temp.dbstat('main')")
+            for number, kind, unused in used:
                 if kind == "overflow":
                     pages.keep(number, [(0, pages.usable - unused)])
                 elif kind != "corrupted":

@@ -159,7 +159,7 @@ UNDONE = {
         MIXED,
         "INSERT INTO b VALUES ('later')",
     ),
-    "a function in a check": (CHECKED, f"{MIXED}; UPDATE a SET w = 0", LATER),
+    "a table named like one of SQLite": (KEYED + "CREATE TABLE dbstat (x)", MIXED, LATER),
     "a large commit": (
         KEYED + "UPDATE a SET w = zeroblob(300000)",
         "UPDATE a SET w = w || 1",
@@ -211,11 +211,7 @@ REFUSED = {
         "UPDATE a SET w = 0",
         "UPDATE a SET u = 25",
     ),
-    "row k = 2: a later commit has changed it": (
-        CHECKED,
-        "UPDATE a SET w = 0",
-        "UPDATE a SET v = 0 WHERE k = 2",
-    ),
+    'only your program can change the table "a": unknown function: twice': (CHECKED, MIXED, ""),
     """table "c", row n = 'two': its foreign key would refer to a missing row of "a\"""": (
         FAMILY,
         "DELETE FROM c",
@@ -296,6 +292,7 @@ EXTERNAL = "fts5(v, content='a', content_rowid='k')"
 INDEXES = {
     "own content": indexed("fts5(v)"),
     "external content": indexed(EXTERNAL, FORGET),
+    "comments": indexed("/* rtree */ fts5(v, -- content='a',\n prefix='2')"),
     "fts4": indexed("fts4(v)"),
     "fts4 with external content": indexed('fts4(v, content="a")'),
     "no content": indexed("fts5(v, content='')", FORGET),
@@ -310,12 +307,37 @@ def test_a_full_text_index_stays_right(app, name, later):
     app.play(INDEXES[name], MIXED, later)
     assert app.db.execute(SEARCHES[2]).fetchall() == [(1,)]
     if later and name in {"no content", "some rows"}:
-        assert 'has changed the table "f" too' in app.refusal()
+        assert 'has changed the table "f" or its rows too' in app.refusal()
         return
     app.undo()
     app.check(*SEARCHES)
     app.commit("UPDATE a SET v = 'later hen' WHERE k = 2")
     app.check(*SEARCHES)
+
+
+@pytest.mark.parametrize("later", [LATER, "UPDATE a SET v = 'later' WHERE k = 1"])
+@pytest.mark.parametrize("name", ["own content", "external content", "fts4"])
+def test_a_commit_that_has_only_indexed_the_same_texts_again_is_undone(app, name, later):
+    app.play(INDEXES[name], "UPDATE a SET w = 5", later)
+    app.undo()
+    app.check(*SEARCHES)
+
+
+def test_a_content_table_with_the_name_of_a_shadow_table_is_undone(app):
+    setup = INDEXES["external content"].replace(" a ", " f_content ").replace("'a'", "'f_content'")
+    app.play(setup, "DELETE FROM f_content WHERE k = 2", LATER.replace(" a ", " f_content "))
+    app.undo()
+    app.check("SELECT * FROM f_content", *SEARCHES)
+
+
+@pytest.mark.parametrize("using", ["fts5(v)", "fts5(v, content='')", EXTERNAL])
+def test_an_index_does_not_get_a_text_back_that_was_edited_while_it_was_left_out(app, using):
+    remove = "DELETE FROM f WHERE rowid = old.k" if using == "fts5(v)" else FORGET
+    setup = indexed(using, remove, "WHEN new.w")
+    setup = setup.replace("BEFORE UPDATE ON a", "BEFORE UPDATE ON a WHEN old.w")
+    setup = setup.replace("AFTER UPDATE ON a", "AFTER UPDATE ON a WHEN new.w")
+    app.play(setup, "UPDATE a SET w = 0", "UPDATE a SET v = 'later' WHERE k = 1")
+    assert 'the table "f"' in app.refusal()
 
 
 def test_an_index_that_has_since_lost_a_row_of_its_content_is_not_damaged(app):

@@ -20,7 +20,7 @@ from zraft.sqlite.admin.past import find_period
 from zraft.sqlite.admin.pinned import blocks_of, pinned_at
 from zraft.sqlite.admin.undo.foreign_keys import check_foreign_keys
 from zraft.sqlite.admin.undo.tables import Change, Obstacle, values, working_on
-from zraft.sqlite.admin.undo.virtual_tables import VirtualTable, shadow_tables
+from zraft.sqlite.admin.undo.virtual_tables import VirtualTable, shadow_tables, without_comments
 from zraft.sqlite.connecting import open_in
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import BLOCK_BYTES, count_blocks
@@ -123,7 +123,8 @@ class Reversal:
             raise Obstacle("the commit has changed the user_version, as a migration does")
         names = self._tables_in(blocks)
         virtual = f"{_OBJECTS.format('after')} AND type = 'table' AND rootpage = 0 ORDER BY name"
-        for _, name, sql in db.execute(virtual).fetchall():
+        for _, name, text in db.execute(virtual).fetchall():
+            sql = without_comments(text)
             own = shadow_tables(db, name, sql)
             if shadows := self._changes_of(names & own):
                 table = VirtualTable(db, name, sql, shadows, self._scratch / "before")
@@ -137,9 +138,8 @@ class Reversal:
         """Return the tables that may have changed. Others need no comparison, and no collation."""
         roots = "SELECT name, rootpage FROM {}.sqlite_schema"
         names = set(values(self._db, f"{roots.format('after')} EXCEPT {roots.format('before')}"))
-        for name, at, size in self._db.execute(
-            "SELECT name, pgoffset, pgsize FROM dbstat('after')"
-        ):
+        pages = self._db.execute("SELECT name, pgoffset, pgsize FROM temp.dbstat('after')")
+        for name, at, size in pages:
             if not blocks.isdisjoint(range(at // BLOCK_BYTES, count_blocks(at + size))):
                 names.add(name)
         tables = self._db.execute(f"{_OBJECTS.format('after')} AND type = 'table'")
@@ -150,7 +150,7 @@ class Reversal:
         for name in sorted(names):
             with working_on(name):
                 changes.append(Change(self._db, name))
-        return [one for one in changes if one.inserts or one.updates or one.deletes]
+        return [one for one in changes if not one.is_empty]
 
     def _compare_schema(self, schema: str, what: str, condition: str) -> None:
         ours, theirs = (
@@ -169,7 +169,7 @@ class Reversal:
         changes, reindexed = list(self.changes), {}
         for table in self.virtual_tables:
             with working_on(table.name):
-                own, rows = table.plan()
+                own, rows = table.plan(merges=any(one.merges() for one in self.changes))
             changes += own
             if rows:
                 reindexed[table] = rows

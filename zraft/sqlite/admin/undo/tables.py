@@ -140,20 +140,18 @@ class Change(Table):
             values(db, f"SELECT count(*) FROM {rows}")[0] - self.updates
             for rows in (self.old, self.new)
         )
-        # A row that comes back whole has passed its CHECKs, which may call the program's functions.
-        self._runs_checks = bool(self.updated) and self._can_run_checks()
-        self._needs_whole_rows |= not self._runs_checks
+        self.is_empty = not (self.inserts or self.updates or self.deletes)
 
     def _has_no_null_keys(self) -> bool:
         nulls = " OR ".join(f"{column} IS NULL" for column in self.key)
         sides = self.old, self.new
         return not any(values(self.db, f"SELECT 1 FROM {x} WHERE {nulls} LIMIT 1") for x in sides)
 
-    def _can_run_checks(self) -> bool:
-        unchanged = ", ".join(f"{column} = {column}" for column in self.updated)
-        with suppress(Obstacle), working_on(self.name):
-            return bool(values(self.db, f"EXPLAIN UPDATE {self._live} SET {unchanged}"))
-        return False
+    def merges(self) -> bool:
+        """Return whether the reverse makes a row of old and later values, which never existed."""
+        rows = f"{self._pairs} CROSS JOIN {self._live} l ON {found_by('l', 'n', self.key)}"
+        is_intact = _same("l", "n", self.columns)
+        return bool(values(self.db, f"SELECT 1 FROM {rows} WHERE NOT {is_intact} LIMIT 1"))
 
     def check(self) -> None:
         """Refuse the reverse if it would overwrite what a later commit has done."""
@@ -176,7 +174,6 @@ class Change(Table):
 
     def reverse(self, *, keeps_rowids: bool) -> None:
         """Write the reverse, once `check` has passed in the same transaction."""
-        self.db.execute(f"PRAGMA ignore_check_constraints = {not self._runs_checks}")
         is_live = found_by("l", "n", self.key)
         if not (self.inserts or self.deletes or self.rowid in self.updated):
             # This spares the indexes of other columns, which may need the program's collations.

@@ -19,11 +19,18 @@ from zraft.sqlite.admin.local_files import heed_signals
 from zraft.sqlite.admin.undo.tables import Change, Obstacle, Table, quote, working_on
 from zraft.sqlite.dbapi.connection import Connection
 
+_QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"[^"]*"|`[^`]*`|\[[^]]*])|--.*|/\*[\s\S]*?\*/""")
 _MODULE = re.compile(r"\bUSING\W+(\w+)", re.IGNORECASE)
 _KNOWN = {"fts3", "fts4", "fts5", "rtree", "rtree_i32", "geopoly"}
 _HAS_EXTERNAL_CONTENT = re.compile(r"\bcontent\s*=", re.IGNORECASE)
+_NAMES_ITS_CONTENT = re.compile(r"\bcontent\s*=[\s'\"`\[]*\w", re.IGNORECASE)
 # Without content, or with a language for each row, a query does not return what was inserted.
 _IS_OPAQUE = re.compile(r"\bcontent\s*=[\s'\"`\[\]]*[,)]|\b(languageid|locale)\s*=", re.IGNORECASE)
+
+
+def without_comments(sql: str) -> str:
+    """Return a definition as the other functions here need it."""
+    return _QUOTED_OR_COMMENT.sub(lambda found: found[1] or " ", sql)
 
 
 def _module_in(sql: str) -> str:
@@ -35,7 +42,9 @@ def shadow_tables(db: Connection, name: str, sql: str) -> set[str]:
     """Return the tables that belong to a virtual table. For an unknown module, guess by name."""
     tables = db.execute("SELECT name, type FROM pragma_table_list WHERE schema = 'after'")
     if _module_in(sql) in _KNOWN:
-        return {x for x, kind in tables if kind == "shadow" and x.rpartition("_")[0] == name}
+        own = {x for x, kind in tables if kind == "shadow" and x.rpartition("_")[0] == name}
+        # SQLite goes by the name alone, even if the program has made that table.
+        return own - {f"{name}_content"} if _NAMES_ITS_CONTENT.search(sql) else own
     return {x for x, kind in tables if kind == "table" and x.startswith(f"{name}_")}
 
 
@@ -54,15 +63,19 @@ class VirtualTable:
             with suppress(Obstacle), working_on(name):
                 self.rows = Change(db, name)
 
-    def plan(self) -> tuple[list[Change], Change | None]:
-        """Return the changes to reverse, and the rows to index anew around all other changes."""
+    def plan(self, *, merges: bool) -> tuple[list[Change], Change | None]:
+        """Return the changes to reverse, and the rows to index anew around all other changes.
+
+        If the reverse `merges` rows of ordinary tables, what the index had of them may be outdated:
+        a row can have been edited while the triggers left it out.
+        """
         names = shadow_tables(self._db, self.name, self._sql)
-        if not any(Table(self._db, name).has_changed_since() for name in names):
+        if not (merges or any(Table(self._db, name).has_changed_since() for name in names)):
             return self.shadows, None
-        if self.rows is None:
+        if self.rows is None or (merges and self.rows.inserts and not self.has_external_content):
             raise self._obstacle("only your program knows how to fill it")
         if not self.has_external_content:
-            return [self.rows], None
+            return [] if self.rows.is_empty else [self.rows], None
         if not self._has_matched_its_content:
             raise self._obstacle("it is no exact index of its content table")
         return [], self.rows
@@ -101,7 +114,9 @@ class VirtualTable:
         return True
 
     def _obstacle(self, problem: str) -> Obstacle:
-        return Obstacle(f'a later commit has changed the table "{self.name}" too, and {problem}')
+        return Obstacle(
+            f'a later commit has changed the table "{self.name}" or its rows too, and {problem}'
+        )
 
 
 def _is_among(rows: Change) -> str:
