@@ -144,7 +144,7 @@ def check_name(name: object) -> str:
 
 def shared_cluster(name: str | None) -> SharedCluster:
     """Return this process's client, cache and lease for a cluster; None: the selected one."""
-    name = name or selected_cluster(os.environ)
+    name = name or selected_cluster(redirection.selecting_environ())
     try:
         # Not the name: it stands for another cluster once the access file or the home has changed.
         key = name if "://" in name else cluster_dir(name, os.environ)

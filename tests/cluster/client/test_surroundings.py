@@ -8,6 +8,7 @@ import time
 from contextlib import suppress
 from itertools import count
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
@@ -236,6 +237,26 @@ def test_a_connected_client_leaves_the_cluster_of_the_variable_too(
         assert cache[""] == client.kv.get(key) == b"test"
     assert os.environ["ZRAFT_CLUSTER"] == real.name
     assert either(early.kv.get(key)) == default.kv.get(key) == b"real"
+
+
+@pytest.mark.parametrize("is_cleared", [True, False])
+def test_a_test_that_changes_the_variables_stays_in_its_cluster(
+    either, cluster, client, real, default, is_cleared
+):
+    early, key = either.client(), f"changed/{either.kind.__name__}/{is_cleared}"
+    variables = {} if is_cleared else {"ZRAFT_CLUSTER": real.name}
+    with redirect(cluster.name), mock.patch.dict(os.environ, variables, clear=is_cleared):
+        either(early.kv.incr(key))
+        either(either.client().kv.incr(key))
+    assert (client.kv.get(key), default.kv.get(key)) == (b"2", None)
+
+
+def test_lost_cannot_be_mistaken_for_a_flag(either, cluster):
+    made = either.client(cluster.name)
+    for lost in made.lock("flag").lost, made.lease(ttl=TTL_S).lost:
+        assert not lost.is_set()
+        with pytest.raises(TypeError, match="is_set"):
+            bool(lost)
 
 
 def test_a_client_that_one_test_has_connected_moves_to_the_next(either, cluster, real):

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from zraft.client.engine.core import ANY_CLUSTER
 from zraft.client.engine.nodes import Member
+from zraft.client.net.redirection import follows_environment, selecting_environ
 from zraft.client.net.threads import green_library, start_thread
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable, ZraftError
 from zraft.system.interrupts import raise_if_read_interrupted
@@ -173,6 +174,8 @@ def find_nodes(
     if endpoints is not None:
         return DiscoveredCluster(_members_at(endpoints), ANY_CLUSTER)
     sys.audit("zraft.find_nodes")  # for the check that no class does this during its import
+    if follows_environment(cluster, endpoints, environ):
+        environ = selecting_environ()
     environ = os.environ if environ is None else environ
     name = cluster or selected_cluster(environ)
     if name == ACCESS_FILE_CLUSTER:

@@ -22,9 +22,10 @@ VARIABLE = "ZRAFT_CLUSTER"
 class Redirection:
     """The time of one test. At its end, `jobs` is closed first, and then `clients`."""
 
-    def __init__(self) -> None:
+    def __init__(self, cluster: str) -> None:
         self.jobs = ExitStack()
         self.clients = ExitStack()
+        self.environ = {**os.environ, VARIABLE: cluster}
 
 
 class Redirectable(Protocol):
@@ -57,6 +58,14 @@ def follows_environment(
     return not cluster and endpoints is None and (environ is None or environ is os.environ)
 
 
+def selecting_environ() -> Mapping[str, str]:
+    """Return the variables that select the cluster for a client that names none.
+
+    In a test, they are those of its start: it may clear them, or load a `.env` file over them.
+    """
+    return _active[-1].environ if _active else os.environ
+
+
 def enrol_connected(one: Redirectable) -> Redirection | None:
     """Have a new client take part in later redirections; return the one whose cluster it has."""
     _enrolled[id(one)] = one
@@ -75,7 +84,7 @@ def after_test_of(cluster: str, close: Callable[[], None]) -> None:
 
     That is the end of the test for a test's cluster, and the start of a test for any other.
     """
-    if _active and os.environ.get(VARIABLE) == cluster:
+    if _active and _active[-1].environ[VARIABLE] == cluster:
         _active[-1].clients.callback(close)
     else:
         _closers[cluster] = close
@@ -84,8 +93,8 @@ def after_test_of(cluster: str, close: Callable[[], None]) -> None:
 @contextmanager
 def redirect(cluster: str) -> Iterator[None]:
     """Name a cluster in `$ZRAFT_CLUSTER`, and redirect the clients."""
-    before, redirection = os.environ.get(VARIABLE), Redirection()
-    if close := _closers.pop(selected_cluster(os.environ), None):
+    before, redirection = os.environ.get(VARIABLE), Redirection(cluster)
+    if close := _closers.pop(selected_cluster(selecting_environ()), None):
         close()
     with redirection.clients:
         os.environ[VARIABLE] = cluster

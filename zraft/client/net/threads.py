@@ -29,6 +29,7 @@ __all__ = [
     "Eventlet",
     "Gevent",
     "Mutex",
+    "NoTruthValue",
     "Process",
     "green_library",
     "make_event",
@@ -249,13 +250,27 @@ def start_thread(name: str, run: Callable[[], object]) -> Callable[[float], None
 
 def make_event() -> Event:
     """Return an event that any thread may set, and that threads and greenlets may wait for."""
-    event = Event() if green_library() is None else _GreenEvent()
+    event = _Event() if green_library() is None else _GreenEvent()
     with Process.lock:
         Process.events.add(event)
     return event
 
 
-class _GreenEvent(Event):
+class NoTruthValue:
+    """For events: `if lock.lost:` would always be true.
+
+    To mean "is set" would not do either: `stop or Event()` would then drop a caller's event.
+    """
+
+    def __bool__(self) -> bool:
+        raise TypeError("an event is neither true nor false: write `lost.is_set()`, or `is None`")
+
+
+class _Event(NoTruthValue, Event):
+    pass
+
+
+class _GreenEvent(_Event):
     """An event that wakes each waiter through a descriptor, which a hub can watch."""
 
     def __init__(self) -> None:

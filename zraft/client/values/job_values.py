@@ -190,11 +190,14 @@ def _item_differences(put: Any, got: Any, path: str) -> Iterator[str]:
     if not hasattr(got, "__len__") or isinstance(got, msgspec.Raw):
         return
     if isinstance(got, Set):  # its order is another, and equal items are one
-        records = (item for item in put if _fields_of(item) is not None)
         kinds = {*map(type, got)}
-        for record in records:
-            is_there = record.__hash__ is not None and record in got
-            if not is_there and all(any(_differences_as(kind, record, path)) for kind in kinds):
+        for item in put:
+            if _fields_of(item) is None and not isinstance(item, (*_STORED_AS_TEXT, tuple)):
+                continue
+            with suppress(TypeError):  # it has no hash
+                if item in got:
+                    continue
+            if all(any(_differences_as(kind, item, path)) for kind in kinds):
                 yield f"an item of `{path}` would arrive changed"
     elif len(got) < len(put):
         yield f"`{path}` has {len(put)} items, and would arrive with {len(got)}"
