@@ -1,5 +1,8 @@
 """A backend for `django.tasks`, with its worker. It needs Django 6.
 
+It runs a task again if its worker dies, which django-tasks-db does not. Otherwise prefer that
+library, which commits a task together with your rows.
+
 Copy this folder beside your `manage.py`. With these settings, the project gets its database and its
 jobs from one cluster:
 
