@@ -30,6 +30,7 @@ from zraft.storage.segment import parse_segment_name, segment_name
 SLICE_BYTES = 256 << 10
 NEXT_NAME = "next.tmp"
 _ZEROS = bytes(SLICE_BYTES)
+_CREATE = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 
 
 class WalFiles:
@@ -101,11 +102,28 @@ class WalFiles:
         with self._step("make", self.directory):
             self._files.mkdir(self.directory)
 
-    def renew_directory(self) -> None:
-        """Durably create the log's directory again, if someone has deleted it."""
-        with self._step("make", self.directory), contextlib.suppress(FileExistsError):
-            self._files.mkdir(self.directory)
+    def renew_next(self, size_bytes: int) -> int | None:
+        """Create the next segment's file anew, filled with zeros, and its directory if necessary.
+
+        Return None if the disk refuses that. The log may go on, because nothing of it was written.
+        """
+        fd = None
+        try:
+            with contextlib.suppress(FileExistsError):
+                self._files.mkdir(self.directory)
+            with contextlib.suppress(FileNotFoundError):
+                self._files.unlink(self.next_path)
+            fd = self._files.open(self.next_path, _CREATE, PRIVATE_FILE)
+            write_all(self._files, fd, bytes(size_bytes), 0)
+            self._files.fdatasync(fd)
+        except OSError:
+            if fd is not None:
+                self._files.close(fd)
+                self.delete(self.next_path)
+            return None
+        with self._step("sync", self.directory.parent):
             sync_directory(self._files, self.directory.parent)
+        return fd
 
     def size(self, fd: int, path: Path) -> int:
         """Return how many bytes an open file has."""
@@ -122,8 +140,7 @@ class WalFiles:
     def make_next(self) -> int:
         """Create the file that will become the next segment."""
         with self._step("make", self.next_path):
-            flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-            return self._files.open(self.next_path, flags, PRIVATE_FILE)
+            return self._files.open(self.next_path, _CREATE, PRIVATE_FILE)
 
     def write(self, fd: int, path: Path, data: bytes | bytearray, offset: int) -> None:
         """Write all of `data`. Does not sync."""

@@ -620,13 +620,18 @@ class Wal:
         self._last_checked = self._open.number
 
     def leave_lost_segment(self, is_gone: Callable[[Path], bool]) -> None:
-        """Go to the next segment if the open one is lost, so that a compaction can delete that."""
+        """Go to the next segment if the open one is lost, so that a compaction can delete that.
+
+        On a full disk, wait for a later call. A failed rotation would end the node, whose memory
+        may hold the last copy.
+        """
         assert self._open is not None, "load first"
         if self._open.number in self._reader.damaged or is_gone(self._open.path):
             self._close_next()  # it may have shared that fate
-            self._steps.renew_directory()
-            self._steps.delete(self._steps.next_path)
-            self._rotate()
+            size_bytes = min(AHEAD_BYTES, self._segment_bytes)
+            if (fd := self._steps.renew_next(size_bytes)) is not None:
+                self._next_fd, self._next_filled_bytes = fd, size_bytes
+                self._rotate()
 
     def lost_through(self, is_gone: Callable[[Path], bool]) -> int:
         """Return the entry through which a compaction would delete all lost and damaged segments.

@@ -21,7 +21,8 @@ from tests.support.wal_logs import (
 )
 from zraft.core.model import HardState
 from zraft.errors import CorruptLogError, StorageError
-from zraft.storage.files import is_gone
+from zraft.faults.files import FilesLayer
+from zraft.storage.files import OS_FILES, is_gone
 from zraft.storage.wal import Wal
 from zraft.testing.zoo.catalog import planted
 
@@ -102,9 +103,9 @@ def test_a_later_write_does_not_hide_that_the_open_segment_was_emptied(tmp_path,
 
 
 @contextmanager
-def real_log(directory):
+def real_log(directory, files=OS_FILES):
     Wal.create(directory, IDENTITY, CONFIGURATION)
-    with closing(Wal(directory, IDENTITY, segment_bytes=1 << 16)) as wal:
+    with closing(Wal(directory, IDENTITY, segment_bytes=1 << 16, files=files)) as wal:
         wal.load()
         wal.save(HardState(1, 0), None)
         put(wal, 1, PAYLOAD)
@@ -141,3 +142,39 @@ def test_the_log_goes_on_after_its_directory_is_deleted_and_opens_only_once_comp
     with closing(Wal(directory, IDENTITY)) as wal:
         recovered = wal.load()
     assert (recovered.hard_state.term, recovered.entries.payloads) == (1, [b"later"])
+
+
+class SmallDisk(FilesLayer):
+    """Lets a file grow only while there is room."""
+
+    room_bytes = 1 << 30
+
+    def pwrite(self, fd, data, offset):
+        growth = max(0, offset + len(data) - self.below.size(fd))
+        if growth > self.room_bytes:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        self.room_bytes -= growth
+        return self.below.pwrite(fd, data, offset)
+
+
+@pytest.mark.parametrize("room_bytes", [0, 8192])
+@pytest.mark.parametrize("lose", [os.unlink, lambda segment: os.truncate(segment, 0)])
+def test_on_a_full_disk_the_log_leaves_a_lost_segment_only_once_there_is_room(
+    tmp_path, lose, room_bytes
+):
+    directory, disk = tmp_path / "wal", SmallDisk(OS_FILES)
+    with real_log(directory, disk.files) as wal:
+        fill(wal)
+        lose(directory / FIRST.name)
+        disk.room_bytes = room_bytes
+        wal.check_segments(lambda path: path)
+        wal.leave_lost_segment(is_gone)
+        assert wal.end.segment == 1
+        assert not (directory / "next.tmp").exists()
+        disk.room_bytes = 1 << 30
+        wal.leave_lost_segment(is_gone)
+        put(wal, 2, b"later")
+        wal.compact(wal.lost_through(is_gone) + 1)
+        fill(wal)
+    with closing(Wal(directory, IDENTITY)) as wal:
+        assert wal.load().entries.payloads == [b"later"]
