@@ -20,7 +20,8 @@ from zraft.topology.paths import ACCESS_FILE_CLUSTER, DEFAULT_CLUSTER, selected_
 
 # These are not compiled here, because most programs never give advice.
 HARMFUL = (
-    r"zraft (?:cluster (?:down|restart|deploy)|node (?:stop|kill|pause|restart|remove|replace)"
+    r"zraft (?:cluster (?:down|restart|deploy|up --etcd off)"
+    r"|node (?:stop|kill|pause|restart|remove|replace)"
     r"|host rekey|(?:key|lease|user|role) revoke|(?:kv|user|role) delete|kv (?:compact|rm|import)"
     r"|user (?:passwd|disable-auth)|sqlite (?:drop|undo)|queue (?:purge|cancel|retry))\b"
 )

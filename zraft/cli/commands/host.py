@@ -420,7 +420,8 @@ def rekey(run: CommandContext) -> int:
             f"{join_and(names)} restarted with the key {key[:16]}…; the old one is refused"
         )
         run.out.message("delete older images and copies of this host: they hold the old key")
-        run.out.hint("invitations of this machine name the old key: zraft cluster invite")
+        invite = f"zraft cluster invite{run.suffix}"
+        run.out.hint(f"invitations of this machine name the old key: {invite}")
 
     run.out.result(document, human)
     return EXIT_OK

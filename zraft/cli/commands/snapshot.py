@@ -111,7 +111,7 @@ def list_(
 
     def human() -> None:
         if not found:
-            run.out.message("no snapshots yet; take one: zraft snapshot take leader")
+            run.out.message(f"no snapshots yet; take one: zraft snapshot take leader{run.suffix}")
             return
         rows = []
         for one in found:

@@ -90,7 +90,7 @@ def print_up(run: CommandContext, result: UpResult, invitation: str) -> None:
             f"  {out.paint('✓', 'green')} supervisor upgraded from {result.upgraded_from} to"
             f" {__version__}; running nodes follow when you restart them"
         )
-    print_etcd_api(out, file, has_auth=False if result.created else None)
+    print_etcd_api(run, file, has_auth=False if result.created else None)
     if result.left_paused:
         paused = " ".join(result.left_paused)
         out.line(f"  {paused} still paused; continue: zraft node resume {paused}{run.suffix}")
@@ -102,10 +102,13 @@ def print_up(run: CommandContext, result: UpResult, invitation: str) -> None:
         _print_next(run, result, file)
 
 
-def print_etcd_api(out: Output, file: ClusterFile, *, has_auth: bool | None = False) -> None:
+def print_etcd_api(
+    run: CommandContext, file: ClusterFile, *, has_auth: bool | None = False
+) -> None:
     """Print the line on this host's etcd API, if it serves one. `has_auth` None: unknown."""
     if file.etcd_listen and file.members:
-        out.line(f"  {out.paint('✓', 'green')} {_etcd_text(file, has_auth=has_auth)}")
+        text = run.advisor.complete(_etcd_text(file, has_auth=has_auth))
+        run.out.line(f"  {run.out.paint('✓', 'green')} {text}")
 
 
 def _etcd_text(file: ClusterFile, *, has_auth: bool | None = False) -> str:

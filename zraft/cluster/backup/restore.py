@@ -139,7 +139,8 @@ def restore(
                 up = _with_converted(up, source.etcd, plan.link, stack)
         with report.working("starting"):
             started = Cluster.up(up, plan.environ, on_event)
-    return _result(source, started, read_cluster(plan.link), first)
+    advisor = Advisor.of(plan.link, plan.environ)
+    return _result(source, started, read_cluster(plan.link), first, advisor)
 
 
 def _first_revision(spec: RestoreSpec, link: Path) -> FirstRevision | None:
@@ -192,7 +193,11 @@ def _with_converted(up: UpSpec, etcd: EtcdBackup, link: Path, stack: ExitStack) 
 
 
 def _result(
-    source: Source, up: UpResult, cluster: ClusterFile, first: FirstRevision | None
+    source: Source,
+    up: UpResult,
+    cluster: ClusterFile,
+    first: FirstRevision | None,
+    advisor: Advisor,
 ) -> RestoreResult:
     backup, etcd = source.backup, source.etcd
     keys = [] if etcd else keys_in(backup)
@@ -200,7 +205,7 @@ def _result(
     has_auth = etcd.has_users and etcd.snapshot.has_auth if etcd else enables_auth(backup)
     warnings = []
     if not has_auth:
-        warnings += insecure_warnings(cluster)
+        warnings += insecure_warnings(cluster, advisor)
         warnings += open_port_warnings(backup, cluster, had_credentials=had_credentials)
     elif any(url.startswith("http:") for url in cluster.etcd_urls):
         warnings.append(PLAIN_PASSWORDS)

@@ -26,6 +26,7 @@ from zraft.system import processes
 from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.system.procfs import ProcessStat
 from zraft.topology.addresses import host_and_port
+from zraft.topology.advice import Advisor
 from zraft.topology.hostnames import is_hostname
 from zraft.topology.paths import ALL_INTERFACES, LOOPBACK, ClusterFile, is_loopback
 
@@ -119,10 +120,11 @@ def needs_credentials(cluster: ClusterFile, settings: Etcd) -> bool:
     )
 
 
-def insecure_warnings(cluster: ClusterFile) -> list[str]:
+def insecure_warnings(cluster: ClusterFile, advisor: Advisor) -> list[str]:
     """Return a warning for commands that take `etcd.insecure` over without being given it."""
     is_insecure = cluster.etcd_listen and cluster.settings["etcd"].get("insecure")
-    return [f"{INSECURE}; zraft cluster up --etcd off closes it"] if is_insecure else []
+    advice = advisor.complete("zraft cluster up --etcd off")
+    return [f"{INSECURE}; {advice} closes it"] if is_insecure else []
 
 
 def forgotten_tls_warnings(before: ClusterFile, after: ClusterFile) -> list[str]:

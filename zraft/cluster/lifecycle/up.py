@@ -74,6 +74,7 @@ from zraft.protocol.supervisor import (
     Up,
     UpReply,
 )
+from zraft.topology.advice import Advisor
 from zraft.topology.copies import StoppedCopy, isolate_copy
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 from zraft.transport.control import ControlSockets, SupervisorGone
@@ -393,9 +394,8 @@ class UpOperation:
                 started += [result.name for result in answer.results if result.changed]
             elif _is_silent(answer):
                 self._silent.append(host.name)
-                warnings.append(
-                    f"{host.name} does not answer; to start its nodes, run there: zraft cluster up"
-                )
+                advice = Advisor.of(self._link, self._environ).complete("there: zraft cluster up")
+                warnings.append(f"{host.name} does not answer; to start its nodes, run {advice}")
             elif isinstance(answer, ControlFailure):
                 warnings.append(f"{host.name}: {answer.message}")
         return msgspec.structs.replace(

@@ -244,7 +244,7 @@ def print_restored(
             f' "{result.name}" ({count}, id {cluster.cluster_id}); leader {result.leader}'
             f" in term {result.term}"
         )
-        print_etcd_api(out, cluster, has_auth=restored.has_auth)
+        print_etcd_api(run, cluster, has_auth=restored.has_auth)
         if imported is not None:
             out.line(f"To look at the tables: zraft sql {imported.class_name}{run.suffix}")
         elif etcd is None:

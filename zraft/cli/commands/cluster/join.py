@@ -160,7 +160,7 @@ def join(
             f" to start it empty: zraft node replace {replace}{run.safe_suffix}"
         )
     warn_of_unused_settings(run)
-    for warning in (*insecure_warnings(run.cluster_file()), *own_memory_warnings(run)):
+    for warning in (*insecure_warnings(run.cluster_file(), run.advisor), *own_memory_warnings(run)):
         run.out.warning(warning)
     document = {
         "schema": "zraft.cluster.join/1",

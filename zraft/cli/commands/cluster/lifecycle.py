@@ -331,7 +331,8 @@ def _print_down(run: CommandContext, result: DownResult, delete: str, *, now: bo
             run.out.line(f"Data   deleted: {home_short(result.directory)}")
         elif result.lost:
             lost = join_and(result.lost)
-            run.out.line(f"Data   files of {lost} were lost      see what is left: zraft doctor")
+            doctor = f"zraft doctor{run.suffix}"
+            run.out.line(f"Data   files of {lost} were lost      see what is left: {doctor}")
         elif result.was_running or not (result.failures or is_missing):
             run.out.line(
                 f"Data   kept in {home_short(result.directory)}"

@@ -137,9 +137,9 @@ def test_a_refused_restore_leaves_nothing(save, tmp_path, capsys, flags, code, t
 def test_a_restore_that_opens_an_insecure_port_says_so(save, monkeypatch, capsys, insecure):
     save({"etcd": {"listen": "0.0.0.0:1", "insecure": insecure}})
     record_starts(monkeypatch)
-    assert main("backup restore b.zbak --with-settings --yes --json".split()) == 0
+    assert main("backup restore b.zbak --with-settings --yes --json -C shop".split()) == 0
     warnings = json.loads(capsys.readouterr().out)["warnings"]
-    assert sum(INSECURE in text for text in warnings) == insecure
+    assert (f"{INSECURE}; zraft -C shop cluster up --etcd off closes it" in warnings) == insecure
 
 
 @pytest.mark.parametrize(

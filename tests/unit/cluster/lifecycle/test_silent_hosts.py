@@ -1,0 +1,18 @@
+"""What `up` says about a host that does not answer."""
+
+from zraft.cluster.lifecycle.up import UpOperation, UpSpec
+from zraft.cluster.supervisors.remote import SILENT, Host
+from zraft.protocol.node import ControlFailure
+from zraft.protocol.supervisor import UpReply
+
+
+def test_the_command_for_the_other_host_names_the_cluster(tmp_path, monkeypatch):
+    """Without the name, that command would create a second cluster there."""
+    environ = {"ZRAFT_HOME": str(tmp_path), "ZRAFT_CLUSTER": "shop"}
+    up = UpOperation(UpSpec(name="shop"), environ, lambda event: None)
+    answers = {Host("10.0.0.3", "", ("n3",)): ControlFailure(SILENT, "no reply")}
+    monkeypatch.setattr(up, "_others", object())
+    monkeypatch.setattr(up, "_remote_outcome", lambda *_: (answers, []))
+    reply = UpReply(created=False, started=[], already_running=[], left_paused=[], rows=[])
+    (warning,) = up._with_others(reply, object()).warnings
+    assert warning.endswith("run there: zraft -C shop cluster up")
