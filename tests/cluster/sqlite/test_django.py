@@ -295,6 +295,17 @@ def test_select_for_update_accepts_a_raw_transaction_that_has_the_turn(project):
     assert printed == ["True", "raises", "False"]
 
 
+def test_a_projects_test_can_patch_the_feature_for_locks(project):
+    printed = project.run("""
+        from unittest import mock
+
+        with mock.patch.object(connection.features, "has_select_for_update", False):
+            print(connection.features.has_select_for_update)
+        print(connection.features.has_select_for_update)
+    """)
+    assert printed == ["False", "True"]
+
+
 def test_without_autocommit_an_atomic_block_has_the_turn_and_commits_nothing(project):
     printed = project.run("""
         create_table()
