@@ -344,9 +344,14 @@ class NodeProcess:
             return None
         from zraft.node.worker.handle import WorkerHandle, classes_of
 
-        classes = classes_of(plan.config.machine)
+        machine = plan.config.machine
         worker = WorkerHandle(
-            classes, plan.build, self._poller, self.telemetry.emit, plan.start_directory
+            classes_of(machine),
+            plan.build,
+            self._poller,
+            self.telemetry.emit,
+            plan.start_directory,
+            machine.directory,
         )
         self._stack.callback(worker.close)
         return worker

@@ -23,6 +23,7 @@ from zraft.machine.objects.classes import newest_methods
 from zraft.node.worker import trial
 from zraft.node.worker.channel import Channel
 from zraft.node.worker.handle import WorkerHandle
+from zraft.system import search_path
 from zraft.transport.poller import Poller
 
 ENDLESS = "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i FROM n)"
@@ -258,6 +259,27 @@ def test_a_worker_that_did_not_load_the_nodes_build_is_not_used(
         assert (event, handle.is_missing, handle.is_idle) == ("worker.missing", True, False)
         assert reason in fields["reason"]
     assert len(os.listdir("/dev/fd")) <= len(descriptors)
+
+
+@pytest.mark.slow
+def test_a_worker_finds_a_class_that_is_not_installed(tmp_path, monkeypatch):
+    (tmp_path / "local_shop.py").write_text(shops.source())
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    monkeypatch.setattr(search_path, "added", set())
+    search_path.search_in(str(tmp_path))
+    events, poller = [], Poller(sweep_ms=1000)
+    handle = WorkerHandle(
+        {"Shop": "local_shop:Shop"},
+        Build({}),
+        poller,
+        lambda event, **_: events.append(event),
+        directory=str(tmp_path),
+    )
+    with closing(handle):
+        while not events:
+            assert poller.wait(60_000)
+            handle.receive()
+    assert events == ["worker.started"]
 
 
 @pytest.mark.slow

@@ -75,11 +75,11 @@ class _Classes:
 
     def _import(self) -> Build:
         """Import what the node has imported; ConfigError."""
-        paths = self._setup.classes
+        paths, directory = self._setup.classes, self._setup.directory
         settings = (
-            Machine(paths[MACHINE])
+            Machine(paths[MACHINE], directory)
             if MACHINE in paths
-            else Machine(objects=" ".join(paths.values()))
+            else Machine(directory=directory, objects=" ".join(paths.values()))
         )
         machine, objects, build = load_with_build(settings)
         self._kinds = {kind.__name__: kind for kind in objects}

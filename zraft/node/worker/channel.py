@@ -22,6 +22,7 @@ class Setup(msgspec.Struct, frozen=True, array_like=True):
     search_path: list[bytes]
     classes: dict[str, str]  # `package.module:Class`, by the name that a job has
     imports_for_each_run: bool = False
+    directory: str = ""  # the setting `machine.directory`
 
     @property
     def modules(self) -> list[str]:

@@ -72,8 +72,9 @@ class WorkerHandle:
         poller: Poller,
         report: EventReporter,
         start_directory: str | None = None,
+        directory: str = "",
     ) -> None:
-        """Start the worker. `classes` are those of `Setup`, and `build` is what they gave here.
+        """Start the worker. `classes` and `directory` are for `Setup`; `build` is the node's.
 
         The worker imports them in `start_directory`, as the node did: they may leave it.
         """
@@ -83,7 +84,7 @@ class WorkerHandle:
         """Why there is no worker, as it was last reported; empty if there is one."""
         # The worker adds the classes' directories itself, with the check of their files' owners.
         entries = [os.fsencode(entry) for entry in sys.path if entry not in search_path.added]
-        self._setup = Setup(entries, {**classes})
+        self._setup = Setup(entries, {**classes}, directory=directory)
         self._build = build
         self._poller = poller
         self._report = report
