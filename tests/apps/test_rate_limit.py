@@ -27,6 +27,7 @@ def test_four_workers_count_exactly_through_the_death_of_the_leader(
         def visit(number):
             if number == 60:
                 cluster.kill("leader")
-            return status_of(shop.send("POST /orders/any"))
+            with shop.send("POST /orders/any") as connection:  # a worker waits until it is closed
+                return status_of(connection)
 
         assert Counter(visitors.map(visit, range(400))) == {200: 300, 403: 100}
