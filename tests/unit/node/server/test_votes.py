@@ -11,6 +11,7 @@ from zraft.core.model import ChangeKind, MemberChange, MemberInfo
 from zraft.errors import StorageError
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.levels import NEWEST
+from zraft.node.server.user_code.settling import apply_limit, settler
 from zraft.node.server.user_code.settling.ties import Tie
 from zraft.node.server.user_code.settling.votes import Votes
 from zraft.storage.settled import VerifiedDigest, VerifiedDigestFile
@@ -201,6 +202,37 @@ def test_a_vote_for_an_entry_that_a_rescue_has_cut_off_binds_nobody(nodes):
     assert nodes.call("pay", 1) == 13
 
 
+def test_a_vote_that_its_members_own_decision_has_replaced_does_not_count(nodes, monkeypatch):
+    nodes.passes = lambda report: report.dst == 2
+    for _ in range(2):
+        nodes.send("pay", 1)
+        nodes.run_for(20)
+    index = nodes._record_file(2).vote.index
+    assert index == nodes.first.applied_index > nodes.first.settled_index
+
+    # All have answered node 2, which overrules its own vote. Node 1 does not hear the outcome.
+    nodes.passes = lambda one: one.dst != 1 or max(one.promise_index, one.claim_index) < index
+    for node, edit in enumerate([OTHER_FEE, HIGHER_FEE, BY_CHANCE], 1):
+        nodes.restart_with([edit], node)
+    nodes.elect(2)
+    nodes.run_for(2000)
+    assert nodes.seen(2, 3) == {23}
+
+    # Node 1 leads with the first code, and has replayed as far as that vote, but not the claim.
+    for module in apply_limit, settler:
+        monkeypatch.setattr(module, "WINDOW", 1)
+    nodes.passes = lambda report: report.dst != 1
+    nodes.restart_with([], 1)
+    nodes.run_for(200)
+    nodes.lead(1)
+    assert nodes.first.applied_index == index
+    request = nodes.read_stale(1)
+    nodes.passes = lambda report: True
+    nodes.run_for(2000)
+    assert not nodes.results_of(request)
+    assert nodes.totals() == {1: 23, 2: 23, 3: 23}
+
+
 # Nodes that differ
 
 
@@ -321,3 +353,15 @@ def test_to_remove_the_voter_that_has_answered_frees_no_vote(nodes):
     nodes.run_for(3000)
     assert nodes.totals() == {2: 13, 3: 13}
     assert not nodes.first.raft.configuration.is_joint
+
+
+def test_a_leader_does_not_wait_to_hand_over_to_a_voter_that_leaves(events):
+    with closing(Voters(2)) as nodes:
+        nodes.restart_with([HIGHER_FEE], 1, is_seen=True)
+        nodes.run_for(1000)
+        nodes.lead(1)
+        nodes.send("pay", 1)
+        nodes.change(ChangeKind.DEMOTE, 2)
+        nodes.run_for(3000)
+        assert not nodes.first.raft.configuration.is_joint
+        assert nodes.totals() == {1: 17, 2: 17}

@@ -1,7 +1,7 @@
 """What a leader does if no quorum votes for its digest. The first row that applies decides.
 
     a quorum is free to vote for another one   it hands over, and is repaired
-    a member that differs has a better case    the same
+    a voter that differs has a better case     the same
     all voters have answered                   it asks all for promises
     some voters are silent                     it asks those that wait for a snapshot, or have a
                                                worse case. Otherwise all wait for the silent ones
@@ -67,7 +67,8 @@ class Tie:
             return Plan()
         cases = self._cases()
         own_case = cases.pop(self._st.me)
-        if better := [member for member, case in cases.items() if case > own_case]:
+        better = {member for member, case in cases.items() if case > own_case}
+        if not better.isdisjoint(configuration.voters):  # one that leaves cannot take over
             return self._hand_over(better)
         willing = self._reports.keys() & awaiting_snapshot
         answered |= willing
@@ -80,7 +81,7 @@ class Tie:
         willing.update(member for member, case in cases.items() if has_all or case < own_case)
         return Plan(promisers={member for member in willing if self._is_free(member)})
 
-    def _hand_over(self, members: list[MemberId]) -> Plan:
+    def _hand_over(self, members: Collection[MemberId]) -> Plan:
         return Plan(min({*members} & {*self._st.configuration.voters}, default=NOBODY))
 
     def _cases(self) -> dict[MemberId, tuple[bool, bool]]:
