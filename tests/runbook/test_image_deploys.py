@@ -8,7 +8,6 @@ import pytest
 import zraft
 from tests.cluster.following import follow, wait_for_problem
 from tests.runbook.harness import PATIENT, empty_hosts
-from tests.support.advice import commands_in
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -94,7 +93,7 @@ def test_a_bad_image_changes_nothing_and_a_good_one_arrives_with_a_member_down(s
     assert step(site, "--finish", CENTS)["restarted"] == []
 
 
-def test_without_prepare_status_names_the_pause_and_the_early_commands(site, monkeypatch):
+def test_without_prepare_calls_wait_until_the_migration_has_run(site, monkeypatch):
     a, b, c = site.a, site.b, site.c
     monkeypatch.setenv("ZRAFT_HOME", str(a.home))  # the advice is for a reader on that host
     cluster = zraft.Cluster.open("default", a.environ)
@@ -106,12 +105,9 @@ def test_without_prepare_status_names_the_pause_and_the_early_commands(site, mon
     follow(cluster, "migration-awaited", lambda line: a.sh(f"zraft {line} || [ $? = 78 ]"))
     assert "UNIQUE" in step(site, "--finish", FAILING, expect=78)["error"]["why"]
 
-    assert pay(site) == [5, 500]
-    ((_, command),) = commands_in(wait_for_problem(cluster, "rows-suspect").advice)
-    assert "new methods of Till" in a.sh(f"zraft {command}")
-    corrected = CENTS.replace(CONVERT, f"{CONVERT} WHERE amount < 500")
-    step(site, "--prepare", corrected)
-    replace(corrected, b, a)
-    assert pay(site) == [500]
+    assert "held" in a.sh("zraft call Till.pay --timeout 3s", expect=None)
     with closing(cluster):
-        assert "rows-suspect" not in [problem.code for problem in cluster.problems()]
+        wait_for_problem(cluster, "migration-failed")
+    step(site, "--prepare", CENTS)
+    replace(CENTS, b, a)
+    assert pay(site) == [500]

@@ -1,10 +1,9 @@
 """Releases from euros to cents, with one command aimed at one of their steps.
 
-A step stops a node (`-3`), starts one (`+3`), or is a method of `Release`.
+A step stops a node (`-3`), kills one (`!3`), starts one (`+3`), or is a method of `Release`.
 """
 
 from contextlib import closing, suppress
-from typing import NamedTuple
 
 from tests.support.deploys import CENTS, FORMS, Nodes
 from zraft.cluster.backup.trial_process import run_due_migrations
@@ -20,16 +19,12 @@ PREPARE = "trial hold trial"
 PLOTS = {
     "rolling": f"cents {PREPARE} {ROLLING}",
     "together": f"cents {PREPARE} {TOGETHER}",
+    "killed": f"cents {PREPARE} !3 !2 !1 +1 +2 +3",
     "rolling-back": f"cents {PREPARE} -3 +3 -2 +2 euros hold -2 +2 -3 +3",
     "together-back": f"cents {PREPARE} -3 -2 -1 +3 euros -3 +1 +2 +3",
     "rolling-failing": f"failing {PREPARE} {ROLLING}",
     "together-failing": f"failing {PREPARE} {TOGETHER}",
 }
-
-
-class Verdict(NamedTuple):
-    has_wrong_row: bool
-    is_warned: bool
 
 
 def steps_of(plot, *, prepares):
@@ -38,14 +33,9 @@ def steps_of(plot, *, prepares):
 
 class Release(Nodes):
     def __init__(self):
-        self.processes = []
         self.is_refused = False
         super().__init__(FORMS[2], 3, NEWEST.number)
         self.old_kind = self.kind
-
-    def _server(self, *arguments):
-        self.processes.append(super()._server(*arguments))
-        return self.processes[-1]
 
     def install(self, *edits):
         super().install(*edits)
@@ -74,6 +64,8 @@ class Release(Nodes):
     def take(self, step):
         if step[0] in "+-":
             (self.start if step[0] == "+" else self.stop)(int(step[1]))
+        elif step[0] == "!":
+            self.down.add(int(step[1]))
         else:
             getattr(self, step)()
 
@@ -87,7 +79,7 @@ class Release(Nodes):
 
 
 def play(plot, leader, aim, *, prepares):
-    """Send the command after the step with the index `aim`, and judge the rows at the end."""
+    """Send the command after the step with the index `aim`, and tell if the rows are right."""
     with closing(Release()) as nodes:
         # With a trial, it is the aimed command that makes the migration fail.
         count = 1 if prepares else 2
@@ -118,7 +110,4 @@ def play(plot, leader, aim, *, prepares):
         assert isinstance(nodes.call("pay", 4), int), "commands run again"
         rows = nodes.database._file.tables.sqlite.execute("SELECT amount FROM paid").fetchall()
         assert len(rows) >= count + len(nodes.results_of(request)) + 1
-        return Verdict(
-            has_wrong_row={*rows} != {(5 if plot.endswith("back") else 500,)},
-            is_warned=any(one.require_user_code().code_ahead.early for one in nodes.processes),
-        )
+        return {*rows} == {(5 if plot.endswith("back") else 500,)}

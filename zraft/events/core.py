@@ -245,15 +245,6 @@ CORE_EVENTS: dict[str, EventSpec] = {
         " a peer has settled them. So no client has got their results, unless a majority of"
         " the hosts has lost power, or the replay was accepted.",
     ),
-    "migration.late": _log(
-        "warning",
-        "name count first last",
-        "entries {first} to {last} ran new methods of {name} before its migration (commands:"
-        " {count}); check their rows",
-        "The methods need a migration that converts rows, which may convert these rows again. The"
-        " node began without a hold, or the migration has failed. Each event includes the"
-        " earlier ones of its process.",
-    ),
     "replay.without_digest": _log(
         "warning",
         "first",

@@ -496,15 +496,6 @@ class HoldStatus(msgspec.Struct, frozen=True, kw_only=True):
     rollout_index: int = 0  # of the entry that names the wanted builds; 0 if none does
 
 
-class EarlyCommands(msgspec.Struct, frozen=True, kw_only=True):
-    """The commands of one class that a process has run ahead of a migration that converts rows."""
-
-    name: str
-    count: int
-    first: int  # log indices
-    last: int
-
-
 class RunningEntry(msgspec.Struct, frozen=True):
     """A long command or migration, in the middle of which a node answers."""
 
@@ -632,7 +623,6 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     recent: dict[str, int] = {}  # see `zraft.node.admin.recent`
     write_wait_ms: int = 0  # of the oldest write that a leader has proposed and not applied
     waiting_classes: list[str] = []  # on a leader: their calls wait for a migration
-    early_commands: list[EarlyCommands] = []
     snapshot_verifying: bool = False  # see `GetStatus.verify`
     snapshot_is_lost: bool = False  # whichever file `lost_file` names
     build_tag: str = ""  # the ZRAFT_BUILD_TAG in its build, in quotes

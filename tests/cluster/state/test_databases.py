@@ -462,8 +462,9 @@ def test_a_rolling_restart_migrates_and_the_cluster_outlives_a_long_command(tmp_
             install(f"{slow}; CREATE UNIQUE INDEX once ON t (data)")
             site.run("cluster", "restart")
             wait_until("it fails", lambda: status()["database_warnings"] or None)
-            site.sql.add("in between")
             site.cluster.wait("up=3", "converged")
+            with site.cluster.client(timeout=3) as client, pytest.raises(zraft.Busy):
+                client.proxy(Sql).add("in between")
             assert "stays at version 1: schema[2], line 1: UNIQUE" in site.run("cluster", "status")
             install(slow)
             site.run("cluster", "restart")

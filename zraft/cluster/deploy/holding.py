@@ -17,7 +17,7 @@ from zraft.cluster.health.conditions import (
 from zraft.cluster.health.failures import (
     has_failed,
 )
-from zraft.cluster.health.objects import awaited_text, early_commands, is_migrating, long_entry_text
+from zraft.cluster.health.objects import awaited_text, is_migrating, long_entry_text
 from zraft.cluster.lifecycle.restarts import RestartEvent
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.members.membership import has_member
@@ -172,11 +172,6 @@ class HoldingOperation:
             ):
                 return NotYet(f"{name} has not taken its snapshot")
         return None
-
-    def _warn_of_early_commands(self) -> None:
-        """Pass that warning on. The restarts end it, just as the migration converts those rows."""
-        for text in early_commands([*filter(None, self._cluster.statuses().values())]):
-            self.warn(f"{text}; check the rows of those commands")
 
     def _warn_of_snapshots(self) -> None:
         answers = filter(None, self._cluster.statuses().values())

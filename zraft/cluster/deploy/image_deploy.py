@@ -149,7 +149,6 @@ class ImageDeploy(HoldingOperation):
         return self._result(self._follow(self._is_complete, self._deadline))
 
     def _result(self, leader: NodeStatus) -> StepResult:
-        self._warn_of_early_commands()
         hold, expires_ms = leader.hold, None
         if hold is not None and self._is_untouched(leader) and leader.build != self._build:
             expires_ms = max(0, MAX_HOLD_MS - hold.elapsed_ms)
@@ -387,7 +386,6 @@ class ImageDeploy(HoldingOperation):
                     "correct the script, and release again with --prepare",
                     # A platform restarts no node for the same image, so none would try again.
                     "or correct the rows, then: zraft cluster deploy",
-                    "zraft cluster status    names the commands that ran on the old tables",
                 ),
             )
 

@@ -50,7 +50,6 @@ from zraft.cluster.health.failures import (
     why_not_serving,
 )
 from zraft.cluster.health.objects import (
-    failed_migrations,
     object_states,
 )
 from zraft.cluster.health.quorum import Electorate, missing_links
@@ -178,7 +177,6 @@ class Deploy(HoldingOperation):
         self._builds = sorted({Build(one.build).fingerprint for one in installed})
         for warning in warnings:
             self.warn(warning)
-        self._warn_of_early_commands()
         self._deadline.on_progress()
         self._checked = Build(installed[0].build if installed else {})
         self._tell_checked(installed, *self._notes_if_unchanged())
@@ -238,12 +236,8 @@ class Deploy(HoldingOperation):
         return leader
 
     def _try_migrations(self, leader: NodeStatus, installed: ClassesReply) -> list[str]:
-        """Try a migration that converts rows on a copy; return its failures, if they are new.
-
-        After a failure in the cluster, a deploy may bring the command that mends the rows.
-        """
-        known = failed_migrations([*filter(None, self._cluster.statuses().values())])
-        if not installed.is_ahead or (known and int(leader.build, 16) in self._builds):
+        """Try a migration that converts rows on a copy; return its failures."""
+        if not installed.is_ahead:
             return []
         self._tell("trying")
         try:
@@ -255,7 +249,7 @@ class Deploy(HoldingOperation):
             return []
         if not failures:
             self._tell("tried")
-        return [failure for failure in failures if failure not in known]
+        return failures
 
     def _revive_quorum(self) -> None:
         """Without a leader, start the nodes that have failed: their code may be mended by now."""

@@ -49,16 +49,6 @@ def failed_migrations(answers: Sequence[NodeStatus]) -> list[str]:
     return sorted({text for status in answers for text in status.failed_migrations})
 
 
-def early_commands(answers: Sequence[NodeStatus]) -> Iterator[str]:
-    """Yield a sentence for each class whose new methods have run before their migration."""
-    found = [early for status in answers for early in status.early_commands]
-    for name in sorted({early.name for early in found}):
-        first = min(early.first for early in found if early.name == name)
-        last = max(early.last for early in found if early.name == name)
-        entries = f"entry {first}" if first == last else f"entries {first} to {last}"
-        yield f"{entries} ran new methods of {name} before the migration that converts its rows"
-
-
 def sqlite_warnings(answers: Sequence[NodeStatus]) -> Iterator[str]:
     """Yield a sentence if the nodes have different versions of SQLite."""
     versions = {status.name: status.sqlite_version for status in answers if status.sqlite_version}

@@ -1,10 +1,12 @@
-"""Finds the migrations that *convert rows*: they give other values to a column that keeps its name.
+"""Finds the migrations that may *convert rows*: all that do more than add to the schema.
 
-Methods that are written for such a migration run on the old tables without an error, and it then
-converts their rows again. Before any other migration, they fail, or their rows stay as written.
+Methods that are written for such a migration may run on the old tables without an error, and store
+rows that it converts again or deletes. Before any other migration, they fail, or their rows stay
+as written.
 
-This only reads SQL, which SQLite has accepted when the class was loaded. No result depends on it,
-so it may change without a new level.
+This only reads SQL, which SQLite has accepted when the class was loaded. It may change without a
+new level, because digests guard the one result that depends on it
+(`zraft.node.server.user_code.settling.early_commands`).
 """
 
 from __future__ import annotations
@@ -34,90 +36,50 @@ def last_conversion(scripts: Mapping[int, str], version: int) -> int:
 
 
 class _Effects:
-    """What the statements of a migration have done so far.
+    """What the statements of a migration have added so far.
 
     A table has the name `(table, "")`, and a column `(table, column)`.
     """
 
     def __init__(self, tables: set[str]) -> None:
-        self.tables = tables  # those that exist, which decides what IF [NOT] EXISTS does
+        self.tables = tables  # those that may exist, which decides what IF NOT EXISTS does
         self._new: set[tuple[str, str]] = set()
-        self._vacated: set[tuple[str, str]] = set()  # old names that were dropped or renamed
-        self._has_copied = False
-        self._deleted_from: set[str] = set()
 
     def converts(self, statement: Statement) -> bool:
-        """Take the next statement, and return whether it completes a conversion."""
+        """Take the next statement, and return whether it may convert rows."""
         match statement.words:
-            case ("CREATE", "TABLE", *_) | ("CREATE", "VIRTUAL", *_):
-                return self._create(_tokens(statement))
-            case ("DROP", "TABLE", *_):
-                return self._drop(_name_after(_tokens(statement), "TABLE")[0])
+            case ("CREATE", "TABLE" | "VIRTUAL", *_):
+                table, _ = _name_after(_tokens(statement), "TABLE")
+                if table not in self.tables:
+                    self.tables.add(table)
+                    self._new.add((table, ""))
+                return False
+            case ("CREATE", "INDEX" | "UNIQUE" | "VIEW", *_) | ("DROP", "INDEX", *_):
+                return False
             case ("ALTER", *_):
                 return self._alter(*_name_after(_tokens(statement), "TABLE"))
             case ("INSERT" | "REPLACE" | "UPDATE" | "DELETE" | "WITH", *_):
-                is_seed = {"SELECT", "UPDATE", "DELETE"}.isdisjoint(statement.words)
-                return not is_seed and self._write(_tokens(statement))
+                return self._write(_tokens(statement))
+            case (first, *_):
+                return first in {"CREATE", "DROP"}  # the others are queries, pragmas and the like
             case _:
                 return False
 
-    def _create(self, tokens: list[str]) -> bool:
-        table, _ = _name_after(tokens, "TABLE")
-        if table in self.tables:
-            return False
-        self.tables.add(table)
-        self._add(table)
-        return "SELECT" in tokens and self._copy()
-
-    def _drop(self, table: str) -> bool:
-        if table not in self.tables:
-            return False
-        self.tables.remove(table)
-        return self._vacate(table) and self._has_copied
-
     def _alter(self, table: str, action: list[str]) -> bool:
         if action[:2] == ["RENAME", "TO"]:
-            target = name_in(action[2])
-            self.tables.add(target)
-            if not self._is_old(table):
-                self._add(target)
-            return self._drop(table) or (target, "") in self._vacated
-        column, rest = _name_after(action, action[0])
-        if action[0] == "ADD":
-            self._add(table, column)
-        elif action[0] in {"DROP", "RENAME"}:
-            self._vacate(table, column)
-        return action[0] == "RENAME" and (table, name_in(rest[-1])) in self._vacated
+            self.tables = self.tables - {table} | {name_in(action[2])}
+        elif action[0] == "ADD":
+            self._new.add((table, _name_after(action, "ADD")[0]))
+        return action[0] != "ADD"
 
     def _write(self, tokens: list[str]) -> bool:
         verb = next((token for token in tokens if token in {"INTO", "UPDATE", "DELETE"}), None)
         if verb is None:
             return False
         table, _ = _name_after(tokens, verb)
-        if verb == "DELETE":
-            self._deleted_from.add(table)
-        elif verb == "INTO" and "SELECT" in tokens:
-            replaces = tokens[tokens.index(verb) - 1] == "REPLACE" or table in self._deleted_from
-            if self._copy() or (replaces and self._is_old(table)):
-                return True
-        return any(self._is_old(table, column) for column in _assigned(tokens))
-
-    def _copy(self) -> bool:
-        """Note a copy, and return whether an old table has made way for it."""
-        self._has_copied = True
-        return any(not column for _, column in self._vacated)
-
-    def _add(self, table: str, column: str = "") -> None:
-        self._new |= {(table, column)} - self._vacated  # methods find such a name in the old tables
-
-    def _vacate(self, table: str, column: str = "") -> bool:
-        """Note that a name is gone, and return whether it was an old one."""
-        if is_old := self._is_old(table, column):
-            self._vacated.add((table, column))
-        return is_old
-
-    def _is_old(self, table: str, column: str = "") -> bool:
-        return self._new.isdisjoint({(table, ""), (table, column)})
+        if (table, "") in self._new:
+            return False
+        return verb != "UPDATE" or any((table, one) not in self._new for one in _assigned(tokens))
 
 
 def _tokens(statement: Statement) -> list[str]:
@@ -128,9 +90,9 @@ def _name_after(tokens: list[str], keyword: str) -> tuple[str, list[str]]:
     """Return the table or column that follows a keyword, and the tokens after that name."""
     rest = tokens[tokens.index(keyword) + 1 :]
     match rest:
-        case ["IF", "NOT", "EXISTS", *after] | ["IF", "EXISTS", *after] | ["OR", _, *after]:
+        case ["IF", "NOT", "EXISTS", *after] | ["OR", _, *after]:
             rest = after
-        case ["COLUMN" | "FROM", *after] if keyword in {"ADD", "DROP", "RENAME", "DELETE"}:
+        case ["COLUMN" | "FROM", *after] if keyword in {"ADD", "DELETE"}:
             rest = after
         case _:
             pass

@@ -35,6 +35,7 @@ from zraft.machine.database.stamps import has_exact_sum, without_stamp
 from zraft.machine.database.tables import Tables
 from zraft.machine.durable.contract import DurableMachine
 from zraft.machine.failures import SuspectRefusal
+from zraft.machine.holds import HELD
 from zraft.machine.levels import (
     NEWEST,
     WITH_CLEARED_COPIES,
@@ -119,8 +120,8 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
         self._failures: dict[int, bool] = {}  # by level: whether the scripts fail on new tables
         self.attempt: Attempt | None = None
         """On a node with a worker: runs each query, and interrupts a long one."""
-        self.early_indices: list[int] = []
-        """The commands that ran before a `needed_conversion`, until the node reports them."""
+        self.refused_indices = range(0)
+        """The entries whose commands must not run while these methods are ahead."""
         self.failed_migration = ""
         """Why the last migration that this process ran has failed, if it has."""
         self.has_given_up = False
@@ -150,8 +151,8 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
         """Run a command as a part of the open group."""
         if not self.version:
             raise CommandError("the log does not say yet which version of the class is in force")
-        if self.version < self.last_script and self.needed_conversion(self.version):
-            self.early_indices.append(ctx.index)
+        if ctx.index in self.refused_indices and self.awaited_version:
+            raise CommandError(f"{HELD}: this one came before the migration that it needs")
         self._tables = tables = self._file.tables
         sum_before, self._has_returned = tables.sum, False
         try:
@@ -275,6 +276,11 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
 
     # Versions
 
+    @property
+    def awaited_version(self) -> int:
+        """The script that these methods are ahead of on the present tables, or 0."""
+        return self.needed_conversion(self.version) if self.version < self.last_script else 0
+
     def needed_conversion(self, version: int) -> int:
         """Return the script that these methods are *ahead* of on tables at a version, or 0.
 
@@ -364,7 +370,6 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
         if self._opened is not None:
             self._opened.close()
         self._opened, self._group = None, []
-        self.early_indices.clear()  # a snapshot replaces their results
 
     def is_missing_from(self, directory: Path) -> bool:
         """Return whether a file is open, and this directory has another one or none."""

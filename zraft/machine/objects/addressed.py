@@ -81,3 +81,11 @@ def decode_addressed(body: bytes) -> Addressed:
 def no_class(name: str, in_force: Iterable[str]) -> str:
     """Return the refusal of a call to a class that is not in force."""
     return f"{NO_CLASS} {name:.200}; it holds {', '.join(sorted(in_force)) or 'none'}"
+
+
+def class_in(call: bytes) -> str | None:
+    """Return the class beside the store that a call names, "" for the machine, or None."""
+    try:
+        return decode_addressed(call).name if is_addressed(call) else ""
+    except CommandError:
+        return None

@@ -84,8 +84,7 @@ FOLLOWED_IN = {
         "migration-running": "test_an_endless_migration_is_named_abandoned_at_a_stop_and_skipped",
     },
     "runbook/test_image_deploys.py": {
-        "migration-awaited": "test_without_prepare_status_names_the_pause_and_the_early_commands",
-        "rows-suspect": "test_without_prepare_status_names_the_pause_and_the_early_commands",
+        "migration-awaited": "test_without_prepare_calls_wait_until_the_migration_has_run",
     },
     "runbook/test_returning_hosts.py": {
         "member-outdated": "test_an_outdated_host_is_purged_and_joins_again",

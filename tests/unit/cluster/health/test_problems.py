@@ -19,7 +19,6 @@ from zraft.cluster.health.problems.codes import CODES
 from zraft.cluster.health.problems.judge import judge
 from zraft.cluster.health.readiness import node_trouble
 from zraft.protocol.node import (
-    EarlyCommands,
     FaultStatus,
     GrownTimeouts,
     HoldStatus,
@@ -170,9 +169,6 @@ SITUATIONS = {  # most with effects, which must not be named
     "migration-awaited": {
         "every": {"waiting_classes": ["Secret"], "build": "a"},
         "n1": {"build": "b"},
-    },
-    "rows-suspect": {
-        "every": {"early_commands": [EarlyCommands(name="Secret", count=2, first=7, last=9)]}
     },
     "deploy-held": {"every": {"hold": HOLD, "build": "a"}, "n1": {"build": "b"}},
     "builds-differ": {"every": {"build": "a"}, "n1": {"build": "b"}},

@@ -13,7 +13,6 @@ from zraft.machine.snapshot_checks import LOSES_STATE
 from zraft.protocol.node import (
     Accepted,
     ControlFailure,
-    EarlyCommands,
     GetClasses,
     GetStatus,
     HoldClasses,
@@ -288,12 +287,11 @@ def test_a_trial_that_cannot_run_only_warns():
     assert cluster.steps == ["trial", "hold", "n1", "release"]
 
 
-@pytest.mark.parametrize(("failure", "restarted"), [("not unique", ["n1"]), ("another", [])])
-def test_only_the_failure_that_the_cluster_has_had_does_not_stop_a_deploy(failure, restarted):
+def test_a_failure_that_the_cluster_has_had_stops_a_deploy_too():
     cluster = Deployed(1)
     cluster.everywhere(failed_migrations=["not unique"])
-    cluster.on_copy = [failure]
-    assert cluster.run().restarted == restarted
+    cluster.on_copy = ["not unique"]
+    assert cluster.run().restarted == []
 
 
 def test_there_is_no_trial_for_a_hold_or_under_one():
@@ -394,13 +392,6 @@ def test_a_deploy_that_another_has_taken_over_only_waits_for_the_release():
     cluster.after_restart["n1"] = [lambda: cluster.finish_snapshots(later=1), *waits, *finish]
     assert "taken over" in cluster.run().warnings[0]
     assert cluster.steps == ["hold", "n1"]
-
-
-def test_a_deploy_names_the_commands_that_have_run_before_its_migration():
-    cluster = Deployed(3)
-    cluster.change("n1", early_commands=[EarlyCommands(name="Till", count=2, first=4, last=6)])
-    (warning,) = cluster.run().warnings
-    assert "entries 4 to 6 ran new methods of Till" in warning
 
 
 @pytest.mark.parametrize("hold_only", [False, True])

@@ -16,7 +16,6 @@ from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.machine.holds import MAX_HOLD_MS
 from zraft.protocol.node import (
     Accepted,
-    EarlyCommands,
     GetClasses,
     HoldClasses,
     HoldStatus,
@@ -129,20 +128,11 @@ def test_a_trial_leaves_half_of_the_free_space_of_either_disk(cluster):
         try_migrations(cluster, {}, replace(large, snapshot_bytes=100), 0, 1)
 
 
-def test_each_step_names_the_commands_that_have_run_before_the_migration(cluster):
-    cluster.change("n1", early_commands=[EarlyCommands(name="Till", count=1, first=4, last=4)])
-    results = [cluster.job().check(), cluster.job().prepare()]
-    cluster.everywhere(build=CHECKED, hold=None, objects={"Till": 2})
-    for result in (*results, cluster.job().finish(list)):
-        (warning,) = result.warnings
-        assert "entry 4 ran new methods of Till" in warning
-
-
 def test_a_failed_migration_is_named_after_a_start_and_mended_rows_need_a_plain_deploy(cluster):
     cluster.everywhere(build=CHECKED, loaded_objects={"Till": 2}, failed_migrations=["not unique"])
     assert "not unique" in wait_for_objects(cluster, cluster.statuses(), 0)
     assert not cluster.job().prepare().is_held
-    with pytest.raises(ConfigError, match=r"correct the rows, then: .*cluster deploy\n"):
+    with pytest.raises(ConfigError, match=r"correct the rows, then: .*cluster deploy$"):
         cluster.job().finish(list)
 
 

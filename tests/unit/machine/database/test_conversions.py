@@ -30,6 +30,14 @@ OLD = "CREATE TABLE t (a, c); CREATE TABLE n (x); ALTER TABLE n RENAME TO unused
         "DROP TABLE t; ALTER TABLE unused RENAME TO t",
         "CREATE TABLE n AS SELECT a FROM t; DELETE FROM t; INSERT INTO t SELECT a * 100, 0 FROM n",
         "CREATE TABLE IF NOT EXISTS unused (x); UPDATE unused SET x = x * 100",
+        "CREATE TABLE n AS SELECT a FROM t; INSERT INTO t SELECT -a, 1 FROM n; DELETE FROM t",
+        "CREATE TRIGGER x AFTER INSERT ON t BEGIN UPDATE t SET a = a * 100; END",
+        "DROP TRIGGER x",
+        "DROP VIEW v; CREATE VIEW v AS SELECT a * 100 FROM t",
+        "DROP TABLE t; CREATE TABLE t (a)",
+        "ALTER TABLE t RENAME a TO old; ALTER TABLE t ADD a",
+        "INSERT INTO t VALUES (1, 2)",
+        "DELETE FROM t WHERE a > 100",
     ],
 )
 def test_these_convert(script):
@@ -40,23 +48,16 @@ def test_these_convert(script):
     "script",
     [
         "",
-        "CREATE UNIQUE INDEX i ON t (a); ALTER TABLE t DROP COLUMN c",
+        "CREATE UNIQUE INDEX i ON t (a); DROP INDEX j",
+        "CREATE VIEW v AS SELECT a FROM t; ANALYZE",
+        "CREATE TABLE n (x); INSERT INTO n VALUES ('UPDATE t SET a = 1') -- UPDATE t SET a = 1",
         'ALTER TABLE t ADD COLUMN "b" INT; UPDATE T SET B = iif(1, a = 1, 0) WHERE a = 1',
         "ALTER TABLE t ADD b; ALTER TABLE t ADD c; UPDATE t SET (b, c) = (SELECT 1, a = 2)",
         "ALTER TABLE t ADD b REFERENCES p ON UPDATE SET NULL",
         "CREATE TABLE n AS SELECT sum(a) s FROM t; UPDATE n SET s = 0",
-        "CREATE TRIGGER x AFTER UPDATE ON t BEGIN UPDATE t SET a = 1; END",
-        "CREATE VIEW v AS SELECT a FROM t; DROP TABLE unused",
-        "INSERT INTO t VALUES ('UPDATE t SET a = 1') -- UPDATE t SET a = 1",
-        "DELETE FROM t WHERE a IN (SELECT a FROM gone)",
-        "ALTER TABLE t RENAME a TO b",
         "ALTER TABLE t ADD ignore INT; ALTER TABLE t ADD rename; UPDATE t SET ignore = 0",
         "CREATE TABLE IF NOT EXISTS n (s); REPLACE INTO n SELECT a FROM t; UPDATE n SET s = 0",
-        "DROP TABLE IF EXISTS n; CREATE TABLE n (a); INSERT INTO n SELECT a FROM t",
         "CREATE VIRTUAL TABLE f USING fts5(a); DELETE FROM f; REPLACE INTO f SELECT a FROM t",
-        "CREATE TABLE n AS SELECT 1 s; ALTER TABLE t ADD b; UPDATE t SET b=s FROM n; DROP TABLE n",
-        "ALTER TABLE t ADD b; UPDATE t SET b = a; ALTER TABLE t RENAME c TO d; DROP TABLE unused",
-        "SELECT 1; DELETE FROM t WHERE a IN (SELECT x FROM unused); DROP TABLE unused",
         "WITH one AS (SELECT 1) SELECT * FROM one; /* no end",
     ],
 )
@@ -68,15 +69,15 @@ def test_the_due_scripts_count_as_one():
     backfill = {2: "ALTER TABLE t ADD b", 3: "UPDATE t SET b = 1", 4: "CREATE INDEX i ON t (b)"}
     assert [last_conversion(backfill, version) for version in (1, 2, 3)] == [0, 3, 0]
     move = {1: OLD, 2: "CREATE TABLE n AS SELECT * FROM t", 3: "DROP TABLE t"}
-    assert [last_conversion(move, version) for version in (1, 2)] == [3, 0]
+    assert [last_conversion(move, version) for version in (1, 2)] == [3, 3]
 
 
 def test_a_table_may_be_named_column():
     old = "CREATE TABLE column (a)"
-    assert last_conversion({1: old, 2: "DROP TABLE column"}, 1) == 0
+    assert last_conversion({1: old, 2: "ALTER TABLE column ADD b"}, 1) == 0
     assert last_conversion({1: old, 2: "UPDATE column SET a = 2 * a"}, 1) == 2
 
 
 def test_a_due_script_that_cannot_be_read_counts_as_converting():
-    scripts = {1: OLD, 2: "DROP TABLE", 3: "CREATE INDEX i ON t (a)"}
+    scripts = {1: OLD, 2: "ALTER TABLE", 3: "CREATE INDEX i ON t (a)"}
     assert (last_conversion(scripts, 1), last_conversion(scripts, 2)) == (2, 0)

@@ -7,11 +7,16 @@ import pytest
 from tests.support.deploys import CENTS, FORMS, Nodes, migration
 from tests.support.objects import class_from
 from tests.support.server_bench import FakePort
+from zraft.client.engine.outcomes import RequestContext, refused
+from zraft.errors import Busy
+from zraft.machine.database.machine import DatabaseMachine
 from zraft.machine.holds import HELD
 from zraft.machine.levels import NEWEST
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.machine.objects.calls import encode_call
 from zraft.machine.objects.classes import newest_methods
+from zraft.machine.session_ops import SessionOp, encode_op
+from zraft.node.server.user_code.forced_compaction import ForcedCompaction
 from zraft.node.server.user_code.gate import START_MS
 from zraft.protocol.client import Code, Consistency, Flag
 from zraft.protocol.entries import pack
@@ -63,13 +68,13 @@ def test_two_new_followers_cannot_outvote_the_old_leader(nodes):
     assert nodes.call("pay", 4) == 10
 
 
-def test_a_new_leader_is_outvoted_by_old_followers_and_has_nothing_to_warn_of(nodes):
+def test_a_new_leader_is_outvoted_by_old_followers(nodes):
     nodes.upgrade(CENTS, 3)
     nodes.lead(3)
     assert nodes.call("read", node=3) == "BUSY"
     nodes.send("pay", 4)
     nodes.run_for(2000)
-    assert (nodes.call("read", node=1), nodes.code_ahead(3).early) == (10, {})
+    assert nodes.call("read", node=1) == 10
 
 
 def test_with_a_member_down_the_calls_wait_until_a_deploy_migrates(nodes):
@@ -95,16 +100,67 @@ def test_with_a_member_down_the_calls_wait_until_a_deploy_migrates(nodes):
 )
 def test_versions_indexes_and_new_columns_pause_nothing(nodes, edits):
     nodes.upgrade(edits, 3, 2)
-    assert (nodes.call("pay", 4), nodes.code_ahead(3).early) == (10, {})
+    assert nodes.call("pay", 4) == 10
 
 
-def test_after_a_failed_migration_commands_run_and_are_named(nodes):
+def test_after_a_failed_migration_the_calls_wait_for_other_code(nodes):
     nodes.call("pay", 4)
     nodes.upgrade([*CENTS, ("* 100", "* 100; CREATE UNIQUE INDEX u ON paid (amount)")], 3, 2, 1)
-    first = nodes.first.raft.last_id.index + 1
-    assert "BUSY" not in {nodes.call("pay", 4), nodes.call("pay", 4)}
-    (early,) = nodes.code_ahead(2).early.values()
-    assert (early.name, early.count, early.first, early.last) == ("Till", 2, first, first + 1)
+    nodes.run_for(START_MS)
+    name = "Till" if nodes.form.is_beside else ""
+    assert "failed migration" in nodes.code_ahead(nodes.leader()).describe_wait(name)
+    assert nodes.call("pay", 4) == nodes.call("read") == "BUSY"
+    nodes.upgrade([], 3, 2, 1)
+    assert nodes.call("pay", 4) == 15
+
+
+def test_a_follower_that_is_ahead_needs_no_snapshot_while_it_computes_the_same(nodes):
+    nodes.upgrade([migration("DELETE FROM paid WHERE amount < 0")], 3)
+    for total in (10, 15, 20):
+        assert nodes.call("pay", 4) == total
+        assert nodes.servers[3].replica.applied == nodes.first.replica.applied
+    assert not nodes.gave_way
+
+
+def test_killed_nodes_replay_a_settled_command_with_code_that_is_ahead(nodes):
+    assert nodes.pay_unannounced() == 7
+    nodes.install(migration("DELETE FROM paid WHERE amount < 0"))
+    nodes.start(1, 2, 3)
+    nodes.run_for(START_MS + 2000)
+    assert (nodes.totals(), nodes.exits) == ({1: 7, 2: 7, 3: 7}, {})
+
+
+def test_a_refusal_of_a_command_in_the_log_survives_a_kill(nodes, monkeypatch):
+    nodes.down |= {2, 3}
+    nodes.send("pay", 4)
+    nodes.run_for(10)
+    index = nodes.first.raft.last_id.index
+    nodes.install(*CENTS)
+    with monkeypatch.context() as patch:
+        patch.setattr(DatabaseMachine, "commit", lambda *_: None)  # the kill comes before that
+        patch.setattr(ForcedCompaction, "after_start", lambda *_: None)
+        nodes.start(1, 2)
+        nodes.run_for(3000)
+    assert nodes.record(1).index >= index
+    nodes.start(1, 2, 3)
+    nodes.run_for(START_MS + 2000)
+    assert (nodes.totals(), nodes.exits) == ({1: 5, 2: 5, 3: 5}, {})
+
+
+def test_the_caller_of_such_a_command_is_told_that_it_was_held(nodes):
+    opening = nodes.request(1, encode_op(SessionOp.OPEN), flags=Flag.SESSION)
+    nodes.settle()
+    named = nodes.only_answer(opening).index, 1, 1
+    nodes.down |= {2, 3}
+    nodes.send("pay", 4, named=named)
+    nodes.run_for(10)
+    nodes.install(*CENTS)
+    nodes.start(1, 2)
+    nodes.run_for(3000)
+    retry = nodes.send("pay", 4, named=named)
+    nodes.run_for(100)
+    error = refused(RequestContext(True, "1", None), "n1", nodes.only_answer(retry))
+    assert (type(error), "came before the migration" in error.why) == (Busy, True)
 
 
 @pytest.mark.parametrize(("leader", "call"), [(1, ("pay", 4)), (3, ("read",))])

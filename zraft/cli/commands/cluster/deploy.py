@@ -101,7 +101,7 @@ def deploy(
             why="\n".join(result.failed_migrations),
             try_=(
                 f"correct the script or the rows, then: zraft cluster deploy{run.safe_suffix}",
-                "if only a new command can mend the rows, deploy that first, without the script",
+                "to mend the rows with commands, first deploy the code without that script",
             ),
         )
     return EXIT_OK

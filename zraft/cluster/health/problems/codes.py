@@ -385,7 +385,7 @@ CODES = {
         explains="node-behind timeouts-grown deploy-held overloaded",
     ),
     "migration-failed": _warning(
-        "A migration has failed, so its database keeps the earlier schema.",
+        "A migration has failed, so its database keeps the earlier schema. Its calls may wait.",
         "correct the migration, then zraft cluster deploy",
         explains="class-waiting",
         stops=True,
@@ -396,11 +396,6 @@ CODES = {
         " zraft cluster deploy",
         stops=True,
         explains="builds-differ class-waiting",
-    ),
-    "rows-suspect": _warning(
-        "New methods have run before a migration that converts rows, so their rows may be wrong.",
-        "zraft logs tail -e migration.late shows when; check and correct the rows that they wrote."
-        " A restart of the nodes then ends this warning",
     ),
     "deploy-held": _warning(
         "A deploy holds the commands of your code. If it has stalled, they fail until you finish"

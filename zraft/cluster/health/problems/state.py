@@ -69,10 +69,12 @@ def _deploys(facts: Facts) -> Iterator[Finding]:
     )
     mixed = [f"the nodes run different builds of your code: {groups}"] if len(builds) > 1 else []
     yield from (Finding("builds-differ", [], text) for text in mixed)
+    waiting = sorted({name for status in answers for name in status.waiting_classes})
+    failures = objects.failed_migrations(answers)
     if (elapsed_ms := objects.held_ms(answers)) is not None:
         held = f"a deploy has held the classes' commands for {elapsed_ms // 1000}s"
         yield Finding("deploy-held", [], ", and ".join([held, *mixed]))
-    elif waiting := sorted({name for status in answers for name in status.waiting_classes}):
+    elif waiting and not failures:  # after a failure, to start members would not help
         text = f"calls of {join_and(waiting)} wait for a migration that converts rows"
         needs = f"{join_and([*facts.silent]) if facts.silent else 'every member'} with the new code"
         yield Finding("migration-awaited", [], f"{text}; it needs {needs}")
@@ -81,8 +83,7 @@ def _deploys(facts: Facts) -> Iterator[Finding]:
             yield Finding("class-waiting", [], state.text)
     if (versions := replicas.class_versions(answers)) and versions.waits_for:
         yield Finding("class-waiting", [], f"the class has {replicas.class_text(versions)}")
-    yield from (Finding("migration-failed", [], one) for one in objects.failed_migrations(answers))
-    yield from (Finding("rows-suspect", [], one) for one in objects.early_commands(answers))
+    yield from (Finding("migration-failed", [], one) for one in failures)
     yield from (Finding("worker-missing", [], one) for one in objects.worker_warnings(answers))
 
 

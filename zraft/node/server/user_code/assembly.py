@@ -58,7 +58,7 @@ def make_server_with_user_code(
         on_diverged=settler.on_diverged,
     )
     versions = ClassUpgrader(raft, replica, report)
-    code_ahead = CodeAhead(raft, replica, versions, settler, report)
+    code_ahead = CodeAhead(raft, versions, settler)
     settler.reports.needed_versions = code_ahead.needed_versions
     with settler.naming_changes():
         snapshots = _restore(env, replica, sender, ports, settler, scans)

@@ -1,72 +1,40 @@
-"""Limits the harm of code that has started without a hold, *ahead* of its migration.
+"""Pauses the calls of code that has started without a hold, *ahead* of its migration.
 
 Such a migration converts rows (`zraft.machine.database.conversions`), including those that the new
 methods have already written in the new form. So a leader takes no command of that class while
 members that are ahead could decide its result.
 
-That cannot be complete: a command may be in the log when the old nodes stop, and after a failed
-migration, commands must be able to mend the rows. So each node also reports the commands that it
-has run early. Only a hold before the first stop prevents them.
+That also holds after the migration has failed. `settling.early_commands` deals with the commands
+that are in the log when the old nodes stop.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
-
 from zraft.core.messages import NeededVersions
 from zraft.core.quorum import holds_quorum
 from zraft.core.raft import Raft
-from zraft.events.spec import EventReporter
-from zraft.machine.replica import Replica
 from zraft.node.server.user_code.class_versions import ClassUpgrader
 from zraft.node.server.user_code.forced_compaction import answering_peers
 from zraft.node.server.user_code.settling.settler import Settler
-from zraft.protocol.node import EarlyCommands
-
-REPORT_MS = 10_000  # between two events, while more commands run early
 
 
 class CodeAhead:
-    """Knows which members are ahead, and which commands have run early on this one."""
+    """Knows which members are ahead."""
 
-    def __init__(
-        self,
-        raft: Raft,
-        replica: Replica,
-        versions: ClassUpgrader,
-        settler: Settler,
-        report: EventReporter,
-    ) -> None:
-        self.early: dict[str, EarlyCommands] = {}
-        """By class: what this process has run ahead of a migration, with results that stand."""
+    def __init__(self, raft: Raft, versions: ClassUpgrader, settler: Settler) -> None:
         self._raft = raft
         self._versions = versions
         self._settler = settler
-        self._report = report
-        self._databases = {  # by the name that requests use
-            "" if replica.runs_users_code else database.kind.__name__: database
-            for database in (() if replica.durables is None else replica.durables.databases)
-        }
-        self._unreported: set[str] = set()
-        self._report_due_ms = 0
-
-    # Who is ahead
+        self._databases = settler.early.databases
 
     def is_ahead(self, name: str) -> bool:
         """Return whether this node's methods of a class must not run before a due migration."""
-        return bool(self._needed_version(name))
+        return name in self._databases and bool(self._databases[name].awaited_version)
 
     def needed_versions(self) -> NeededVersions:
         """Return each such class with the version of that migration, for the peers."""
-        return (
-            *((name, need) for name in self._databases if (need := self._needed_version(name))),
-        )
-
-    def _needed_version(self, name: str) -> int:
-        if not self._versions.has_due_migration(name):
-            return 0
-        database = self._databases[name]
-        return database.needed_conversion(database.version)
+        databases = self._databases.items()
+        return (*((name, need) for name, one in databases if (need := one.awaited_version)),)
 
     def paused_classes(self, now_ms: int) -> set[str]:
         """On a leader, return the classes for which no quorum answers with code that fits."""
@@ -84,9 +52,8 @@ class CodeAhead:
             for peer in reports.by_member.values()
             if dict(peer.report.needed_versions).get(name, 0) > self._databases[name].version
         }
-        # For its own build, the leader knows best whether the migration has failed.
-        own = {reports.fingerprint}
-        ahead = ahead | own if self.is_ahead(name) else ahead - own
+        if self.is_ahead(name):
+            ahead.add(reports.fingerprint)
         if not ahead:
             return False
         answering = st.me, *answering_peers(self._raft, now_ms)
@@ -103,32 +70,10 @@ class CodeAhead:
     def describe_wait(self, name: str) -> str:
         """Return which migration the calls of a class wait for."""
         database, peers = self._databases[name], self._settler.reports.by_member.values()
+        if database.has_given_up:
+            return f"{database.kind.__name__} waits for a correction of its failed migration"
         needed = (dict(peer.report.needed_versions).get(name, 0) for peer in peers)
         return (
             f"{database.kind.__name__} waits for its migration to version"
             f" {max([database.last_script, *needed])}, which needs the new code on all members"
         )
-
-    # What has run early
-
-    def report_early(self, now_ms: int, *, at_once: bool = False) -> None:
-        """Warn of early commands once they are settled. Old code may yet outvote the others."""
-        for name, database in self._databases.items():
-            indices = database.early_indices
-            if count := bisect_right(indices, self._settler.settled_index):
-                before = self.early.get(name)
-                self.early[name] = EarlyCommands(
-                    name=database.kind.__name__,
-                    count=count + (before.count if before else 0),
-                    first=before.first if before else indices[0],
-                    last=indices[count - 1],
-                )
-                self._unreported.add(name)
-                del indices[:count]
-        if self._unreported and (at_once or now_ms >= self._report_due_ms):
-            for one in (self.early[name] for name in sorted(self._unreported)):
-                self._report(
-                    "migration.late", name=one.name, count=one.count, first=one.first, last=one.last
-                )
-            self._unreported.clear()
-            self._report_due_ms = now_ms + REPORT_MS

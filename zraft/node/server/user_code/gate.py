@@ -20,7 +20,7 @@ from zraft.errors import DecodeError
 from zraft.machine.base import CommandError
 from zraft.machine.holds import HELD
 from zraft.machine.levels import WITH_CLOCK
-from zraft.machine.objects.addressed import SQL_HEAD, decode_addressed, is_addressed
+from zraft.machine.objects.addressed import SQL_HEAD, class_in
 from zraft.machine.replica import Replica
 from zraft.node.server.pending import Pending
 from zraft.node.server.requests.tickets import Ticket
@@ -82,10 +82,12 @@ class RequestGate:
 
     def _needs_migration(self, request: Request) -> bool:
         name = _queried_class(request) if self.awaits_migration else None
-        if name is None or not self.versions.has_due_migration(name):
+        if name is None:
             return False
+        if self.versions.has_due_migration(name) and self._is_about_to_migrate():
+            return True
         runs_method = SQL_HEAD not in request.body  # `zraft sql` fits any tables
-        return self._is_about_to_migrate() or (runs_method and self._code_ahead.is_ahead(name))
+        return runs_method and self._code_ahead.is_ahead(name)
 
     def _paused_classes(self, now_ms: int) -> set[str]:
         """On a leader, return the classes whose commands must wait for their migration."""
@@ -151,7 +153,7 @@ class RequestGate:
         rest = []
         for ticket in chain.from_iterable(map(self._pending.deadlines.split, writes)):
             write = ticket.request
-            if not (holds.concerns(write) and (pauses_all or _class_in(write.body) in paused)):
+            if not (holds.concerns(write) and (pauses_all or class_in(write.body) in paused)):
                 rest.append(ticket)
             elif not knows_hold:
                 dispatcher.park([ticket], now_ms)
@@ -172,7 +174,7 @@ class RequestGate:
         if self._holds.may_be_holding:
             return HELD
         is_write = call.consistency == Consistency.WRITE
-        name = (_class_in(call.body) if is_write else _queried_class(call)) or ""
+        name = (class_in(call.body) if is_write else _queried_class(call)) or ""
         return f"{HELD}: {self._code_ahead.describe_wait(name)}"
 
     def stamped(self, commands: list[Command]) -> list[Command]:
@@ -192,11 +194,4 @@ def _queried_class(request: Request) -> str | None:
             query = decode_watched_query(query).query
     except (CommandError, DecodeError):
         return None
-    return _class_in(query)
-
-
-def _class_in(call: bytes) -> str | None:
-    try:
-        return decode_addressed(call).name if is_addressed(call) else ""
-    except CommandError:
-        return None
+    return class_in(query)
