@@ -28,10 +28,15 @@ from zraft.cluster.access.view import ClusterView
 from zraft.cluster.backup import last_backup
 from zraft.cluster.backup.continuous import changes, folder, follow
 from zraft.cluster.backup.continuous.chains import chains_in
+from zraft.cluster.backup.continuous.fetch import FetchSpec
+from zraft.cluster.backup.continuous.fetch import fetch as fetch_into
 from zraft.cluster.backup.continuous.folder import Folder
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.errors import Conflict, ForeignDataError, NotFound, StorageError, ZraftError
 from zraft.inputs.times import parse_time_us
+from zraft.machine.sections import SESSIONS, SectionReader
+from zraft.machine.sessions import SessionTable
+from zraft.storage.backups import open_backup, read_sections
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.local_paths]
 
@@ -107,6 +112,22 @@ def test_a_fetch_has_each_key_as_the_store_has_it(live, kv, dest, time):
         assert copy.round().number == 2
     assert_is_current(live, dest)
     assert {500_000, 900_000} <= {*fetch(dest).ttls_ms.values()}
+
+
+def test_a_fetch_has_no_session_that_would_run_a_fetched_write_again(live, kv, dest, time):
+    def sessions():
+        path = dest.with_name("fetched.zbak")
+        fetch_into(FetchSpec(destination=copy.destination, path=path), RecordingReporter())
+        _, *table = SectionReader(read_sections(open_backup(path))).of(SESSIONS)
+        path.unlink()
+        return len(SessionTable.thaw(table))
+
+    kv.incr("visits")
+    with driven(live, dest, time) as copy:
+        assert sessions() > 0  # those of a full backup know all of its writes
+        kv.incr("visits")
+        copy.round()
+        assert sessions() == 0
 
 
 def test_a_quiet_cluster_gets_a_record_each_minute_and_a_full_backup_each_day(live, copy, dest):

@@ -23,7 +23,8 @@ from zraft.machine.kv.leases import LeaseKind, lease_hash
 from zraft.machine.kv.snapshot import Header, Row, SnapshotDecoder
 from zraft.machine.kv.streamed import StreamedStore
 from zraft.machine.levels import WITH_HISTORY
-from zraft.machine.sections import MACHINE, Section
+from zraft.machine.sections import MACHINE, SESSIONS, Section
+from zraft.machine.sessions import SessionTable
 
 
 @dataclass
@@ -111,6 +112,21 @@ class Fold:
                 yield lease, ttl_ms, self._log_time_ms + ttl_ms, kind
         for lease in sorted(unseen):
             yield lease, ttls_ms[lease], self._log_time_ms + ttls_ms[lease], LeaseKind.GRANTED
+
+
+def without_sessions(
+    meta: SnapshotMeta, sections: Iterable[Section]
+) -> tuple[SnapshotMeta, Iterator[Section]]:
+    """Return a snapshot without its client sessions. Raises DecodeError.
+
+    Sessions that are older than the store would deny its later writes, and run them again.
+    """
+    groups = (group for _, group in groupby(sections, itemgetter(0)))
+    first = next(groups)
+    head, table = next(first), SessionTable.thaw(chunk for _, chunk in first)
+    digest = meta.digest - table.digest * MULTIPLIER  # its weight in `Replica.digest`
+    empty = zip(repeat(SESSIONS), SessionTable().freeze())
+    return meta._replace(digest=digest & MASK), chain([head], empty, chain.from_iterable(groups))
 
 
 def _share(header: Header) -> int:

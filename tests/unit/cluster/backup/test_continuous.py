@@ -4,12 +4,17 @@ import json
 import os
 import random
 import socket
+import ssl
+import subprocess
 import sys
 import zlib
+from concurrent.futures import ThreadPoolExecutor
+from socketserver import BaseRequestHandler, TCPServer
 
 import pytest
 
 from tests.cluster.in_process import run_in_process
+from tests.support.restores import RecordingReporter
 from tests.support.s3 import start_obstore
 from zraft.cli.output import Output
 from zraft.cli.render import chains as render
@@ -20,9 +25,10 @@ from zraft.cluster.backup.continuous.chains import (
     time_after_now_ms,
 )
 from zraft.cluster.backup.continuous.destinations import open_destination
+from zraft.cluster.backup.continuous.fetch import FetchSpec, fetch
 from zraft.cluster.backup.continuous.folder import Folder
 from zraft.cluster.backup.continuous.records import Record, decode_record, encode_record
-from zraft.errors import ConfigError, DecodeError, StorageError, VersionError
+from zraft.errors import ConfigError, DecodeError, NotFound, StorageError, VersionError
 
 CHAIN = "20270131T140500.250Z-643ef80a28ebcb71-0a1b2c3d"
 PATH = f"{CHAIN}/00000001-20270131T140510.007Z-9.changes"
@@ -159,7 +165,38 @@ def test_rule_16_a_slow_transfer_has_more_than_30_seconds(closed_port):
 def test_an_outage_of_s3_is_not_taken_for_a_lost_file(closed_port):
     with pytest.raises(StorageError, match="cannot read s3://bucket/prod/file") as failure:
         open_destination("s3://bucket/prod").exists("file")
-    assert "Debug source" not in failure.value.why
+    assert failure.value.why.startswith(f"no connection to {os.environ['AWS_ENDPOINT_URL']}: ")
+    assert failure.value.why.endswith("Connection refused")
+
+
+@pytest.mark.slow
+@pytest.mark.needs("openssl")
+def test_a_certificate_of_s3_that_is_not_trusted_is_named(closed_port, monkeypatch, tmp_path):
+    create = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=s3 -keyout key -out certificate"
+    subprocess.run(create.split(), cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "certificate", tmp_path / "key")
+    with TCPServer(("127.0.0.1", 0), BaseRequestHandler) as server, ThreadPoolExecutor() as pool:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"https://127.0.0.1:{server.server_address[1]}")
+        pool.submit(server.serve_forever, 0.01)
+        try:
+            with pytest.raises(StorageError) as failure:
+                open_destination("s3://bucket/prod").paths()
+        finally:
+            server.shutdown()
+    assert failure.value.why.startswith(f"the certificate of {os.environ['AWS_ENDPOINT_URL']} is")
+
+
+def test_a_time_before_a_named_chain_does_not_deny_the_older_chains(tmp_path):
+    older, named = first_file(1, 1_000, 5), first_file(2, time_after_now_ms(), 5)
+    for file in (older, named):
+        Folder(tmp_path).put(file.path, b"")
+    spec = FetchSpec(
+        destination=Folder(tmp_path), path=tmp_path / "new", before_us=10**7, chain=named.chain
+    )
+    with pytest.raises(NotFound, match=f"the chain {named.chain} has no backup from before"):
+        fetch(spec, RecordingReporter())
 
 
 def test_a_long_transfer_shows_its_progress_in_a_log(capsys, monkeypatch):

@@ -19,6 +19,8 @@ from typing import NamedTuple
 from zraft import clock
 from zraft.inputs.times import format_time
 
+QUIET_MS = 60_000  # a cluster without changes gets a record this often
+
 _TIME = r"\d{8}T\d{6}\.\d{3}Z"
 _PATH = re.compile(
     rf"({_TIME}-[0-9a-f]{{16}}-[0-9a-f]{{8}})/(\d{{8,}})-({_TIME})-(\d+)\.(?:zbak|changes)"

@@ -9,11 +9,17 @@ from pathlib import Path
 import msgspec
 
 from zraft.cluster.backup.backups import fold_of, verify_backup
-from zraft.cluster.backup.continuous.chains import Chain, ChainFile, chains_in, time_after_now_ms
+from zraft.cluster.backup.continuous.chains import (
+    QUIET_MS,
+    Chain,
+    ChainFile,
+    chains_in,
+    time_after_now_ms,
+)
 from zraft.cluster.backup.continuous.destinations import Destination
 from zraft.cluster.backup.continuous.folder import write_file
 from zraft.cluster.backup.continuous.records import decode_record
-from zraft.cluster.backup.fold import Changes, store_reader
+from zraft.cluster.backup.fold import Changes, store_reader, without_sessions
 from zraft.cluster.backup.reporter import Reporter, counted
 from zraft.cluster.backup.revisions import saved_store
 from zraft.errors import (
@@ -24,12 +30,11 @@ from zraft.errors import (
     NotFound,
     VersionError,
 )
+from zraft.inputs.text import quoted
 from zraft.inputs.times import format_time
 from zraft.storage.backups import Backup, check_unused, open_backup, read_sections, write_backup
 from zraft.storage.files import OS_FILES, DiskStep, sync_rename
 from zraft.storage.scratch import Scratch
-
-NEAR_MS = 60_000  # a quiet cluster has a record this often
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -88,7 +93,7 @@ def fetch(spec: FetchSpec, report: Reporter) -> FetchResult:
         raise _refusal(unusable, whole, chains) from None
     last = wanted.last
     age_ms = time_after_now_ms() - last.time_ms
-    if age_ms < -NEAR_MS:
+    if age_ms < -QUIET_MS:
         report.warning(f"{last.time} is in the future, so another chain may have a newer state")
     return FetchResult(
         path=str(spec.path),
@@ -133,15 +138,17 @@ def _choose(chains: list[Chain], spec: FetchSpec) -> tuple[Chain, Chain]:
     if found := [(chain, part) for chain, part in parts if part.files]:
         return max(found, key=lambda pair: pair[1].last.time_ms)
     oldest = min((chain.files[0] for chain in chains), key=lambda file: file.time_ms)
+    place = spec.destination.name if spec.chain is None else f"the chain {spec.chain}"
     raise NotFound(
-        f"{spec.destination.name} has no backup from before {format_time(spec.before_us or 0)}",
+        f"{place} has no backup from before {format_time(spec.before_us or 0)}",
         why=f"the oldest is from {oldest.time}",
+        try_=f"zraft backup list {quoted(spec.destination.name)}",
     )
 
 
 def _require_all_files(whole: Chain, wanted: Chain, before_us: int | None) -> None:
     """Rule 11. The file after the wanted ones may be missing too, and be from before the time."""
-    is_near = before_us is not None and before_us // 1000 - wanted.last.time_ms <= NEAR_MS
+    is_near = before_us is not None and before_us // 1000 - wanted.last.time_ms <= QUIET_MS
     if whole.missing is not None and whole.missing <= len(wanted.files) - is_near:
         raise _Unusable(whole.missing, "missing")
 
@@ -196,8 +203,8 @@ def _changes(
 def _fold(backup: Backup, changes: Changes, path: Path, report: Reporter) -> None:
     report.progress("applying the records")
     fold = fold_of(backup.path, backup.meta, read_sections(backup), changes)
-    sections = fold.sections(read_sections(backup))
-    write_backup(path, backup.cluster_id, fold.meta, backup.origin, sections)
+    meta, sections = without_sessions(fold.meta, fold.sections(read_sections(backup)))
+    write_backup(path, backup.cluster_id, meta, backup.origin, sections)
 
 
 def _refusal(unusable: _Unusable, chain: Chain, chains: list[Chain]) -> ForeignDataError:

@@ -16,6 +16,7 @@ import msgspec
 from zraft import clock
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.backup.continuous.chains import (
+    QUIET_MS,
     Chain,
     ChainFile,
     chains_in,
@@ -214,7 +215,7 @@ class Follower:
         assert self._tip is not None
         read_ms = clock.now_ms()
         record, tip, index = self._connected().read_round(self._tip)
-        if tip.file.revision > record.after or read_ms >= self._stored_ms + MINUTE_MS:
+        if tip.file.revision > record.after or read_ms >= self._stored_ms + QUIET_MS:
             self._upload = _Upload(encode_record(record), tip, index, read_ms)
 
     def _store_record(self) -> None:

@@ -14,9 +14,9 @@ from datetime import timedelta
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
+from zraft.cluster.backup.continuous.folder import PIECE_BYTES
 from zraft.errors import StorageError
 
-PIECE_BYTES = 1 << 20
 PARTS_AT_ONCE = 2  # of 5 MiB each. They share the link, and each must arrive within `SILENCE`
 SILENCE = timedelta(minutes=2)
 
@@ -73,15 +73,22 @@ class Bucket:
         try:
             yield
         except (BaseError, OSError, ValueError) as error:
-            raise StorageError(
-                f"cannot {action} {self.name}/{path}".rstrip("/"),
-                why=_reason(str(error)),
-                try_="check the bucket, the key and its rights, AWS_REGION and AWS_ENDPOINT_URL",
-            ) from error
+            what = f"cannot {action} {self.name}/{path}".rstrip("/")
+            raise _explained(what, str(error)) from error
 
 
-def _reason(message: str) -> str:
-    """Return the server's own words, or else obstore's without its dump of Rust values."""
-    if said := re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", message):
-        return f"{said[1]}: {said[2]}"
-    return " ".join(message.partition("Debug source:")[0].split())
+def _explained(what: str, message: str) -> StorageError:
+    """Return an error with the reason in obstore's message, which ends in a dump of Rust values."""
+    words, _, dump = " ".join(message.split()).partition(" Debug source:")
+    server = url[0] if (url := re.search(r"https?://[^/\s]+", words)) else "the server"
+    advice = "check the bucket, the key and its rights, AWS_REGION and AWS_ENDPOINT_URL"
+    if said := re.search(r"<Code>(.*?)</Code> ?<Message>(.*?)</Message>", words):
+        words = f"{said[1]}: {said[2]}"
+    # For a failed connection, the words are always "error sending request".
+    elif flaw := re.search(r"InvalidCertificate\( (?:Other\w*\( )*(\w+)", dump):
+        words = f"the certificate of {server} is not valid: {flaw[1]}"
+        advice = "check AWS_ENDPOINT_URL; for a private CA, name its PEM file in SSL_CERT_FILE"
+    elif cause := re.search(r'ConnectError\(.* (?:message|error): "(.*?)"', dump):
+        words = f"no connection to {server}: {cause[1]}"
+        advice = "check the server, the network, AWS_REGION and AWS_ENDPOINT_URL"
+    return StorageError(what, why=words, try_=advice)
