@@ -98,6 +98,7 @@ NEEDS = {
         lambda: all(map(on_path, ("kube-apiserver", "kube-controller-manager", "kubectl"))),
         "micromamba install kubernetes-server kubernetes-client",
     ),
+    "seaweedfs": Need(partial(on_path, "weed"), "micromamba install seaweedfs"),
     "openssl": Need(partial(on_path, "openssl"), "apt install openssl"),
     "strace": Need(can_trace, "apt install strace; sysctl -w kernel.yama.ptrace_scope=0"),
     "nft": Need(partial(on_path, "nft"), "apt install nftables"),

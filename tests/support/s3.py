@@ -13,10 +13,7 @@ import pytest
 from obstore.store import MemoryStore
 
 from tests.cluster.harness import wait_until
-from tests.support.needs import NEEDS, Need, on_path
 from tests.support.ports import reserved_ports
-
-NEEDS["seaweedfs"] = Need(lambda: on_path("weed"), "micromamba install seaweedfs")
 
 BUCKET = "backups"
 KEYS = {"owner": ["Admin", "Read", "Write", "List"], "reader": ["Read", "List"]}
