@@ -80,7 +80,7 @@ NEEDS = {
         lambda: os.geteuid() == 0 and Path("/dev/loop-control").exists() and on_path("mkfs.ext4"),
         "apt install e2fsprogs; modprobe loop; run as root",
     ),
-    "root": Need(lambda: os.geteuid() == 0, "run as root, who can give files to another user"),
+    "root": Need(lambda: os.geteuid() == 0, "use root, who can give files to another user"),
     "delays": Need(
         lambda: os.geteuid() == 0 and on_path("cc") and can_make_namespaces(),
         "apt install gcc libc6-dev iproute2; run as root, on Linux 5.19 or later",
