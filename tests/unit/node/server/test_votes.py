@@ -266,6 +266,21 @@ def test_a_command_that_draws_a_number_has_one_result_and_stops_no_node(events, 
         assert all("Till.pay" in nodes.settler(node).findings.odd_result for node in nodes.ids)
 
 
+def test_a_leader_saves_a_result_that_only_it_has_before_a_follower_asks(nodes):
+    nodes.restart_with([BY_CHANCE], *nodes.ids)
+    nodes.run_for(1000)
+    leader, index = nodes.leader(), nodes.first.applied_index + 1
+    nodes.send("pay", 1)
+    while nodes.record(leader).index < index:
+        nodes.run_for(10)
+    nodes.run_for(40)
+    assert not nodes.gave_way
+    nodes.start(leader)
+    nodes.run_for(4000)
+    assert not nodes.exits
+    assert len({*nodes.totals().values()}) == 1
+
+
 def disagree_while_one_is_down(nodes):
     nodes.restart_with([HIGHER_FEE], 2)
     nodes.run_for(1000)

@@ -1,6 +1,7 @@
 """Snapshots on a node with the user's code.
 
 settled state only   a snapshot that is to begin at another moment is deferred until then
+an imposed result    is saved at once, because no replay would bring it back
 a clean stop         takes a last one, so that a start with other code replays no command
 a check              of a low-level machine's snapshot, if that is empty, repairs a lost file, or is
                      taken only so that no command is replayed: at a stop, in a hold, or after a
@@ -75,7 +76,9 @@ class SettledSnapshotter(Snapshotter):
 
     def on_settled(self, now_ms: int) -> None:
         """Do what has waited for the state to be settled."""
-        if self._is_deferred and not self.is_compacting:
+        # A kill would take the only copy of an imposed result, and every node would stop.
+        is_only_in_memory = not (self.covers(self._settler.findings.imposed_index) or self.failure)
+        if (self._is_deferred or is_only_in_memory) and not self.is_compacting:
             self.begin()
 
     def restore(self, meta: SnapshotMeta) -> None:

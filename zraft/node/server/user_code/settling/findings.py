@@ -30,6 +30,8 @@ class Findings:
     ) -> None:
         self.odd_result = ""
         """The last difference after which this node has taken or imposed a result."""
+        self.imposed_index = 0
+        """The last entry whose result this node has imposed on peers that differ, or 0."""
         self.unchecked = ""
         """Set once edited code has replayed commands whose effect no digest shows."""
         self._st = st
@@ -83,6 +85,7 @@ class Findings:
             if not is_imposed:
                 self._report("result.disputed", entry=entry, peers=join_and(peers))
             else:
+                self.imposed_index = index
                 self._report("result.imposed", entry=entry, peers=join_and(peers))
                 self.odd_result = (
                     f"has computed another result than {join_and(peers)} for {entry}, and its"
