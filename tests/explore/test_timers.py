@@ -21,7 +21,7 @@ NO_DEADLINES = {
     " Leadership.log_time_base_ms",
     "moves a deadline that is fired": "Burst.proposed_ms Burst.timed_ms RaftState.flow_ms"
     " Progress.flow_ms",
-    "only decides whether a message is delayed": "Burst.next_stream_ms",
+    "only decides whether a message is delayed": "Burst.next_stream_ms Burst.calls_until_ms",
     "puts a promotion off, as a lost response does": "CatchUp.started_ms CatchUp.steady_since_ms",
 }
 
