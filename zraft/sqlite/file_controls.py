@@ -23,8 +23,6 @@ class Query:
     """Says whether a query outside a transaction starts now. Only that may reuse a check.
 
     This is no file control, whose withdrawal Ctrl-C could skip.
-
-    Internal: any release may change this class.
     """
 
     is_starting = False

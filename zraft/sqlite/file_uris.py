@@ -11,10 +11,7 @@ _FALSE = {"", "0", "no", "false", "off"}
 
 
 class Named(NamedTuple):
-    """A file, and what a connection may do with it.
-
-    Internal: any release may change this class.
-    """
+    """A file, and what a connection may do with it."""
 
     file: str | None
     """None if the database is in memory, or if SQLite refuses the URI's mode."""

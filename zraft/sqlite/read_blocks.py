@@ -42,10 +42,7 @@ def cached_reads() -> CachedReads:
 
 
 class CachedReads:
-    """What `cached_reads` returns.
-
-    Internal: any release may change this class.
-    """
+    """What `cached_reads` returns."""
 
     _block: Block | None = None
 
@@ -88,10 +85,7 @@ class _Check(NamedTuple):
 
 
 class Block(Listener):
-    """One run of a `with cached_reads()`.
-
-    Internal: any release may change this class.
-    """
+    """One run of a `with cached_reads()`."""
 
     def __init__(self, statement: CachedReads) -> None:
         self.process = Process.current

@@ -12,8 +12,6 @@ class Listener:
     """Counts the answers that the threads and tasks of its context get.
 
     A flag would not do: one task may get a lock while another's request is under way.
-
-    Internal: any release may change this class.
     """
 
     answers = 0

@@ -1,7 +1,5 @@
 """The operations behind `zraft sqlite`. They raise zraft's errors, and not those of SQLite.
 
-Internal: any release may change these modules.
-
 catalog      which databases there are, and their drop
 importing    a file becomes a database
 source       checks that file, and reads its blocks

@@ -26,10 +26,7 @@ from zraft.storage.files import io_error
 
 
 class NoSuchDatabase(NotFound):
-    """The cluster has no database of a name.
-
-    Internal: any release may change this class.
-    """
+    """The cluster has no database of a name."""
 
     def __init__(self, name: str) -> None:
         super().__init__(f'the cluster has no database "{name}"', try_="zraft sqlite list")

@@ -15,8 +15,6 @@ class Door:
 
     SQLite keeps the functions, and so the door. If that led to the handle, only the collector could
     free a forgotten connection, and its turn.
-
-    Internal: any release may change this class.
     """
 
     def __init__(self) -> None:

@@ -18,10 +18,7 @@ from zraft.sqlite.file_controls import MAY_WRITE, WILL_WRITE
 
 
 class Execution:
-    """One run of a statement that may be anything, or of a script.
-
-    Internal: any release may change this class.
-    """
+    """One run of a statement that may be anything, or of a script."""
 
     def __init__(
         self, handle: Handle, statement: Statement, bindings: Bindings, must_write: bool = False

@@ -19,10 +19,7 @@ _TYPE_IN_NAME = re.compile(r"\[([^\[\]]*)\]")
 
 
 class Columns:
-    """The columns of a result.
-
-    Internal: any release may change this class.
-    """
+    """The columns of a result."""
 
     def __init__(self, declarations: Declarations, detect_types: int) -> None:
         self._names: list[str] = []

@@ -24,10 +24,7 @@ _LONGEST_CACHED = 16_384
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """The text of a statement, and its kind.
-
-    Internal: any release may change this class.
-    """
+    """The text of a statement, and its kind."""
 
     sql: str
     is_plain_select: bool

@@ -24,10 +24,7 @@ _ROLLBACK = parse("ROLLBACK")
 
 
 class Transactions:
-    """The transactions of one connection.
-
-    Internal: any release may change this class.
-    """
+    """The transactions of one connection."""
 
     def __init__(self, db: apsw.Connection) -> None:
         self._db = db

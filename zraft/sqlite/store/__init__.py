@@ -1,6 +1,6 @@
 """Keeps a SQLite file in the key-value store. docs/internals/sqlite-vfs.md has the design.
 
-Internal: any release may change these modules. Only the stored format is permanent.
+Only the stored format is permanent.
 
 vfs           the entry for SQLite: which files are in the cluster, and which are local
 local_files   attached files, which `sqlite3` must not have open too

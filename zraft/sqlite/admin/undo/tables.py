@@ -15,10 +15,7 @@ from zraft.sqlite.dbapi.connection import Connection
 
 
 class Obstacle(Exception):
-    """Why a commit cannot be undone.
-
-    Internal: any release may change this class.
-    """
+    """Why a commit cannot be undone."""
 
 
 def quote(name: str) -> str:
