@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import cache
 from typing import Any
 
@@ -149,13 +150,26 @@ class Cache(BaseCache):
                 break
         return True
 
+    def get_or_set(
+        self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> Any:
+        """Return a key's value, or add and return `default`. A full store only leaves it out."""
+        if (value := self.get(key, MISSING, version)) is not MISSING:
+            return value
+        value = default() if callable(default) else default
+        with suppress(Full):
+            self.add(key, value, timeout, version)
+        return self.get(key, value, version)  # a rival may have added its own first
+
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Give a key a new timeout. Return whether it exists."""
+        if not (deadline_ms := self._deadline_ms(timeout)):
+            return self.delete(key, version)  # which a full store allows
         slot = self._slot(key, version)
         for _ in attempts():
             if (value := self._value(item := self._space.read(slot))) is MISSING:
                 return False
-            if (entry := self._entry(slot, value, self._deadline_ms(timeout))) is None:
+            if (entry := self._entry(slot, value, deadline_ms)) is None:
                 return False
             if self._space.replace(slot, item, entry):
                 break
@@ -194,6 +208,17 @@ class Cache(BaseCache):
     async def aincr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         """See `incr`."""
         return await sync_to_async(self.incr)(key, delta, version)
+
+    async def aget_or_set(
+        self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> Any:
+        """See `get_or_set`. As in Django's, `default` is called in the event loop."""
+        if (value := await self.aget(key, MISSING, version)) is not MISSING:
+            return value
+        value = default() if callable(default) else default
+        with suppress(Full):
+            await self.aadd(key, value, timeout, version)
+        return await self.aget(key, value, version)
 
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """See `get_many`."""

@@ -211,17 +211,21 @@ def test_a_value_that_is_too_large_takes_the_old_one_along(process):
     assert cache.get_many(["key", "other"]) == {"other": 1}
 
 
-def test_in_a_full_store_set_leaves_no_old_value_and_counters_go_on(process):
+def test_in_a_full_store_invalidation_pages_and_counters_go_on(process):
     small = zraft.start(nodes=1, settings={"store": {"max_bytes": MIB}})
     with small, small.client(timeout=60) as client:
         cache = process(client=client)
-        cache.set_many({"key": "old", "n": 0})
+        cache.set_many({"key": "old", "ending": "old", "n": 0})
         for number in range(2):
             client.kv.put(f"filler/{number}", bytes(600_000))
         cache.set("key", "new")
         assert (cache.get("key"), cache.incr("n")) == (None, 1)
         with pytest.raises(zraft.Full):
             cache.add("key", "new")
+        assert [cache.touch("ending", 0) for _ in range(2)] == [True, False]
+        assert cache.get_or_set("page", lambda: "made") == "made"
+        assert asyncio.run(cache.aget_or_set("page", "again")) == "again"
+        assert cache.get_or_set("n", 0) == 1
 
 
 def test_pages_push_out_neither_a_counter_nor_a_session(process, client):
