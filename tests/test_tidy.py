@@ -44,6 +44,7 @@ BANNED_BUT_HERE = {
     ("tests/cluster/client/test_shared_client.py", "threading"): "threads that share a client",
     ("tests/cluster/versions/test_upgrade.py", "concurrent"): "a command waits for a voter",
     ("tests/unit/client/aio/test_async_client.py", "threading"): "loops in several threads",
+    ("tests/unit/cluster/backup/test_continuous.py", "concurrent"): "a server beside the test",
     ("tests/support/careless.py", "threading"): "writes go on while a command blocks",
     ("tests/bench/compare/caller.py", "concurrent"): "writers that share a blocking client",
     ("zraft/testing/live/loads/thread_load.py", "threading"): "threads that share a client",

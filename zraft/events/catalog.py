@@ -126,7 +126,7 @@ EVENTS: dict[str, EventSpec] = {
         "peer seen_term seen_index",
         "{peer} keeps showing less than it had (term {seen_term}, entry {seen_index}); ignoring it",
         "Unless many of its messages were delayed, the peer has lost data: replace it with"
-        " `zraft node replace`, if the others have a quorum. From 0.6.0 on, such a peer exits with"
+        " `zraft node replace`, if the others have a quorum. Such a peer exits with"
         " code 65 by itself.",
     ),
     "watermarks.unsaved": _log(
