@@ -18,9 +18,11 @@ from zraft.machine.objects.classes import newest_methods
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.node.server.user_code.forced_compaction import ForcedCompaction
 from zraft.node.server.user_code.gate import START_MS
+from zraft.node.server.user_code.settling.reports import Reports
 from zraft.protocol.client import Code, Consistency, Flag
 from zraft.protocol.entries import pack
 from zraft.protocol.watched_queries import QueryNews, WatchedQuery, decode_query_news
+from zraft.storage.settled import NO_VERIFIED_DIGEST
 
 pytestmark = pytest.mark.slow
 
@@ -128,6 +130,64 @@ def test_killed_nodes_replay_a_settled_command_with_code_that_is_ahead(nodes):
     nodes.start(1, 2, 3)
     nodes.run_for(START_MS + 2000)
     assert (nodes.totals(), nodes.exits) == ({1: 7, 2: 7, 3: 7}, {})
+
+
+def write_records_without_votes(nodes, *members):
+    """Leave what 0.14.0 has on a follower that has not learned of the last commit."""
+    for member in members:
+        file = nodes._record_file(member)
+        file.vote, file.unrecorded_index = NO_VERIFIED_DIGEST, None
+        file.replace(file.verified, file.build)
+
+
+@pytest.mark.parametrize("forget", [Nodes.erase, write_records_without_votes])
+def test_an_acknowledged_command_that_is_older_than_the_records_is_not_refused(nodes, forget):
+    assert nodes.pay_unannounced() == 7
+    nodes.down.add(1)
+    forget(nodes, 2, 3)
+    nodes.install(migration("DELETE FROM paid WHERE amount < 0"))
+    nodes.start(2, 3)
+    nodes.start(2, 3)  # killed again, with a new record and before any replay
+    nodes.run_for(START_MS + 2000)
+    nodes.start(1)
+    nodes.run_for(START_MS + 2000)
+    assert (nodes.totals(), nodes.exits) == ({1: 7, 2: 7, 3: 7}, {})
+
+
+def test_nor_is_one_that_a_leader_of_0_14_0_has_acknowledged_without_votes(nodes, monkeypatch):
+    def as_in_0_14_0(self, member, position):
+        made = report(self, member, position)
+        return made._replace(settles_alone=made.src == 1)
+
+    report = Reports._report
+    with monkeypatch.context() as patch:
+        patch.setattr(Reports, "_report", as_in_0_14_0)
+        assert nodes.pay_unannounced() == 7
+    nodes.down.add(1)
+    nodes.lose_records(2, 3)
+    nodes.install(migration("DELETE FROM paid WHERE amount < 0"))
+    nodes.start(2, 3)
+    nodes.run_for(START_MS + 2000)
+    nodes.start(1)
+    nodes.run_for(START_MS + 2000)
+    assert (nodes.totals(), nodes.exits) == ({1: 7, 2: 7, 3: 7}, {})
+
+
+def test_commands_are_refused_again_once_the_last_node_is_upgraded(nodes):
+    last = nodes.settler(1).reports.by_member[3].report
+    old = last._replace(number=last.number + 1, settles_alone=True)
+    nodes.first.on_message(old, now_ms=nodes.now_ms)
+    nodes.kill_and_start(3)
+    nodes.down |= {2, 3}
+    nodes.send("pay", 4)
+    nodes.run_for(10)
+    nodes.install(*CENTS)
+    nodes.start(1, 2)
+    nodes.run_for(3000)
+    nodes.start(3)
+    nodes.run_for(START_MS + 2000)
+    assert (nodes.totals(), nodes.exits) == ({1: 5, 2: 5, 3: 5}, {})
+    assert nodes._record_file(1).refused
 
 
 def test_a_refusal_of_a_command_in_the_log_survives_a_kill(nodes, monkeypatch):

@@ -3,7 +3,8 @@
 A leader takes no such command (`zraft.node.server.user_code.code_ahead`), but one may be in the log
 when the old nodes stop. So a node that is ahead
 
-    runs a command     only if a member has settled it. A result that differs is then repaired
+    runs a command     if a member has settled it. A result that differs is then repaired. Also if
+                       the command is older than this node's record, and so may be acknowledged
     waits for a second if a member with other code may yet settle it
     refuses it         otherwise. That is a result like any other, and stands only with a quorum
 
@@ -49,9 +50,10 @@ class EarlyCommands:
         }
         if not due:
             return len(entries)
-        first, settled_index = self._replica.applied.index + 1, self._settled_anywhere()
+        first = self._replica.applied.index + 1
+        known_index = max(self._settled_anywhere(), self._recorder.unrecorded_index)
         for index, entry in enumerate(entries, first):
-            is_open = index > settled_index and index not in self._recorder.refused
+            is_open = index > known_index and index not in self._recorder.refused
             name = class_in(entry.body) if is_open and entry.type == EntryType.COMMAND else None
             if name is None or name not in due:
                 continue
