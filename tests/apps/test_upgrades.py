@@ -1,15 +1,14 @@
-"""Applications that ran on 0.11.0 keep their builds and their results."""
+"""Applications that ran on the last release keep their builds and their results."""
 
 import pytest
 
 from tests.apps.fleet import three_hosts
 from tests.apps.imports import HABITS
-from tests.releases.programs import release, unpack
+from tests.releases.programs import LAST, unpack
 from tests.support.shops import source
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("history")]
 
-# None of them imports multiprocessing or cffi, with which 0.11.0 could not deploy.
 DEPLOYABLE = {
     "libraries": "import pandas, flask, httpx, fastapi, sqlalchemy, grpc, prometheus_client, six",
     "gevent": HABITS["gevent"],
@@ -24,7 +23,7 @@ APPLICATIONS = {
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
-    return unpack(release("0.11.0"), tmp_path_factory.mktemp("release"))
+    return unpack(LAST, tmp_path_factory.mktemp("release"))
 
 
 @pytest.mark.parametrize("name", DEPLOYABLE)
@@ -37,7 +36,7 @@ def test_a_node_has_the_build_that_it_had(project, old, name):
 
     project.write("shop.py", source(DEPLOYABLE[name]))
     before, after = start(PYTHONPATH=f"{old}:{old}/supervisor"), start()
-    assert before.version == "0.11.0" != after.version
+    assert before.version == LAST.version != after.version
     assert before.build == after.build != ""
 
 
@@ -53,7 +52,7 @@ def test_no_result_changes_in_an_upgrade_host_by_host(python, old, name):
         assert fleet.call(first, "sell") == 7
         for number, host in enumerate(fleet.hosts, 1):
             fleet.use_zraft(host)
-            assert "upgraded from 0.11.0" in fleet.run(host, "cluster up")
+            assert f"upgraded from {LAST}" in fleet.run(host, "cluster up")
             fleet.run(host, f"node restart n{number}")
             assert fleet.call(host, "sell") == 7
 
@@ -64,8 +63,8 @@ def test_no_result_changes_in_an_upgrade_host_by_host(python, old, name):
 
 def test_an_upgrade_names_the_variables_that_stay_until_a_stop(project, old):
     project.write("shop.py", source("import dotenv, os\ndotenv.load_dotenv()", FROM_DOTENV))
-    project.write(".env", "SHOP_FEE=7\n")
-    project.run("cluster up -n 1 --object shop:Shop", PYTHONPATH=f"{old}:{old}/supervisor")
+    path = f"{old}:{old}/supervisor"
+    project.run("cluster up -n 1 --object shop:Shop", PYTHONPATH=path, SHOP_FEE="7")
     project.write(".env", "SHOP_FEE=9\n")
     assert "keep SHOP_FEE from the old supervisor" in project.run("cluster up")
     project.run("cluster restart")

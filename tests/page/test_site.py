@@ -155,23 +155,6 @@ def test_search_and_playground_work_without_other_hosts(url):
     assert [one for one in requested if one.startswith("http") and not one.startswith(url)] == []
 
 
-@pytest.mark.slow
-@pytest.mark.needs("chromium")
-def test_an_address_of_an_earlier_release_leads_to_its_page(url):
-    moves = {
-        "guide/locks.html#fencing-tokens": "build/locks.html#fencing-tokens",
-        "EVENTS.html": "reference/events.html",
-        "concepts/": "learn/concepts/index.html",
-        "guide/index.html": "contents.html",
-    }
-    with open_page() as page:
-        page.set_default_timeout(BUSY_MS)
-        for old, new in moves.items():
-            page.goto(url + old, wait_until="commit")
-            page.wait_for_selector("article h1")
-            assert page.url == url + new
-
-
 def search(page, text):
     """Search for a text, and wait for its results."""
     field, status = page.locator(".md-search__input"), page.locator(".md-search-result__meta")

@@ -30,8 +30,8 @@ BUGS = {
 }
 
 
-def run_calm_world(query_us=40 * MS):
-    changes = {"query_us": query_us, "scatter": 2.0, "timeout_ms": 150, "latency_us": 15 * MS}
+def run_calm_world(**more):
+    changes = {"scatter": 2.0, "timeout_ms": 150, "latency_us": 15 * MS, **more}
     run(make_world(**TILLS | changes), 2000)
 
 
@@ -47,8 +47,11 @@ def test_a_planted_bug_is_found(monkeypatch, complaint):
 
 
 def test_a_query_without_a_read_index_is_found(monkeypatch):
+    # Only a follower that has lost an append lags behind a reply, and a short query sees that.
+    lagging = {"query_us": MS, "drop": 0.1}
+    run_calm_world(**lagging)
     monkeypatch.setattr(
         ReadQueue, "_begin", lambda self, tickets, _: self._deferred.extend(tickets)
     )
     with pytest.raises(Violation, match="a linearizable query sees"):
-        run_calm_world(query_us=MS)  # too short for a follower to catch up meanwhile
+        run_calm_world(**lagging)

@@ -84,7 +84,8 @@ def test_a_backup_of_a_running_cluster_is_its_state_at_one_index(
     zraft: Shell, tmp_path: Path
 ) -> None:
     """All that was acknowledged before is in it, and its digest is the nodes' own at that index."""
-    zraft.run("kv", "put", "last", "words")
+    revision = zraft.json("kv", "put", "last", "words")["rev"]
+    zraft.run("kv", "compact", str(revision))  # a backup has no history
     path = tmp_path / "b.zbak"
     saved = Shell(zraft.live).json("backup", "save", str(path))
     verified = zraft.json("backup", "verify", str(path))
