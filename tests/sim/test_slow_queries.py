@@ -48,7 +48,7 @@ def test_a_planted_bug_is_found(monkeypatch, complaint):
 
 def test_a_query_without_a_read_index_is_found(monkeypatch):
     # Only a follower that has lost an append lags behind a reply, and a short query sees that.
-    lagging = {"query_us": MS, "drop": 0.1}
+    lagging = {"query_us": MS, "drop": 0.1, "seed": 1}
     run_calm_world(**lagging)
     monkeypatch.setattr(
         ReadQueue, "_begin", lambda self, tickets, _: self._deferred.extend(tickets)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from pathlib import Path
 
 import pytest
@@ -46,5 +47,8 @@ def test_replicas_that_used_the_clock_keep_one_result_and_name_its_entry(tmp_pat
                 return next((one for one in found if one["event"] in wanted), None)
 
             event = wait_until(f"{name} says why", told, timeout_ms=10_000)
-            assert f"entry {AT_INDEX} " in str(event.get("entry") or event["reason"])
+            # A node that has only the leader's digest of a whole batch names that batch.
+            text = str(event.get("entry") or event["reason"])
+            first, last = re.search(r"entr(?:y|ies) (\d+)(?: to (\d+))? ", text).groups()
+            assert int(first) <= AT_INDEX <= int(last or first)
             place.wait_for_state(name, "running")
