@@ -63,7 +63,7 @@ SAMPLE = (
     ),
     "tests/runbook/test_lost_hosts.py::test_one_survivor_of_three_",
     "tests/sim/test_determinism.py::test_keeping_more_steps_",
-    "tests/stories/test_releases.py::test_with_prepare_no_row_is_wrong[rolling-1]",
+    "tests/stories/test_releases.py::test_no_row_is_wrong[True-rolling-1]",
     "tests/unit/storage/test_wal_damage.py::test_one_changed_byte_of_the_last_batch_",
 )
 """The same for one cheap thorough test of each other area."""

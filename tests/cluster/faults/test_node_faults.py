@@ -171,7 +171,9 @@ def test_a_clock_runs_fast_and_its_jump_makes_a_leader_end_leases_early(live, cl
 
     def is_gone():
         live.cluster.faults.clock("leader", jump_ms=700_000)
-        return client.kv.get("leased") is None or None
+        value = client.kv.get("leased")
+        live.cluster.faults.heal()  # only a hundred faults can be active
+        return value is None or None
 
     wait_until("the lease ends", is_gone, timeout_ms=WAIT_MS)
 

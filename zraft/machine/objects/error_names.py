@@ -25,11 +25,12 @@ SUBCLASSES = {
     "AttributeError": "NotCopyableError",
     "Broken": "Stalled",
     "CommandError": "NoHistory",
+    "ConfigError": "CannotFollow",
     "Conflict": "CasConflict LockBusy",
     "ControlError": "NotHeld NotLeader OtherMachine",
     "DecodeError": "HistoryError UnknownKind",
-    "Exception": "CommandError FellBehind LimitReached Lost PicklableError SuspectRefusal"
-    " TakenOver _Elapsed _NodeExited _OutOfRuns _Stop",
+    "Exception": "ChainEnded CommandError FellBehind LimitReached Lost Obstacle PicklableError"
+    " SuspectRefusal TakenOver _Elapsed _NodeExited _OutOfRuns _Stop _Unusable",
     "ForeignDataError": "OutdatedDataError",
     "Http2Error": "StreamError",
     "IOError": "Aftermath FailedCommit",  # that of APSW

@@ -65,6 +65,7 @@ class _Unusable(Exception):
     """A file of the chain is missing or damaged."""
 
     def __init__(self, number: int, state: str, why: str = "") -> None:
+        super().__init__(number, state, why)
         self.number, self.state, self.why = number, state, why
 
 
