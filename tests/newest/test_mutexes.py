@@ -61,6 +61,7 @@ def test_no_interrupt_leaves_a_mutex_of_the_client_held():
             with client.lock(next(names)):
                 pass
 
+        take_a_lock()  # starts the client's thread; an interrupt of that start leaves its sockets
         for call in (
             lambda: client.kv.get("key"),
             lambda: next(client.kv.watch("key", from_revision=revision)),
