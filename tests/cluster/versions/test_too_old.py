@@ -85,8 +85,9 @@ def test_no_new_node_starts_while_another_host_runs_an_older_release(tmp_path):
         assert f"n1 runs {TOO_OLD}" in c.zraft("node", "start", "n3", expect=78)
 
         a.zraft("cluster", "down", expect=6)  # c has no supervisor to answer
-        for host in (a, b):  # c stays down
-            host.zraft("cluster", "up")
+        with a.start("cluster", "up") as first:  # it waits for a majority; c stays down
+            b.zraft("cluster", "up")
+            assert first.wait() == 0
         assert b.zraft("kv", "get", "a") == "1\n"
         for host in (a, b):
             host.zraft("cluster", "down", "--here")
