@@ -47,7 +47,7 @@ def run(*words: str) -> tuple[float, float, int]:
     begun = time.monotonic()
     with subprocess.Popen([*ZRAFT, *words, "-q"]) as process:
         peak_bytes = 0
-        while os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
+        while psutil.Process(process.pid).status() != psutil.STATUS_ZOMBIE:
             peak_bytes = max(peak_bytes, peak_of(process.pid))
             time.sleep(0.05)
         busy_s = busy_of(process.pid)
