@@ -17,7 +17,7 @@ PLANTED = {
     "server": ("node/server/members/digests.py", "zraft.node.server.requests.tickets"),
     "kernel": ("node/loop.py", "zraft.machine.database.rules"),
     "client": ("client/engine/core.py", "zraft.client.net.threads"),
-    "cluster": ("cluster/health/stuck.py", "zraft.cluster.supervisors.record"),
+    "cluster": ("cluster/health/stuck.py", "zraft.cluster.connect.supervisors.record"),
     "etcd": ("etcd/rpc/errors.py", "zraft.etcd.store.codec"),
     "testing-live": ("testing/live/faults/target.py", "zraft.testing.live.run.replay"),
     "cli": ("cli/output.py", "zraft.cli.words"),

@@ -46,7 +46,7 @@ BANNED_BUT_HERE = {
     ("tests/unit/client/aio/test_async_client.py", "threading"): "loops in several threads",
     ("tests/unit/cluster/backup/test_continuous.py", "concurrent"): "a server beside the test",
     ("tests/support/careless.py", "threading"): "writes go on while a command blocks",
-    ("tests/bench/compare/caller.py", "concurrent"): "writers that share a blocking client",
+    ("scripts/benchmarks/compare/caller.py", "concurrent"): "writers that share a blocking client",
     ("zraft/testing/live/loads/thread_load.py", "threading"): "threads that share a client",
     ("zraft/testing/live/loads/progress.py", "threading"): "the same",
     ("zraft/client/sync/background.py", "threading"): "nothing else renews a lease between calls",
@@ -82,11 +82,14 @@ BANNED_BUT_HERE = {
     ("tests/apps/test_rate_limit.py", "concurrent"): "visitors of a web server",
     ("tests/unit/test_errors.py", "pickle"): "users' process pools pickle errors",
     ("zraft/topology/resolver.py", "queue"): "the same",
-    ("tests/bench/sqlite/loads.py", "concurrent"): "the threads of a web server",
-    ("tests/bench/sqlite/loads.py", "threading"): "the same",
-    ("tests/bench/compare/delays.py", "threading"): "a relay runs beside blocking clients",
-    ("tests/bench/compare/slowness.py", "concurrent"): "series that mostly sleep, side by side",
-    ("tests/bench/compare/slowness.py", "multiprocessing"): "the same",
+    ("scripts/benchmarks/sqlite/loads.py", "concurrent"): "the threads of a web server",
+    ("scripts/benchmarks/sqlite/loads.py", "threading"): "the same",
+    ("scripts/benchmarks/compare/delays.py", "threading"): "a relay runs beside blocking clients",
+    (
+        "scripts/benchmarks/compare/slowness.py",
+        "concurrent",
+    ): "series that mostly sleep, side by side",
+    ("scripts/benchmarks/compare/slowness.py", "multiprocessing"): "the same",
 }
 
 READS_A_CLOCK = re.compile(r"(clock|time)\.\w+|(monotonic|now|wall_time)_[mn]s")
@@ -260,7 +263,8 @@ def test_no_test_is_shaped_by_the_uptime_or_the_date() -> None:
     found += [
         place(path, node.lineno)
         for path in sources("tests")
-        if "bench" not in path.relative_to(ROOT).parts  # a measurement notes its day
+        if not {"bench", "benchmarks"}
+        & set(path.relative_to(ROOT).parts)  # a measurement notes its day
         for node in nodes(path)
         if isinstance(node, ast.Attribute) and node.attr in READS_THE_CALENDAR
         if ast.unparse(node.value).endswith(("date", "time"))

@@ -88,8 +88,8 @@ if TYPE_CHECKING:
     from zraft.client.values.results import CallResult, ResolveResult
     from zraft.client.values.transactions import Branch, Conditions, KeyAttribute
     from zraft.cluster.control import Cluster
-    from zraft.cluster.injection.faults import Faults
-    from zraft.cluster.injection.views import FaultView
+    from zraft.cluster.faults.faults import Faults
+    from zraft.cluster.faults.views import FaultView
     from zraft.cluster.lifecycle.up import UpFailed
     from zraft.local import LocalCluster, start
     from zraft.machine.base import CommandError, Ctx, StateMachine
@@ -296,8 +296,8 @@ _NAMES = {
     "zraft.client.sync.shared_locks": "ReadWriteLock Semaphore",
     "zraft.client.values.transactions": "Branch Conditions KeyAttribute",
     "zraft.cluster.control": "Cluster",
-    "zraft.cluster.injection.faults": "Faults",
-    "zraft.cluster.injection.views": "FaultView",
+    "zraft.cluster.faults.faults": "Faults",
+    "zraft.cluster.faults.views": "FaultView",
     "zraft.cluster.lifecycle.up": "UpFailed",
     "zraft.local": "LocalCluster start",
     "zraft.protocol.node": "CallSelector PowerLoss",

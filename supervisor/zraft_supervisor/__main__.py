@@ -1,8 +1,8 @@
 """`python -m zraft_supervisor --dir STATE/<cluster>`: start the supervisor of one cluster.
 
-`zraft.cluster.supervisors.launch` starts it and waits for one JSON line on `--ready-fd`: {pid,
-endpoint} when it is ready, {busy: pid} when another supervisor holds the lock, {error} when it
-cannot start. Once it holds the lock, it writes stdout and stderr to `supervisor/err`. With
+`zraft.cluster.connect.supervisors.launch` starts it and waits for one JSON line on `--ready-fd`:
+{pid, endpoint} when it is ready, {busy: pid} when another supervisor holds the lock, {error} when
+it cannot start. Once it holds the lock, it writes stdout and stderr to `supervisor/err`. With
 `--stay`, the original stderr gets the host's main events.
 """
 
@@ -27,10 +27,10 @@ import msgspec
 from zraft import clock
 from zraft._version import __version__
 from zraft.cluster.checks.refusals import check_platform
+from zraft.cluster.connect.supervisors.launch import START_TIMEOUT_MS, retire_supervisor
+from zraft.cluster.connect.supervisors.leftovers import check_vacant
+from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.cluster.provision import container
-from zraft.cluster.supervisors.launch import START_TIMEOUT_MS, retire_supervisor
-from zraft.cluster.supervisors.leftovers import check_vacant
-from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import (
     EXIT_LOCKED,
     EXIT_SOFTWARE,

@@ -20,9 +20,9 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.supervisors.ownership import Owner, last_exit_of
-from zraft.cluster.supervisors.record import supervisor_dir
-from zraft.cluster.supervisors.variables import child_environment
+from zraft.cluster.connect.supervisors.ownership import Owner, last_exit_of
+from zraft.cluster.connect.supervisors.record import supervisor_dir
+from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.protocol.supervisor import LastExit
 from zraft.storage.files import PRIVATE_FILE
 from zraft.system import processes

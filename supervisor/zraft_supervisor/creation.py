@@ -22,9 +22,9 @@ from typing import Any
 
 import msgspec
 
-from zraft.cluster.access.ports import block_port, can_bind, free_block, ports_of
 from zraft.cluster.checks.refusals import DEFAULT_NODES, check_nodes
 from zraft.cluster.checks.settings import differences
+from zraft.cluster.connect.ports import block_port, can_bind, free_block, ports_of
 from zraft.config import Config, to_recorded
 from zraft.errors import ConfigError, ControlError
 from zraft.protocol.supervisor import Progress, Up
@@ -41,8 +41,8 @@ from zraft.topology.paths import (
     render_cluster_file,
     socket_dir,
 )
+from zraft_supervisor.copy_detection import note_move
 from zraft_supervisor.layout import ClusterDirs
-from zraft_supervisor.moves import note_move
 
 Settings = dict[str, dict[str, Any]]
 

@@ -9,9 +9,9 @@ from collections.abc import Collection
 
 import msgspec
 
-from zraft.cluster.access.ports import HIGHEST_PORT, can_bind, parse_listen
 from zraft.cluster.checks.gateways import check_gateways
-from zraft.cluster.supervisors.record import recorded_config
+from zraft.cluster.connect.ports import HIGHEST_PORT, can_bind, parse_listen
+from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.errors import EXIT_LOCKED, ControlError, SupervisorError
 from zraft.protocol.supervisor import Up
 from zraft.topology.addresses import FIRST_PORT, host_and_port

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from zraft import clock
+from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.cluster.logs.files import GATEWAY_LOGS
-from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import ControlError
 from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
 

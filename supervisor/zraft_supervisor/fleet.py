@@ -22,8 +22,7 @@ import zmq
 
 from zraft import clock
 from zraft.cluster.backup.last_backup import backup_age_ms
-from zraft.cluster.health.memory import configured_quota_bytes, node_memory, shortage
-from zraft.cluster.supervisors.ownership import (
+from zraft.cluster.connect.supervisors.ownership import (
     LoadState,
     Owner,
     find_owner,
@@ -34,7 +33,8 @@ from zraft.cluster.supervisors.ownership import (
     read_load_state,
     read_start_state,
 )
-from zraft.cluster.supervisors.record import recorded_config, with_disk
+from zraft.cluster.connect.supervisors.record import recorded_config, with_disk
+from zraft.cluster.health.memory import configured_quota_bytes, node_memory, shortage
 from zraft.config import Supervisor as SupervisorConfig
 from zraft.errors import EXIT_LOCKED, ConfigError, StorageError
 from zraft.events.writer import Telemetry

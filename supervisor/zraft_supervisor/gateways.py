@@ -21,7 +21,7 @@ from typing import Protocol
 import zmq
 
 from zraft import clock
-from zraft.calls.armed import REREAD_SIGNAL
+from zraft.call_faults.armed import REREAD_SIGNAL
 from zraft.cluster.checks.gateways import (
     GATEWAY_PROGRAM,
     TlsFacts,
@@ -30,7 +30,7 @@ from zraft.cluster.checks.gateways import (
     gateway_dir,
     handshake_error,
 )
-from zraft.cluster.supervisors.ownership import Owner
+from zraft.cluster.connect.supervisors.ownership import Owner
 from zraft.errors import EXIT_CONFIG
 from zraft.events.spec import EventReporter
 from zraft.protocol.supervisor import GatewayRow, LastExit, ProcessState

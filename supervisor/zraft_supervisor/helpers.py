@@ -21,8 +21,8 @@ from typing import NamedTuple
 import zmq
 
 from zraft import clock
-from zraft.cluster.supervisors.record import supervisor_dir
-from zraft.cluster.supervisors.variables import child_environment
+from zraft.cluster.connect.supervisors.record import supervisor_dir
+from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.errors import EXIT_LOCKED, HOPELESS_EXITS
 from zraft.events.spec import EventReporter
 from zraft.inputs.text import install_hint

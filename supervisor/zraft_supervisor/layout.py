@@ -20,10 +20,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft.cluster.connect.supervisors.record import LockFile, supervisor_dir
 from zraft.cluster.lifecycle.aliases import claim
 from zraft.cluster.provision.container import is_own_volume
 from zraft.cluster.provision.rekey_files import remove_staged
-from zraft.cluster.supervisors.record import LockFile, supervisor_dir
 from zraft.errors import ControlError, NotRunning, StorageError, ZraftError
 from zraft.storage.directory import BOOT_FILE, MEMBER_FILE, WAL_DIRECTORY, open_member
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, write_new_file

@@ -10,7 +10,7 @@ import contextlib
 import os
 from pathlib import Path
 
-from zraft.cluster.supervisors.record import supervisor_dir
+from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.errors import EXIT_LOCKED, StorageError, SupervisorError
 from zraft.storage.files import PRIVATE_FILE
 from zraft.storage.private import disk_errors

@@ -22,7 +22,7 @@ from typing import Literal
 import msgspec
 
 from zraft import clock
-from zraft.cluster.access.ports import can_bind, ports_of
+from zraft.cluster.connect.ports import can_bind, ports_of
 from zraft.errors import Conflict, ControlError, SupervisorError
 from zraft.protocol.supervisor import AddMember, DropMember, ReplaceMember
 from zraft.storage.files import OS_FILES, sync_directory

@@ -13,10 +13,10 @@ import zmq
 from msgspec.structs import replace
 
 from zraft import clock
-from zraft.cluster.access.survey import Survey, unresolved_members
+from zraft.cluster.connect.survey import Survey, unresolved_members
 from zraft.cluster.health.problems.codes import Problem
+from zraft.cluster.health.problems.evaluate import judge
 from zraft.cluster.health.problems.facts import Facts
-from zraft.cluster.health.problems.judge import judge
 from zraft.errors import EXIT_IO
 from zraft.events.spec import EventReporter
 from zraft.protocol.supervisor import NodeRow

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.cluster.supervisors.record import STATE_FORMAT, read_state, supervisor_dir
+from zraft.cluster.connect.supervisors.record import STATE_FORMAT, read_state, supervisor_dir
 from zraft.errors import ForeignDataError, StorageError
 from zraft.protocol.supervisor import NodeRecord, StateFile
 from zraft.storage.files import OS_FILES, replace_file

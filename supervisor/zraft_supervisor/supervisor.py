@@ -29,9 +29,9 @@ from zraft import clock
 from zraft._version import __version__
 from zraft.cluster.backup.last_backup import record_backup
 from zraft.cluster.checks.refusals import check_same, check_same_id
-from zraft.cluster.injection.views import check_allowed
+from zraft.cluster.connect.supervisors.record import recorded_config, supervisor_dir
+from zraft.cluster.faults.views import check_allowed
 from zraft.cluster.lifecycle.class_check import has_users_code
-from zraft.cluster.supervisors.record import recorded_config, supervisor_dir
 from zraft.config import Logging
 from zraft.errors import (
     EXIT_LOCKED,
@@ -93,6 +93,7 @@ from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram
 from zraft_supervisor.class_checks import PendingCheck
 from zraft_supervisor.control import ControlSocket, Requester, stopped_meanwhile, stopping
+from zraft_supervisor.copy_detection import doubt_about, forget_move
 from zraft_supervisor.disk_retry import DiskRetry
 from zraft_supervisor.etcd_settings import with_etcd
 from zraft_supervisor.failed_disks import follow_disk_faults, waits_for_disk
@@ -114,12 +115,11 @@ from zraft_supervisor.lock import HeldLock
 from zraft_supervisor.member_requests import MemberRequests
 from zraft_supervisor.members import archive_former
 from zraft_supervisor.monitor import Monitor
-from zraft_supervisor.moves import doubt_about, forget_move
 from zraft_supervisor.next_start import NextStart
 from zraft_supervisor.requests import Pending, PendingAct, PendingDown, PendingUp
 from zraft_supervisor.rot import Rot, find_rot, rot_file, still_running
-from zraft_supervisor.shorten import shorten_log
 from zraft_supervisor.state import StateStore
+from zraft_supervisor.truncate_log import shorten_log
 
 if TYPE_CHECKING:
     from zraft.cluster.logs.service import ServiceLog

@@ -28,7 +28,7 @@ from typing import Any, Literal, TypeVar
 from tests.support.processes import with_variable
 from zraft import clock
 from zraft.cluster.control import Cluster, Settings, UpResult, UpSpec, leadership
-from zraft.cluster.injection.renewal import stop_renewing
+from zraft.cluster.faults.renewal import stop_renewing
 from zraft.protocol.node import NodeStatus
 from zraft.storage.directory import lock_holder
 from zraft.system import processes

@@ -21,9 +21,9 @@ from tests.cluster.harness import (
     read_events,
     wait_until,
 )
+from zraft.cluster.connect.supervisors.launch import greet
+from zraft.cluster.connect.supervisors.record import find_supervisor, supervisor_dir
 from zraft.cluster.control import Cluster, Settings, UpResult, UpSpec
-from zraft.cluster.supervisors.launch import greet
-from zraft.cluster.supervisors.record import find_supervisor, supervisor_dir
 from zraft.protocol.supervisor import NodeRow, ProcessState, Up, UpReply
 from zraft.system import processes
 from zraft.transport.control import ControlSockets

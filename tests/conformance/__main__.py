@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.bench.command import EXIT_CHECK_FAILED, positive, run, tell, write
+from scripts.benchmarks.command import EXIT_CHECK_FAILED, positive, run, tell, write
 from tests.conformance import programs
 from tests.conformance.clusters import SERVER_VARIABLE, SERVERS
 from tests.conformance.kubernetes import SCALE_VARIABLE

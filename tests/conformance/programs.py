@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.bench.command import tell
+from scripts.benchmarks.command import tell
 from tests.conformance.processes import Command, attempt
 from tests.support.archives import untar
 from zraft.errors import ConfigError

@@ -19,7 +19,7 @@ import yaml
 
 from tests.cluster.harness import end_everything, wait_until
 from tests.cluster.machines import CODE, PROGRAM, Machine, machines
-from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.topology.addresses import FIRST_PORT
 
 ROOT = Path(__file__).parents[2]

@@ -14,9 +14,9 @@ import yaml
 
 from tests.deploy.playing import GUIDE
 from zraft import __version__
-from zraft.cluster.access.view import TABLE_TIMEOUT_MS
+from zraft.cluster.connect.supervisors.launch import HELLO_TIMEOUT_MS
+from zraft.cluster.connect.view import TABLE_TIMEOUT_MS
 from zraft.cluster.provision.service import unit_for
-from zraft.cluster.supervisors.launch import HELLO_TIMEOUT_MS
 from zraft.config import load_config
 from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, NodeAddress
 

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import machines
 from tests.deploy.playing import DEPLOY, GUIDE, WAIT_MS, platform, recipe, section
+from zraft.cluster.connect.supervisors.launch import wait_for_end
+from zraft.cluster.connect.supervisors.ownership import find_owner
 from zraft.cluster.control import Cluster
-from zraft.cluster.supervisors.launch import wait_for_end
-from zraft.cluster.supervisors.ownership import find_owner
 from zraft.topology.paths import read_cluster_file
 from zraft.web.health import ready
 from zraft.web.poller import HostSample

@@ -17,8 +17,8 @@ from tests.cluster.machines import PROGRAM, machines
 from tests.deploy.playing import DEPLOY, WAIT_MS, platform, recipe
 from tests.support.accounts import make_environment
 from zraft import Cluster
-from zraft.cluster.supervisors.ownership import find_owner
-from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.ownership import find_owner
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.system.processes import read_command
 
 pytestmark = pytest.mark.cluster

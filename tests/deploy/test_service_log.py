@@ -13,8 +13,8 @@ import pytest
 from tests.cluster.harness import read_events, wait_until
 from tests.cluster.machines import PROGRAM, machines
 from tests.deploy.playing import WAIT_MS, platform
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.logs.service import QUEUE_BYTES, READ_BYTES, LineQueue, ServiceLog
-from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ConfigError
 from zraft.events.writer import Telemetry
 from zraft.topology.addresses import FIRST_PORT

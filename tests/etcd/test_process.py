@@ -19,7 +19,7 @@ from tests.cluster.harness import NAME, live_cluster, wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.unit.system.test_any_system import running
 from zraft.cluster.checks.gateways import INSECURE, find_gateway, gateway_row
-from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.errors import ConfigError
 from zraft.inputs.text import install_hint
 from zraft.system import processes

@@ -4,10 +4,10 @@ import pytest
 
 from zraft.core.model import Configuration, HardState
 from zraft.core.ready import ReadState
-from zraft.testing.bare import lemmas
-from zraft.testing.bare.history import History, Reads, after_step
-from zraft.testing.bare.interaction import Interaction
-from zraft.testing.bare.views import is_quorum, view_of
+from zraft.testing.rafttest import lemmas
+from zraft.testing.rafttest.history import History, Reads, after_step
+from zraft.testing.rafttest.interaction import Interaction
+from zraft.testing.rafttest.views import is_quorum, view_of
 
 BASE = Configuration((1, 2, 3))
 NO_READS = Reads((), (), ())

@@ -7,8 +7,8 @@ from collections import deque
 import pytest
 
 from zraft.core import progress, state
-from zraft.testing.bare.interaction import Interaction
 from zraft.testing.explore.frozen import freeze, thaw
+from zraft.testing.rafttest.interaction import Interaction
 
 SCENE = """nodes 5 voters=1,2,3,4 thrifty=on; campaign 1; stabilise; snapshot 1
 change 1 add-learner=5; stabilise; change 1 remove=4; stabilise 1 2 3; propose 1 x; read 1

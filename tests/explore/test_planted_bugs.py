@@ -8,11 +8,11 @@ import pytest
 from zraft.core import replication, snapshots, transfer
 from zraft.core.messages import TimeoutNow
 from zraft.core.progress import ProgressState
-from zraft.testing.bare import sending
-from zraft.testing.bare.playing import play
 from zraft.testing.explore.profiles import STANDARD, named
 from zraft.testing.explore.runner import explore
-from zraft.testing.zoo.catalog import planted
+from zraft.testing.planted_bugs.catalog import planted
+from zraft.testing.rafttest import sending
+from zraft.testing.rafttest.playing import play
 
 pytestmark = pytest.mark.slow
 

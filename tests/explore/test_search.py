@@ -8,9 +8,6 @@ import pytest
 from zraft.core import reads, replication
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
-from zraft.testing.bare import core_cluster, watchdog
-from zraft.testing.bare.interaction import Interaction, parse_script, rewritten
-from zraft.testing.bare.views import view_of
 from zraft.testing.explore import runner
 from zraft.testing.explore.budget import Kind
 from zraft.testing.explore.counterexample import counterexample
@@ -26,7 +23,10 @@ from zraft.testing.explore.profiles import (
 )
 from zraft.testing.explore.runner import Limits, Verdict, explore
 from zraft.testing.explore.search import Finding, Search
-from zraft.testing.zoo.catalog import planted
+from zraft.testing.planted_bugs.catalog import planted
+from zraft.testing.rafttest import core_cluster, watchdog
+from zraft.testing.rafttest.interaction import Interaction, parse_script, rewritten
+from zraft.testing.rafttest.views import view_of
 
 EVERYTHING = Options(cuts=True, crashes=True, busy=True)
 
@@ -171,7 +171,7 @@ def test_the_shortest_counterexample_of_all_profiles_is_reported():
 def test_a_finding_of_a_wide_level_is_replaced_by_a_shorter_one(monkeypatch):
     """Wide levels are searched one profile after another, so the longer run is found first."""
     monkeypatch.setattr(runner, "NARROW", 1)
-    monkeypatch.setattr("zraft.testing.bare.sending.check_durable", lambda *_: None)
+    monkeypatch.setattr("zraft.testing.rafttest.sending.check_durable", lambda *_: None)
     longer = Profile("longer", 2, budget(2, elections=1, writes=1))
     shorter = Profile("shorter", 2, budget(2, elections=1, crashes=1))
     with planted("no-up-to-date-check"), planted("vote-before-sync"):

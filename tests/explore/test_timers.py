@@ -6,9 +6,9 @@ from dataclasses import fields, is_dataclass
 from pathlib import Path
 
 import zraft.core
-from zraft.testing.bare.interaction import Interaction
-from zraft.testing.bare.timers import Timer, age_answers, run_out, running_timers
 from zraft.testing.explore.inputs import offered
+from zraft.testing.rafttest.interaction import Interaction
+from zraft.testing.rafttest.timers import Timer, age_answers, run_out, running_timers
 
 NO_STATE = {"messages.py", "notices.py", "model.py"}  # what is sent, reported, configured or stored
 

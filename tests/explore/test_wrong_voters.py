@@ -12,11 +12,11 @@ from zraft.core import election, leases, quorum, reads, replication, rounds
 from zraft.core.model import Configuration, Role
 from zraft.core.quorum import VoteResult
 from zraft.core.state import FAR_MS, RaftState
-from zraft.testing.bare.playing import play
-from zraft.testing.bare.watchdog import CORE
 from zraft.testing.explore.profiles import STANDARD, named
 from zraft.testing.explore.runner import explore
-from zraft.testing.zoo.patches import Patch, patched
+from zraft.testing.planted_bugs.patches import Patch, patched
+from zraft.testing.rafttest.playing import play
+from zraft.testing.rafttest.watchdog import CORE
 
 # The wrong sets. Each function returns configurations, and a quorum of any of them decides.
 

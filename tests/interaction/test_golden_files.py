@@ -14,9 +14,9 @@ from zraft.core.messages import (
     RequestVoteResponse,
 )
 from zraft.core.model import Entries
-from zraft.testing.bare.core_disk import payload_at
-from zraft.testing.bare.interaction import Interaction, parse_script, rewritten
-from zraft.testing.bare.notation import ScriptError, message_text, parse_message, parse_terms
+from zraft.testing.rafttest.core_disk import payload_at
+from zraft.testing.rafttest.interaction import Interaction, parse_script, rewritten
+from zraft.testing.rafttest.notation import ScriptError, message_text, parse_message, parse_terms
 
 FILES = sorted(Path(__file__).parent.glob("*.txt"))
 

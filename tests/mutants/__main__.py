@@ -8,7 +8,7 @@ import sys
 from itertools import accumulate
 from pathlib import Path
 
-from tests.bench.command import EXIT_CHECK_FAILED, positive, run, tell, write
+from scripts.benchmarks.command import EXIT_CHECK_FAILED, positive, run, tell, write
 from tests.mutants.mutations import Mutant, draw, mutants_of
 from tests.mutants.progress import Progress
 from tests.mutants.workspace import ROOT, Workspace, copy_of

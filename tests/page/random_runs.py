@@ -18,7 +18,7 @@ from zraft.core.messages import Message, facts
 from zraft.core.model import MemberId, Settings
 from zraft.core.ready import Ready
 from zraft.events.writer import MEMBER_FIELDS
-from zraft.testing.bare.core_cluster import CoreCluster, CrashPoint
+from zraft.testing.rafttest.core_cluster import CoreCluster, CrashPoint
 
 STEPS = 60
 

@@ -14,7 +14,7 @@ from tests.cluster.harness import wait_until
 from tests.page.browser import open_page
 from tests.unit.lab.answers import RIGHT
 from zraft.lab.exercises.catalog import EXERCISES
-from zraft.lab.exercises.judge import judge
+from zraft.lab.exercises.grader import judge
 from zraft.lab.lesson import names
 
 SCRIPTS = Path(__file__).parents[2] / "scripts"

@@ -11,8 +11,8 @@ import pytest
 from zraft.core.messages import RequestVote, RequestVoteResponse
 from zraft.core.model import Role, Settings
 from zraft.core.notices import QuorumLost
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.one_core import SingleCore
 
 # Stickiness
 

@@ -7,8 +7,8 @@ import pytest
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, RequestVote
 from zraft.core.model import Role, Settings
 from zraft.core.ready import Ready
-from zraft.testing.bare.core_cluster import CoreCluster, CrashPoint
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.core_cluster import CoreCluster, CrashPoint
+from zraft.testing.rafttest.one_core import SingleCore
 
 
 def next_ready(solo: SingleCore) -> Ready:

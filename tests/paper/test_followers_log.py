@@ -6,8 +6,8 @@ import pytest
 
 from zraft.core.messages import AppendEntries
 from zraft.core.model import Entries
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.one_core import SingleCore
 
 
 @pytest.mark.parametrize(

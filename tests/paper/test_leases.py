@@ -10,8 +10,8 @@ from zraft.core.messages import (
 )
 from zraft.core.model import Role, Settings
 from zraft.core.notices import LeaseDropped, TransferEnded
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.one_core import SingleCore
 
 LEASES = Settings(lease=True)
 LEASE_MS = 135  # the minimal election timeout, 150, less 10 %

@@ -6,7 +6,7 @@ import pytest
 
 from zraft.core.messages import AppendEntriesResponse
 from zraft.core.model import Role, Settings
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.one_core import SingleCore
 
 SHORT = Settings(lease=True)
 LONG = Settings(lease=True, election_min_ms=1000, election_max_ms=2000)

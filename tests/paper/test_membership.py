@@ -26,7 +26,7 @@ from zraft.core.model import (
     Role,
     Settings,
 )
-from zraft.testing.bare.core_cluster import CoreCluster
+from zraft.testing.rafttest.core_cluster import CoreCluster
 
 # What a change is
 

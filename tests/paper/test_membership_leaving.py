@@ -25,7 +25,7 @@ from zraft.core.model import (
 )
 from zraft.core.progress import ProgressState
 from zraft.core.quorum import holds_quorum
-from zraft.testing.bare.core_cluster import CoreCluster, CrashPoint
+from zraft.testing.rafttest.core_cluster import CoreCluster, CrashPoint
 
 # The leader leaves
 

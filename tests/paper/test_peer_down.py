@@ -19,8 +19,8 @@ from zraft.core.messages import (
 from zraft.core.model import Entries, Role, Settings
 from zraft.core.notices import ElectionStarted, HintCancelled, HintTaken
 from zraft.core.progress import ProgressState
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.one_core import SingleCore
 
 
 def follower(members: int = 5, *, leader: int = 2, term: int = 1, seed: int = 1) -> SingleCore:

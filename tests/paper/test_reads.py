@@ -11,8 +11,8 @@ from zraft.core.messages import (
     ReadIndexResponse,
 )
 from zraft.core.model import Entries, Settings
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.one_core import SingleCore
 
 
 def leader(members: int = 3) -> SingleCore:

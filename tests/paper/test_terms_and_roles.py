@@ -11,8 +11,8 @@ from zraft.core.messages import (
     RequestVoteResponse,
 )
 from zraft.core.model import Entries, HardState, Role, Settings
-from zraft.testing.bare.core_cluster import CoreCluster, CrashPoint
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.core_cluster import CoreCluster, CrashPoint
+from zraft.testing.rafttest.one_core import SingleCore
 
 NOTHING = Entries(1, [], [])
 

@@ -7,8 +7,8 @@ import pytest
 from zraft.core.messages import AppendEntries
 from zraft.core.model import Role
 from zraft.core.notices import GraceGranted
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.one_core import SingleCore
 
 
 def graces(solo: SingleCore) -> int:

@@ -9,8 +9,8 @@ from zraft.core.messages import RequestVote, RequestVoteResponse, TimeoutNow
 from zraft.core.model import NOBODY, ChangeKind, Configuration, Role, Settings
 from zraft.core.notices import TransferEnded
 from zraft.core.transfer import TransferRefusal
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.one_core import SingleCore
 
 
 def leader(members: int = 3, settings: Settings | None = None) -> SingleCore:

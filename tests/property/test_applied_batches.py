@@ -7,7 +7,7 @@ from zlib import crc32
 
 import pytest
 
-from tests.bench.compare.bank import Bank, Ledger
+from scripts.benchmarks.compare.bank import Bank, Ledger
 from tests.support.kv_commands import KEYS, draw
 from zraft.core.model import Command, EntryType
 from zraft.machine.kv.commands import MAX_KEY_BYTES, encode_bounds, encode_put

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zraft.core.model import Command, EntryType
-from zraft.machine.access import AddKey, KeyChange, RevokeKey, UseInvitation
+from zraft.machine.authorized_keys import AddKey, KeyChange, RevokeKey, UseInvitation
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Outcome, Replica

@@ -7,15 +7,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zraft.cluster.access.credentials import (
+from zraft.cluster.connect.credentials import (
     AccessFile,
     JoinCode,
     parse_access_file,
     render_access_file,
     revoke_command,
 )
-from zraft.cluster.access.pasted import LIMIT_BYTES
-from zraft.cluster.access.ports import parse_address, parse_host, parse_http
+from zraft.cluster.connect.pasted import LIMIT_BYTES
+from zraft.cluster.connect.ports import parse_address, parse_host, parse_http
 from zraft.cluster.provision.hosts_file import (
     HostEntry,
     HostsFile,

@@ -4,7 +4,7 @@ Each walk draws commands of the interaction language from a seeded generator. Af
 the cores check themselves, and the five properties of Raft are checked over the whole cluster;
 reads must see what was committed before they were asked. In the end the network is whole, everybody
 runs, and a leader must be found that commits. A failing walk prints its commands: a script for
-`zraft.testing.bare.interaction` that can be cut down by hand.
+`zraft.testing.rafttest.interaction` that can be cut down by hand.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ import pytest
 
 from zraft.core.model import Role
 from zraft.core.state import RaftState
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.interaction import Interaction
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.interaction import Interaction
 
 WALKS = 40
 STEPS = 600

@@ -8,7 +8,7 @@ import pytest
 
 from tests.releases.programs import COMMAND, LAST, python, release, unpack
 from tests.unit.topology.test_cluster_file_format import KEYS_OF_FORMAT
-from zraft.cluster.access.credentials import parse_access_file
+from zraft.cluster.connect.credentials import parse_access_file
 from zraft.cluster.provision.hosts_file import read_hosts_file
 from zraft.node.open_tables import NodeDirectories
 from zraft.storage.base import Identity

@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.runbook.harness import ROOT, recipe, three_hosts
-from zraft.cluster.access.view import ClusterView
+from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

@@ -11,12 +11,12 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.runbook.harness import recipe, three_hosts
-from zraft.cluster.access.credentials import JoinCode
+from zraft.cluster.connect.credentials import JoinCode
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.control import Cluster
 from zraft.cluster.members import membership
 from zraft.cluster.provision import announcement, rekey
 from zraft.cluster.provision.join import JoinOperation, JoinSpec
-from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ControlError, MembershipRefused, Unavailable
 from zraft.topology.keys import read_key_pair
 

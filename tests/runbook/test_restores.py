@@ -11,8 +11,8 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.runbook.harness import PATIENT, empty_hosts, recipe, three_hosts
-from zraft.cluster.access.ports import can_bind
 from zraft.cluster.backup.last_backup import backup_age_ms
+from zraft.cluster.connect.ports import can_bind
 from zraft.topology.paths import read_cluster_file
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

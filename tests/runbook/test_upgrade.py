@@ -11,7 +11,7 @@ from tests.cluster.harness import wait_until
 from tests.releases.programs import COMMAND, LAST, python, unpack
 from tests.runbook.harness import PATIENT, empty_hosts, recipe
 from zraft._version import __version__
-from zraft.cluster.access.view import ClusterView
+from zraft.cluster.connect.view import ClusterView
 from zraft.machine.levels import NEWEST
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("history")]

@@ -8,15 +8,15 @@ from tests.support.sim_worlds import MS, busy_with, hand_over, make_plan, reach,
 from zraft.core.model import ChangeKind, MemberChange, MemberInfo
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.node.server.user_code.holds import Holds
-from zraft.node.server.user_code.settling.recorder import Recorder
+from zraft.node.server.user_code.verification.recorder import Recorder
+from zraft.testing.planted_bugs.catalog import planted
+from zraft.testing.planted_bugs.edit_bugs import vote_in_memory
 from zraft.testing.sim.checks.edits import LimitReached
 from zraft.testing.sim.env.code import BROKEN_DISK
 from zraft.testing.sim.faults.edits import settler_of
 from zraft.testing.sim.features import TILL
 from zraft.testing.sim.marks import WITH_EDITS, WITH_WORKER
 from zraft.testing.sim.world import World
-from zraft.testing.zoo.catalog import planted
-from zraft.testing.zoo.edit_bugs import vote_in_memory
 
 pytestmark = pytest.mark.slow
 

@@ -8,14 +8,14 @@ from tests.support.sim_worlds import MS, make_plan, make_world, reach, roles, ru
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.home import HomeCore, _HomeChoice, _HomeTable, _HomeWitnesses
 from zraft.client.engine.nodes import NodeTable
+from zraft.client.engine.read_confirmation import Witnesses
 from zraft.client.engine.witness_choice import WitnessChoice
-from zraft.client.engine.witnesses import Witnesses
 from zraft.node.server.ports import Limits
 from zraft.node.server.reads.client_confirmed import ClientConfirmedReads
 from zraft.protocol.client import Code
+from zraft.testing.planted_bugs.patches import Patch, patched
 from zraft.testing.sim.marks import WITH_GATEWAYS
 from zraft.testing.sim.trace import Violation
-from zraft.testing.zoo.patches import Patch, patched
 
 _on_replies, _take = HomeCore.on_replies, ClientConfirmedReads.take
 

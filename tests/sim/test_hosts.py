@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.sim_worlds import three_nodes
 from zraft.core.model import MemberId
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.sim.checks.reads import ReadChecks
 from zraft.testing.sim.faults.hosts import ACK_TIMEOUT_US, BOOT_US, LAST_US, WINDOW_US
 from zraft.testing.sim.features import HOST_FAULTS
@@ -16,7 +17,6 @@ from zraft.testing.sim.plan import Plan, draw_plan
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World
-from zraft.testing.zoo.catalog import planted
 
 pytestmark = pytest.mark.slow
 

@@ -12,6 +12,7 @@ from zraft.core.model import Configuration, Entries, HardState, Recovered, Setti
 from zraft.errors import ConfigError
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Request
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.rng import RandomStream
 from zraft.testing.sim.campaign import parse_seeds, run_campaign
 from zraft.testing.sim.campaign_results import CampaignProgress
@@ -23,7 +24,6 @@ from zraft.testing.sim.plan import FAULTS, draw_plan
 from zraft.testing.sim.runner import Simulation, run_seed
 from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World
-from zraft.testing.zoo.catalog import planted
 
 BASE = Configuration((1, 2, 3))
 

@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from tests.support.sim_worlds import MS, hand_over, make_plan, make_world, roles, run
-from zraft.client.engine.witnesses import Witnesses
+from zraft.client.engine.read_confirmation import Witnesses
 from zraft.core import election, replication
 from zraft.core.model import Settings
 from zraft.machine.replica import Replica
@@ -15,10 +15,10 @@ from zraft.node.server.reads.answers import ReadAnswers
 from zraft.node.server.writes.forwards import Forwards
 from zraft.protocol.client import Code
 from zraft.protocol.voters import incarnation_of
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
-from zraft.testing.zoo.catalog import planted
 
 
 class Wire(Listener):

@@ -17,10 +17,10 @@ from zraft.node.server.members.commit_point import CommitPoint
 from zraft.node.server.members.watermarks import SYNC_MS
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.storage.watermarks import WatermarkFile
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.sim.env.storage import member_directory
 from zraft.testing.sim.runner import run_seed
 from zraft.testing.sim.trace import Violation
-from zraft.testing.zoo.catalog import planted
 
 COMPACTING = {
     "settings": Settings(trailing_entries=0, trailing_bytes=0, held_bytes=0),

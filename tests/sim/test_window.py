@@ -10,8 +10,8 @@ from tests.support.sim_worlds import make_world, roles, run
 from zraft.core.model import Settings
 from zraft.errors import StorageError
 from zraft.node.server.fetching import RETRY_MS
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.sim.trace import Violation
-from zraft.testing.zoo.catalog import planted
 
 
 def world_with_a_lagging_follower():

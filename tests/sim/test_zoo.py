@@ -41,10 +41,10 @@ from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encod
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Code, Flag, Request
 from zraft.protocol.entries import EntryCodec
-from zraft.testing.bare.interaction import rewritten
+from zraft.testing.planted_bugs.catalog import ZOO, planted
+from zraft.testing.rafttest.interaction import rewritten
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
-from zraft.testing.zoo.catalog import ZOO, planted
 
 TIME_S = 4.0
 INTERACTION = Path(__file__).parents[1] / "interaction"

@@ -6,8 +6,8 @@ from collections import defaultdict
 import pytest
 
 from tests.stories import search, shuffle
-from zraft.testing.zoo.catalog import ZOO
-from zraft.testing.zoo.patches import patched
+from zraft.testing.planted_bugs.catalog import ZOO
+from zraft.testing.planted_bugs.patches import patched
 
 SEED = 1
 BY_NAME = {str(series): series for series in search.ALL_SERIES}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zraft.core.model import ChangeKind, MemberId, Settings
-from zraft.testing.bare.core_cluster import CoreCluster
+from zraft.testing.rafttest.core_cluster import CoreCluster
 
 ADD, ADD_LEARNER = ChangeKind.ADD, ChangeKind.ADD_LEARNER
 PROMOTE, DEMOTE, REMOVE = ChangeKind.PROMOTE, ChangeKind.DEMOTE, ChangeKind.REMOVE

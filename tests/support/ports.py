@@ -11,7 +11,7 @@ import os
 import socket
 from collections.abc import Iterator
 
-from zraft.cluster.access.ports import can_bind
+from zraft.cluster.connect.ports import can_bind
 from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER
 
 BLOCKS = range(12_000, FIRST_PORT, PORTS_PER_CLUSTER)  # neither zraft nor the kernel picks these

@@ -26,7 +26,7 @@ from zraft.node.server.environment import Environment
 from zraft.node.server.ports import Limits
 from zraft.node.server.server import Server
 from zraft.node.server.user_code.ports import UserCodePorts, WorkerPort
-from zraft.node.server.user_code.settling.settler import SettlingPorts
+from zraft.node.server.user_code.verification.verifier import SettlingPorts
 from zraft.protocol.client import Consistency, Flag, Reply, Request
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.wire import decode_header, decode_message, encode_message

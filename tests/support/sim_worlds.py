@@ -8,10 +8,10 @@ from functools import cache
 
 from zraft.core.model import Settings
 from zraft.node.server.ports import Limits
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.sim.plan import Plan, draw_plan
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.world import World
-from zraft.testing.zoo.catalog import planted
 
 MS = 1_000
 SEARCHED_SEEDS = range(40)

@@ -11,7 +11,7 @@ from zraft.errors import OutdatedDataError
 from zraft.node import loading
 from zraft.node.loading import EarlyAnswers
 from zraft.protocol.wire import Here
-from zraft.testing.zoo.catalog import planted
+from zraft.testing.planted_bugs.catalog import planted
 
 MARKS = [Watermark(1, 7, 9, 6)]
 

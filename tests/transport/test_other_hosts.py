@@ -11,7 +11,14 @@ import pytest
 
 from tests.support.cluster_files import tcp_cluster_file
 from zraft import clock
-from zraft.cluster.supervisors.remote import SILENT, UNKNOWN, Host, ask_hosts, host_of, other_hosts
+from zraft.cluster.connect.supervisors.remote import (
+    SILENT,
+    UNKNOWN,
+    Host,
+    ask_hosts,
+    host_of,
+    other_hosts,
+)
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import Act, ActReply, SupervisorReply
 from zraft.topology.addresses import KnownMember

@@ -15,7 +15,7 @@ from zraft.core.model import NOBODY, MemberInfo
 from zraft.errors import CopiedDataError, OutdatedDataError
 from zraft.node.discovery.restore_proofs import TokenExchange, TokenLedger
 from zraft.protocol.wire import Token, first_epoch
-from zraft.testing.zoo.catalog import planted
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.topology.keys import Role, new_key_pair, pair_of
 from zraft.transport import gate
 from zraft.transport.bind import HANDSHAKE_MS

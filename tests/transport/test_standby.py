@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from zraft import clock
+from zraft.cluster.connect.supervisors.record import RunningSupervisor
 from zraft.cluster.provision import bootstrap
 from zraft.cluster.provision.hosts_file import new_entries
 from zraft.cluster.provision.join_listener import JoinListener
-from zraft.cluster.supervisors.record import RunningSupervisor
 from zraft.protocol.supervisor import Hello
 from zraft.topology.addresses import tcp_endpoint
 from zraft.topology.keys import new_key_pair

@@ -25,25 +25,25 @@ from zraft.cli.commands.kv.options import parse_ttl_ms
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.main import load_command, main
 from zraft.client.values.arguments import to_ttl_ms
-from zraft.cluster.access.ports import parse_host
 from zraft.cluster.checks.refusals import check_nodes
+from zraft.cluster.connect.ports import parse_host
 from zraft.cluster.logs.where import parse_where
 from zraft.config import load_config
 from zraft.core.configuration import ChangeRefused, changed
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberInfo
 from zraft.errors import ZraftError
 from zraft.inputs.files import parse_toml
-from zraft.machine.access import AddKey, KeyTable
 from zraft.machine.apply import apply_safely
+from zraft.machine.authorized_keys import AddKey, KeyTable
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.kv.commands import Compare, Get, Range, Relation, Target, Txn, encode_put
 from zraft.machine.objects.initial import record_initial
 from zraft.node.server.ports import Limits
 from zraft.node.server.requests.admission import Admission
 from zraft.protocol.client import Code, Consistency, Request
-from zraft.testing.bare.playing import play
 from zraft.testing.checker.edn import read_forms
 from zraft.testing.checker.history import decode_operation
+from zraft.testing.rafttest.playing import play
 from zraft.topology.paths import check_cluster_name, check_node_name
 
 KIB, MIB = 1 << 10, 1 << 20

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from zraft.bench import generator
 from zraft.bench.generator import READY, Load, Tally, total
-from zraft.cluster.supervisors.variables import child_environment
+from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.errors import SupervisorError
 
 

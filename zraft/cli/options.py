@@ -211,7 +211,7 @@ class CommandContext(typer.Context):
         from zraft.topology.paths import read_cluster
 
         if self.cluster == ACCESS_FILE_CLUSTER:
-            from zraft.cluster.access.named_file import refresh
+            from zraft.cluster.connect.named_file import refresh
 
             refresh(self.environ)
         return read_cluster(self.directory)
@@ -327,7 +327,7 @@ class ZraftCommand(typer.core.TyperCommand):
             ctx.out.held_warnings.attach_to(error)
             error.why = why_with_warnings(error.why, error)
             if error.exit_code == Unavailable.exit_code and ctx.may_be_outdated:
-                from zraft.cluster.access.outdated import diagnose  # only after a failure
+                from zraft.cluster.connect.outdated import diagnose  # only after a failure
 
                 if (advice := diagnose(ctx.directory)) is not None:
                     advice.add_to(error)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import typer
 
 from zraft.cli.options import CommandContext
-from zraft.cluster.targets import (
+from zraft.cluster.connect.targets import (
     NodeView,
     check_term,
     current_term,

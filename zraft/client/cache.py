@@ -20,7 +20,7 @@ from zraft.client.net import alarms
 from zraft.client.net.forks import is_uwsgi_master
 from zraft.client.net.redirection import Redirection, enrol, replaced
 from zraft.client.net.threads import NO_PROCESS, Process
-from zraft.client.values.hearing import note_answer
+from zraft.client.values.freshness import note_answer
 from zraft.client.values.key_ranges import KeyRange
 from zraft.errors import Busy, Compacted, ControlError, RequestError, Unavailable
 from zraft.machine.kv.results import ChangesResult, KeyValue

@@ -1,6 +1,5 @@
 """Cluster operations: the library behind the CLI, the test fixtures and `zraft.start`.
 
-recovery/          a new cluster from what is left of a lost one
 doctor/            the checks of `zraft doctor`
 backup/            snapshots; saving, verifying and restoring backups
 logs/              reading, merging and filtering event logs
@@ -8,11 +7,9 @@ provision/         setting up clusters on several hosts: bootstrap, join, keys, 
 control            `Cluster`: starting, controlling and observing a cluster
 deploy/            changing the user's code in a running cluster
 lifecycle/         starting, restarting and listing clusters
-injection/         injecting and healing faults
+faults/            injecting and healing faults
 members/           changes of membership and of leadership
-access/            reaching a cluster and its hosts, and reading its state
-supervisors/       finding, starting and querying supervisors
-targets            resolving targets such as `leader` or `random:2` to node names
+connect/           reaching a cluster and its hosts, and reading its state
 health/            what the statuses of the nodes add up to
 settings_resolver  the settings of a start, from what is given and what is recorded
 checks/            validation of requests and settings

@@ -22,17 +22,26 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cluster.access.advising import advising
-from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform
+from zraft.cluster.connect.advising import advising
+from zraft.cluster.connect.supervisors.launch import (
+    LaunchOptions,
+    ensure_supervisor,
+    is_too_old,
+    wait_for_end,
+)
+from zraft.cluster.connect.supervisors.ownership import find_owner
+from zraft.cluster.connect.supervisors.record import find_supervisor, supervisor_version
+from zraft.cluster.connect.supervisors.remote import Host, ask_hosts, host_of, other_hosts
+from zraft.cluster.connect.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.cluster.deploy.holding import DeployEvent
 from zraft.cluster.deploy.preflight import check_restart
 from zraft.cluster.deploy.rolling_deploy import Deploy, DeployResult
+from zraft.cluster.faults.faults import TRACK_MS, Faults
+from zraft.cluster.faults.renewal import stop_renewing
 from zraft.cluster.health.conditions import Leadership, check_conditions, leadership
 from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.health.problems.codes import Problem
-from zraft.cluster.injection.faults import TRACK_MS, Faults
-from zraft.cluster.injection.renewal import stop_renewing
 from zraft.cluster.lifecycle import aliases
 from zraft.cluster.lifecycle.environments import (
     move_here,
@@ -59,15 +68,6 @@ from zraft.cluster.lifecycle.up import (
 from zraft.cluster.lifecycle.versions import check_versions
 from zraft.cluster.members.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.members.membership import MemberEvent, MemberResult, MembershipOperation
-from zraft.cluster.supervisors.launch import (
-    LaunchOptions,
-    ensure_supervisor,
-    is_too_old,
-    wait_for_end,
-)
-from zraft.cluster.supervisors.ownership import find_owner
-from zraft.cluster.supervisors.record import find_supervisor, supervisor_version
-from zraft.cluster.supervisors.remote import Host, ask_hosts, host_of, other_hosts
 from zraft.errors import (
     EXIT_DATA,
     EXIT_LOCKED,
@@ -163,7 +163,7 @@ def clean_up(link: Path, *, purge: bool) -> DownResult | None:
     Raises:
         SupervisorError: it is not certain that they are left over (exit 75).
     """
-    from zraft.cluster.supervisors.leftovers import end_leftovers  # only `down` needs these
+    from zraft.cluster.connect.supervisors.leftovers import end_leftovers  # only `down` needs these
     from zraft.storage.scratch import remove_abandoned_near
 
     began_ms, directory = clock.now_ms(), os.path.realpath(link)
@@ -251,7 +251,7 @@ class Cluster(ClusterView):
 
     @property
     def faults(self) -> Faults:
-        """The faults of links, disks and clocks; see `zraft.cluster.injection.faults`."""
+        """The faults of links, disks and clocks; see `zraft.cluster.faults.faults`."""
         return Faults(self, self._ask_owners, self._environ)
 
     # ------------------------------------------------------------------------------ operations

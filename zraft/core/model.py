@@ -72,7 +72,7 @@ class EntryType(IntEnum):
     SESSION = 4  # opens, keeps alive or closes a client session (thesis §6.3)
     BARRIER = 5  # goes through the log and changes nothing
     LEVEL = 6  # raises the level of the replicated state (zraft.machine.levels)
-    ACCESS = 7  # adds, revokes or uses an access key (zraft.machine.access)
+    ACCESS = 7  # adds, revokes or uses an access key (zraft.machine.authorized_keys)
     USERS = 8  # changes users, roles or their rights (zraft.machine.rights)
     HOLD = 9  # holds or releases the commands of the user's code (zraft.machine.holds)
 

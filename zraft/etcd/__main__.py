@@ -16,7 +16,7 @@ import sys
 from pathlib import Path
 
 from zraft.cluster.checks.gateways import check_gateways
-from zraft.cluster.supervisors.record import recorded_config
+from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.errors import EXIT_LOCKED, ConfigError, SupervisorError, ZraftError, say_last_words
 from zraft.events.preload import preload_structlog
 from zraft.storage.directory import lock

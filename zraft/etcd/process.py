@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 from zraft.client.engine.nodes import Member
 from zraft.client.net.discovery import DiscoveredCluster
 from zraft.cluster.checks.gateways import gateway_dir, handshake_file, needs_credentials
+from zraft.cluster.connect.supervisors.record import recorded_config, supervisor_dir
 from zraft.cluster.logs.files import SUPERVISOR
-from zraft.cluster.supervisors.record import recorded_config, supervisor_dir
 from zraft.etcd.access.audit import GatewayAudit
 from zraft.etcd.access.auth import Authenticator
 from zraft.etcd.access.handshakes import HandshakeWatch

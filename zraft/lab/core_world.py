@@ -45,7 +45,7 @@ from zraft.machine.levels import NEWEST, encode_level
 from zraft.machine.load import load_machine
 from zraft.machine.replica import Outcome, Replica
 from zraft.protocol.request_ids import WITHOUT_SESSION, format_request_id
-from zraft.testing.bare.core_cluster import CoreCluster
+from zraft.testing.rafttest.core_cluster import CoreCluster
 
 LATENCY_MS = (5, 15)
 STARTED_MS = (20, 60)  # from the start of one process to that of the next

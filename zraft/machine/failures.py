@@ -5,7 +5,7 @@ gets the original text (`zraft.machine.explanations`).
 
 An error may also strike only one host. Its class cannot prove that, because libraries raise OSError
 for bad input too. So such a result is only *suspect*: it stands once a majority has the same one
-(`zraft.node.server.user_code.settling`).
+(`zraft.node.server.user_code.verification`).
 """
 
 from __future__ import annotations

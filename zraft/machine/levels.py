@@ -8,7 +8,7 @@ level N: a command of level N+1 is refused exactly as an older version would ref
     level   first version   adds
     1       0.1.0           everything up to there
     2       0.2.0           `incr` of the key-value store; the level itself, in snapshots
-    3       0.3.0           addresses and keys of the members; other keys (`zraft.machine.access`)
+    3       0.3.0           addresses and keys of the members; other keys (`authorized_keys`)
     4       0.4.0           history, leases and larger transactions of the key-value store
     5       0.5.0           stricter rules for replicated objects; leases that free what they held;
                             atomic deletes of any size and larger requests in the key-value store
@@ -130,7 +130,7 @@ WITH_CLOCK = 8
 WITH_HIDDEN_ADDRESSES = 8
 """The level at which the result of a failed command has no memory addresses."""
 
-WITH_FIRM_TABLES = 8
+WITH_EXACT_ROW_SUMS = 8
 """The level at which row sums are exact, and migrations depend on neither build nor grouping."""
 
 WITH_SCANS = 8
@@ -145,7 +145,7 @@ _ZLIB = b"\x78"  # the first byte of a compressed schema; a plain one is a Messa
 WITH_SHORT_PATHS = 8
 """The level from which a class's commands take fast paths, and so overflow at other depths."""
 
-WITH_ONE_GUARD = 8
+WITH_OWN_STACK_LIMIT = 8
 """The level from which the node's own depth does not add to the stack of a durable machine."""
 
 WITH_FULL_TEXT = 8

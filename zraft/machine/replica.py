@@ -39,7 +39,7 @@ from zraft.machine.holds import Rollout
 from zraft.machine.kv.commands import CALL_HEAD, encode_time_query
 from zraft.machine.kv.results import encode_result
 from zraft.machine.kv.store import KV
-from zraft.machine.levels import WITH_CLOCK, WITH_HIDDEN_ADDRESSES, WITH_ONE_GUARD
+from zraft.machine.levels import WITH_CLOCK, WITH_HIDDEN_ADDRESSES, WITH_OWN_STACK_LIMIT
 from zraft.machine.limits import BatchStack
 from zraft.machine.objects.addressed import is_addressed
 from zraft.machine.sections import Section
@@ -259,7 +259,9 @@ class Replica(ReplicaState):
         """Run commands, each with a request id only once, until one is refused or is a retry."""
         machine, sessions, is_guarded = self._machine, self.sessions, self._is_guarded
         # A runner guards the call itself. A second guard adds this caller's depth to the stack.
-        needs_guard = is_guarded and (self.durables is None or self.level.number < WITH_ONE_GUARD)
+        needs_guard = is_guarded and (
+            self.durables is None or self.level.number < WITH_OWN_STACK_LIMIT
+        )
         stack = BatchStack() if needs_guard else None
         results = self._batch_results = []
         for index, entry in enumerate(batch, first_index):

@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 from zlib import crc32
 
 from zraft.core.model import EntryType
-from zraft.machine.access import KeyTable
 from zraft.machine.apply import OnError, restore_safely, snapshot_safely
+from zraft.machine.authorized_keys import KeyTable
 from zraft.machine.base import Ctx, StateMachine, Steps, run_steps
 from zraft.machine.digests import DigestHistory
 from zraft.machine.hashing import MASK, MULTIPLIER

@@ -7,8 +7,8 @@ from contextlib import suppress
 
 import msgspec
 
-from zraft.calls.call import LeasedKey, ProgramCall
-from zraft.calls.store import is_timer
+from zraft.call_faults.call import LeasedKey, ProgramCall
+from zraft.call_faults.store import is_timer
 from zraft.errors import DecodeError
 from zraft.machine.base import CommandError
 from zraft.machine.kv import commands, results

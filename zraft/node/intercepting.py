@@ -5,9 +5,9 @@ Otherwise the turn uses the sockets directly, so it costs nothing.
 
     sockets ──▶ receive ──▶ before ──▶ server ──▶ flush_replies ──▶ after ──▶ sockets
 
-The faults are coroutines (`zraft.calls.interceptor`), which this module resumes from the node's
-loop. It lets pass what a gateway or another node has sent, because those calls were intercepted
-where they arrived.
+The faults are coroutines (`zraft.call_faults.interceptor`), which this module resumes from the
+node's loop. It lets pass what a gateway or another node has sent, because those calls were
+intercepted where they arrived.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft import clock
-from zraft.calls.call import FellBehind, Lost, ProgramCall
-from zraft.calls.host import ASK_MS, Work, wait_until
-from zraft.calls.interceptor import BEHIND_MS, POLL_MS, Interceptor
+from zraft.call_faults.call import FellBehind, Lost, ProgramCall
+from zraft.call_faults.host import ASK_MS, Work, wait_until
+from zraft.call_faults.interceptor import BEHIND_MS, POLL_MS, Interceptor
 from zraft.core.model import NOBODY, MemberId
 from zraft.errors import InvalidCommand, Unavailable
 from zraft.node.call_facts import (

@@ -5,7 +5,7 @@ on restored disks would elect a leader although this one knows better. Watermark
 are facts about the others, in a file of their own.
 
 A node with a user's code also names its verified digest, so that no majority that replays with
-other code can outvote it meanwhile (`zraft.node.server.user_code.settling`).
+other code can outvote it meanwhile (`zraft.node.server.user_code.verification`).
 
 The node takes no part in Raft yet, so it drops those messages, which their senders repeat.
 """

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from zraft import clock
 from zraft.client.net.threads import NO_PROCESS, Process
-from zraft.client.values.hearing import Listener, current_listener, note_answer
+from zraft.client.values.freshness import Listener, current_listener, note_answer
 
 REUSE_MS = 100
 """For so long a check serves. Without a limit, a loop that polls would never see a change."""

@@ -18,7 +18,7 @@ from typing import Unpack
 import zmq
 
 from zraft import clock
-from zraft.core.messages import Message, Pace, RequestVote, RequestVoteResponse, Watermarks
+from zraft.core.messages import LatencyProbe, Message, RequestVote, RequestVoteResponse, Watermarks
 from zraft.core.model import MemberId
 from zraft.core.state import FAR_MS
 from zraft.errors import DecodeError, VersionError
@@ -76,9 +76,9 @@ def _hex(member: MemberId) -> str:
 
 
 def _takes_part(message: Message) -> bool:
-    """Return whether a peer may rely on a message: not on pre-votes, `Watermarks` or `Pace`."""
+    """Return whether a peer may rely on a message: not on pre-votes, watermarks or probes."""
     is_pre_vote = isinstance(message, RequestVote | RequestVoteResponse) and message.pre_vote
-    return not is_pre_vote and type(message) not in (Watermarks, Pace)
+    return not is_pre_vote and type(message) not in (Watermarks, LatencyProbe)
 
 
 class PeerSockets(FrameSocket[Message]):

@@ -18,7 +18,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from zraft.cluster.access.ports import parse_listen
+from zraft.cluster.connect.ports import parse_listen
 from zraft.errors import (
     EXIT_LOCKED,
     ConfigError,

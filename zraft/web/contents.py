@@ -19,10 +19,10 @@ from zraft.client.aio.queueing.schedules import all_schedules
 from zraft.client.recipes.job_keys import short_id
 from zraft.client.recipes.wait_queue import in_order, recipe_name
 from zraft.client.values.job_documents import brief_error, job_document, schedule_document
+from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.health.objects import object_states
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.health.replicas import class_versions
-from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ControlError, InvalidCommand, ZraftError
 from zraft.inputs.text import escape_controls

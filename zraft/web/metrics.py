@@ -20,8 +20,8 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
+from zraft.cluster.health.problems.evaluate import judge
 from zraft.cluster.health.problems.facts import Facts
-from zraft.cluster.health.problems.judge import judge
 from zraft.cluster.health.quorum import failure_tolerance, is_in_contact
 from zraft.cluster.health.stuck import stuck_ms
 from zraft.events.histogram import SYNC_LIMITS_MS

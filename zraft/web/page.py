@@ -27,10 +27,10 @@ from starlette.routing import Route
 
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
-from zraft.cluster.access.view import ASK_MS, ClusterView
+from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.cluster.control import Cluster
+from zraft.cluster.health.problems.evaluate import judge
 from zraft.cluster.health.problems.facts import Facts
-from zraft.cluster.health.problems.judge import judge
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Merger
 from zraft.cluster.logs.remote import open_logs
 from zraft.errors import ZraftError

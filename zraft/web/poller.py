@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft import clock
-from zraft.cluster.access.view import ASK_MS, ClusterView, survey
 from zraft.cluster.backup.last_backup import backup_age_ms
+from zraft.cluster.connect.supervisors.record import rows_without_supervisor
+from zraft.cluster.connect.view import ASK_MS, ClusterView, survey
 from zraft.cluster.health.conditions import catch_up_index, settled_index
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.health.quorum import Statuses, is_in_contact
-from zraft.cluster.supervisors.record import rows_without_supervisor
 from zraft.config import Timing
 from zraft.errors import ZraftError
 from zraft.protocol.node import GetStatus, NodeStatus

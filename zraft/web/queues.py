@@ -16,7 +16,7 @@ from prometheus_client.registry import Collector
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
 from zraft.client.values.job_info import STATES, QueueCounts
-from zraft.cluster.supervisors.record import recorded_config
+from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ZraftError
 from zraft.topology.paths import read_cluster_file

@@ -10,7 +10,7 @@ import msgspec
 
 from zraft.client.aio.client import AsyncClient
 from zraft.cluster.control import Cluster
-from zraft.cluster.injection.faults import CLI
+from zraft.cluster.faults.faults import CLI
 from zraft.errors import ZraftError
 from zraft.transport.control import error_of
 

@@ -24,13 +24,13 @@ from tests.cluster.cli.test_cli import InProcessShell
 from tests.cluster.harness import STEADY, live_cluster
 from tests.support.restores import RecordingReporter
 from zraft import clock
-from zraft.cluster.access.view import ClusterView
 from zraft.cluster.backup import last_backup
 from zraft.cluster.backup.continuous import changes, folder, follow
 from zraft.cluster.backup.continuous.chains import chains_in
 from zraft.cluster.backup.continuous.fetch import FetchSpec
 from zraft.cluster.backup.continuous.fetch import fetch as fetch_into
 from zraft.cluster.backup.continuous.folder import Folder
+from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.errors import Conflict, ForeignDataError, NotFound, StorageError, ZraftError
 from zraft.inputs.times import parse_time_us

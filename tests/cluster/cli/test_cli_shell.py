@@ -18,7 +18,7 @@ from tests.cluster.in_process import call_as_process, run_in_process
 from tests.cluster.supervised import home
 from zraft import Client, PermissionDenied
 from zraft.cli.main import main
-from zraft.cluster.access.contexts import use_access
+from zraft.cluster.connect.contexts import use_access
 from zraft.cluster.control import Cluster
 from zraft.cluster.provision.keyring import add_key
 from zraft.machine.objects import shell

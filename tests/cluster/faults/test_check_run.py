@@ -234,7 +234,7 @@ def test_the_workload_of_threads_notices_a_client_that_stalls(place: Path, bug: 
     arguments, environ = command(place, *words.split())
     if bug:
         arguments[2] = (
-            f"from zraft.testing.zoo.catalog import plant; plant({bug!r}); {arguments[2]}"
+            f"from zraft.testing.planted_bugs.catalog import plant; plant({bug!r}); {arguments[2]}"
         )
     done = subprocess.run(arguments, env=environ, capture_output=True, text=True, check=False)
     document = json.loads(done.stdout)

@@ -14,7 +14,7 @@ from tests.cluster.harness import LiveCluster, live_cluster, wait_until
 from tests.cluster.storage.test_durability import check_ends, check_states, check_writes
 from tests.cluster.writers import writers_on
 from zraft import Client, clock
-from zraft.cluster.injection.faults import CLI
+from zraft.cluster.faults.faults import CLI
 from zraft.errors import ControlError, NotFound, RequestError, Unavailable
 from zraft.protocol.node import CrashAt, FaultStatus, NodeStatus
 from zraft_supervisor.faults import FIRST_LEASE_MS

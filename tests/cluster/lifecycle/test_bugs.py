@@ -12,7 +12,7 @@ from tests.cluster.following import follow
 from tests.cluster.harness import live_cluster, wait_until
 from tests.cluster.in_process import run_in_process
 from tests.cluster.supervised import living
-from zraft.cluster.supervisors.record import rows_without_supervisor
+from zraft.cluster.connect.supervisors.record import rows_without_supervisor
 from zraft.errors import ZraftError
 from zraft.testing.live.directory import keep_logs, node_bugs
 from zraft.topology.paths import read_cluster_file

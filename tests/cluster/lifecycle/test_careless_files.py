@@ -14,7 +14,7 @@ import pytest
 
 from tests.cluster.in_process import run_in_process
 from tests.cluster.supervised import copy_files, delete, home, living
-from zraft.cluster.supervisors.ownership import find_owner
+from zraft.cluster.connect.supervisors.ownership import find_owner
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("linux")]
 

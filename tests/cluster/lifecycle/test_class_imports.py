@@ -13,7 +13,7 @@ from tests.cluster.supervised import home
 from tests.support.accounts import make_environment
 from tests.support.processes import with_variable
 from tests.support.shops import WORKER, ShopProject, source
-from zraft.cluster.supervisors.launch import wait_for_end
+from zraft.cluster.connect.supervisors.launch import wait_for_end
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

@@ -16,7 +16,7 @@ from tests.cluster.harness import wait_until
 from tests.cluster.in_process import run_in_process
 from tests.cluster.machines import machines
 from tests.cluster.supervised import NAME, copy_files, delete, home, living
-from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.errors import Unavailable
 from zraft_supervisor.lock import HeldLock, take_lock
 

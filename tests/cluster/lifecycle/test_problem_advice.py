@@ -15,9 +15,9 @@ from tests.cluster.supervised import home
 from tests.support.accounts import IN_MEMORY, Project
 from tests.support.advice import commands_in
 from zraft import Cluster, clock
-from zraft.cluster.access.view import survey
+from zraft.cluster.connect.view import survey
 from zraft.cluster.health.problems.codes import CODES
-from zraft.cluster.health.problems.judge import judge
+from zraft.cluster.health.problems.evaluate import judge
 from zraft.protocol.supervisor import AddMember
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

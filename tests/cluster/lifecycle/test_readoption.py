@@ -9,8 +9,8 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.cluster.supervised import Home, held, home, living
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.control import Cluster
-from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import NotRunning, SupervisorError
 from zraft.protocol.supervisor import Action
 
@@ -152,7 +152,7 @@ def test_a_supervisor_that_stands_still_is_named_and_not_pushed_aside(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The lock is held and nobody answers in time: exit 75 with the pid; reading still works."""
-    monkeypatch.setattr("zraft.cluster.supervisors.launch.START_TIMEOUT_MS", 2_000)
+    monkeypatch.setattr("zraft.cluster.connect.supervisors.launch.START_TIMEOUT_MS", 2_000)
     with home() as place:
         place.up(3)
         cluster = place.cluster()

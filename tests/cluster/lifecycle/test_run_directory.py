@@ -8,9 +8,9 @@ import pytest
 
 import zraft
 from tests.cluster.harness import NAME, STEADY, live_cluster, wait_until
+from zraft.cluster.connect.supervisors.launch import wait_for_end
+from zraft.cluster.connect.supervisors.record import read_state
 from zraft.cluster.control import Cluster, UpSpec
-from zraft.cluster.supervisors.launch import wait_for_end
-from zraft.cluster.supervisors.record import read_state
 from zraft.node.setup import read_plan
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

@@ -15,7 +15,7 @@ import zraft
 from examples.bank import Bank
 from tests.cluster.harness import check_nothing_left, wait_until
 from tests.cluster.supervised import Home, home
-from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.record import find_supervisor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -15,8 +15,8 @@ import zmq
 from tests.cluster.harness import check_nothing_left, wait_until
 from tests.cluster.supervised import HERE, QUICK, home, living
 from zraft import clock
-from zraft.cluster.supervisors.launch import wait_for_end
-from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.launch import wait_for_end
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.errors import ControlError, ZraftError
 from zraft.protocol.supervisor import Action, ActionResult
 from zraft.system import processes

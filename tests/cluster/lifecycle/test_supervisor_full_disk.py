@@ -13,7 +13,7 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.cluster.supervised import Home, home
 from zraft import clock
-from zraft.cluster.supervisors.record import find_supervisor, row_without_supervisor
+from zraft.cluster.connect.supervisors.record import find_supervisor, row_without_supervisor
 from zraft.errors import StorageError
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("linux")]

@@ -11,7 +11,7 @@ import pytest
 from tests.cluster.harness import end_everything, wait_until
 from tests.cluster.machines import PROGRAM, machines
 from tests.deploy.playing import STEADY, WAIT_MS
-from zraft.cluster.supervisors.launch import START_TIMEOUT_MS
+from zraft.cluster.connect.supervisors.launch import START_TIMEOUT_MS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 CREATED = "created the cluster"

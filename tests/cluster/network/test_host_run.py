@@ -12,8 +12,8 @@ import pytest
 from tests.cluster.harness import read_events, wait_until
 from tests.cluster.machines import CODE, Machine, machines
 from tests.cluster.supervised import living
+from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.cluster.control import Cluster
-from zraft.cluster.supervisors.record import supervisor_dir
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -14,8 +14,8 @@ import zmq
 
 from tests.cluster.supervised import Home, home
 from tests.support.ports import own_address
+from zraft.cluster.connect.supervisors.remote import Host, ask_hosts
 from zraft.cluster.provision.keyring import authorize_key, revoke_keys
-from zraft.cluster.supervisors.remote import Host, ask_hosts
 from zraft.errors import EXIT_LOCKED, SupervisorError
 from zraft.protocol.node import ControlFailure, NewKey
 from zraft.protocol.supervisor import Act, ActReply, AskToJoin, GetTable, TableReply

@@ -12,7 +12,7 @@ import pytest
 from examples.inventory import Inventory
 from tests.cluster.harness import STEADY, LiveCluster, live_cluster, wait_until
 from zraft import Client
-from zraft.cluster.access.contexts import use_access
+from zraft.cluster.connect.contexts import use_access
 from zraft.cluster.provision.keyring import add_key
 from zraft.errors import EXIT_LOCKED, ControlError, RequestError, SupervisorError
 from zraft.protocol.node import Whoami

@@ -14,9 +14,9 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import CODE, Machine, machines
 from zraft import clock
+from zraft.cluster.connect.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.remote import SILENT, HostRequests
 from zraft.cluster.control import Cluster, UpSpec
-from zraft.cluster.supervisors.record import find_supervisor
-from zraft.cluster.supervisors.remote import SILENT, HostRequests
 from zraft.errors import Unavailable
 from zraft.protocol.node import ControlFailure
 

@@ -8,7 +8,7 @@ from tests.cluster.harness import STEADY, live_cluster, wait_until
 from tests.cluster.storage.test_durability import check_writes
 from tests.cluster.writers import writers_on
 from zraft import Client
-from zraft.cluster.access.view import NotYet
+from zraft.cluster.connect.view import NotYet
 from zraft.cluster.health.conditions import unmet
 from zraft.core.thrift import STREAM_PROPOSALS
 from zraft.protocol.node import Accepted, TransferLeadership

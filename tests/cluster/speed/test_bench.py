@@ -14,13 +14,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.bench import bounded, watch
-from tests.bench.compare import slow
-from tests.bench.compare.channel import Channel
-from tests.bench.compare.objects import PAGE_KEYS, Objects
-from tests.bench.compare.rounds import Result
-from tests.bench.compare.servers import revision, start_zraft
-from tests.bench.place import open_cluster, open_place
+from scripts.benchmarks import bounded, watch
+from scripts.benchmarks.compare import slow
+from scripts.benchmarks.compare.channel import Channel
+from scripts.benchmarks.compare.objects import PAGE_KEYS, Objects
+from scripts.benchmarks.compare.rounds import Result
+from scripts.benchmarks.compare.servers import revision, start_zraft
+from scripts.benchmarks.place import open_cluster, open_place
 from tests.cluster.harness import wait_until
 from tests.releases.programs import LAST, python, unpack
 from zraft.bench import generator
@@ -37,8 +37,8 @@ END_S = 30
 
 @contextmanager
 def bench(words: list[str], directory: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """Run `python -m tests.bench …`, and end it."""
-    command = [sys.executable, "-P", "-m", "tests.bench", *words, "--dir", str(directory)]
+    """Run `python -m scripts.benchmarks …`, and end it."""
+    command = [sys.executable, "-P", "-m", "scripts.benchmarks", *words, "--dir", str(directory)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         try:
             yield process

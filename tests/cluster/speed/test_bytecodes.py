@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.bench.bytecodes import LOADS, counting_cluster
+from scripts.benchmarks.bytecodes import LOADS, counting_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("linux")]
 

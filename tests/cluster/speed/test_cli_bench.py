@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.bench.helper import Helper
+from scripts.benchmarks.helper import Helper
 from tests.cluster.harness import NAME, LiveCluster, live_cluster
 from zraft import Client
 from zraft.bench import generator

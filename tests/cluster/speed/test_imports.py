@@ -65,5 +65,5 @@ def test_a_supervisor():
 def test_a_node_of_the_store(live):
     report = (live.directory / "n1" / "err").read_text()
     others = "psutil shutil typer zraft.cli zraft.client zraft.cluster zraft.faults.power"
-    others += " zraft.calls.interceptor zraft.protocol.supervisor"
+    others += " zraft.call_faults.interceptor zraft.protocol.supervisor"
     check_imports(report, "zraft.core.raft", f"{NEVER} {CLASSES} {others}")

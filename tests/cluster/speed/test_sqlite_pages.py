@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.bench.sqlite.pages import ROWS
+from scripts.benchmarks.sqlite.pages import ROWS
 from tests.cluster.speed.test_bench import RUN_S, bench, running_in
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("linux")]

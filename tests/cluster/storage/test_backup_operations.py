@@ -6,6 +6,10 @@ from tests.cluster.cli.test_cli import Shell
 from tests.cluster.harness import STEADY, live_cluster
 from tests.support.restores import RecordingReporter
 from zraft import Client, NotFound, clock
+from zraft.cluster.backup.recovery.plan import RecoverySpec, plan_recovery
+from zraft.cluster.backup.recovery.recover import recover
+from zraft.cluster.backup.recovery.replay import ENTRY_TIMEOUT_MS, ReplayOptions
+from zraft.cluster.backup.recovery.survivors import compare_directories
 from zraft.cluster.backup.restore import RestoreSpec, plan_restore, restore
 from zraft.cluster.backup.save import SaveSpec, save_cluster
 from zraft.cluster.backup.snapshots import (
@@ -16,10 +20,6 @@ from zraft.cluster.backup.snapshots import (
 )
 from zraft.cluster.backup.sources import read_source
 from zraft.cluster.control import Cluster, UpSpec
-from zraft.cluster.recovery.plan import RecoverySpec, plan_recovery
-from zraft.cluster.recovery.recover import recover
-from zraft.cluster.recovery.replay import ENTRY_TIMEOUT_MS, ReplayOptions
-from zraft.cluster.recovery.survivors import compare_directories
 from zraft.transport.deadlines import Deadline
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.local_paths]

@@ -44,7 +44,7 @@ then   event commit.advanced where node == "$boss"
 """
 KILLED_IN_A_LESSON = """
 import signal
-from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.lab.real_world import RealWorld
 from zraft.lab.world import Setup
 

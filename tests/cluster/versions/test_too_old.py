@@ -11,8 +11,8 @@ from tests.cluster.supervised import NAME, home
 from tests.releases.programs import COMMAND, LAST, RELEASES, ROOT, python, unpack
 from tests.releases.test_stored_data import TodaysUser, User
 from zraft._version import LAST_RELEASE, __version__
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.provision.service import reload
-from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ConfigError
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("history")]

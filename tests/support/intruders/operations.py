@@ -8,7 +8,7 @@ from unittest.mock import patch
 import zraft.sqlite
 from tests.support.intruders.stage import BATCH_BLOCKS, THREE
 from zraft.sqlite.dbapi.statements import TAKE_TURN
-from zraft.sqlite.store.turn import Turn
+from zraft.sqlite.store.write_lock import WriteLock
 
 TWO_ROWS = "INSERT INTO log VALUES (11, 'call', zeroblob(?1)), (12, 'call', zeroblob(?1))"
 
@@ -131,7 +131,7 @@ def write_after_a_migration(run):
 
 def write_that_sqlite_repeats(run):
     """Beside a temporary table, it reads before it takes the turn. Another commits in between."""
-    take, commits = Turn.take, ["INSERT INTO log VALUES (1, 'other', 0)"]
+    take, commits = WriteLock.take, ["INSERT INTO log VALUES (1, 'other', 0)"]
 
     def take_late(turn, timeout_s):
         if timeout_s and commits:  # no other connection has a timeout
@@ -140,7 +140,7 @@ def write_that_sqlite_repeats(run):
         return take(turn, timeout_s)
 
     run.db.executescript("CREATE TEMP TABLE basket (n); PRAGMA busy_timeout = 1000")
-    run.stack.enter_context(patch.object(Turn, "take", take_late))
+    run.stack.enter_context(patch.object(WriteLock, "take", take_late))
     run.ends, write = commits.clear, autocommit(run)
 
     def call():

@@ -7,12 +7,12 @@ from contextlib import contextmanager, nullcontext
 
 import pytest
 
-from tests.bench import bars, put
-from tests.bench.compare import command as compare
-from tests.bench.compare import rates
-from tests.bench.compare.contenders import Sample
-from tests.bench.compare.rounds import Result
-from tests.bench.wakeups import Wakeups
+from scripts.benchmarks import bars, put
+from scripts.benchmarks.compare import command as compare
+from scripts.benchmarks.compare import rates
+from scripts.benchmarks.compare.contenders import Sample
+from scripts.benchmarks.compare.rounds import Result
+from scripts.benchmarks.wakeups import Wakeups
 
 CALM = {"turns": 1000, "long_turns": 1, "longer_turns": 0, "long_silences": 0}
 RATES = {"writes_per_s", "p50_ms", "p99_ms", "max_ms"}
@@ -73,10 +73,10 @@ class IdleLoop:
 @pytest.fixture
 def run(monkeypatch, tmp_path, capsys):
     """Return a function that gives a command's exit code and JSON. It starts no process."""
-    monkeypatch.setattr("tests.bench.place.MEMORY", ())
+    monkeypatch.setattr("scripts.benchmarks.place.MEMORY", ())
     monkeypatch.setattr(compare, "_describe", lambda _place: "")
     for name in ("round_trips_ms", "syncs_ms"):
-        monkeypatch.setattr(f"tests.bench.machine.{name}", lambda _path: [1.0])
+        monkeypatch.setattr(f"scripts.benchmarks.machine.{name}", lambda _path: [1.0])
 
     def ran(verb, line):
         monkeypatch.setattr(verb, "watch_wakeups", lambda: nullcontext(Wakeups(IdleLoop())))

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench import bounded, snapshots
-from tests.bench.bars import BARS
-from tests.bench.command import run
-from tests.bench.compare.command import PARTS
-from tests.bench.place import find_disk
+from scripts.benchmarks import bounded, snapshots
+from scripts.benchmarks.bars import BARS
+from scripts.benchmarks.command import run
+from scripts.benchmarks.compare.command import PARTS
+from scripts.benchmarks.place import find_disk
 from zraft.bench.latency import Latencies, percentiles
 from zraft.errors import ConfigError
 

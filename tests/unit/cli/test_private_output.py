@@ -50,7 +50,7 @@ def test_stored_data_is_private(tmp_path, line):
 
 @pytest.mark.parametrize(("line", "mode"), [("backup save -", 0o600), ("backup save b", 0o644)])
 def test_only_a_streamed_backup_is_private(tmp_path, monkeypatch, line, mode):
-    monkeypatch.setattr("zraft.cluster.access.view.ClusterView.open", lambda *_: None)
+    monkeypatch.setattr("zraft.cluster.connect.view.ClusterView.open", lambda *_: None)
     assert mode_after(line, tmp_path) == mode
 
 

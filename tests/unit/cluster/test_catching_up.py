@@ -46,7 +46,7 @@ def pauses(monkeypatch):
     monkeypatch.setattr(clock, "now_ms", lambda: 10_000 * len(pauses))
     monkeypatch.setattr(clock, "monotonic_ms", lambda: 10_000 * len(pauses))
     monkeypatch.setattr(clock, "pause", pauses.append)
-    monkeypatch.setattr("zraft.cluster.access.view.rows_without_supervisor", lambda *_: {})
+    monkeypatch.setattr("zraft.cluster.connect.view.rows_without_supervisor", lambda *_: {})
     return pauses
 
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.cluster.targets import NodeView, check_term, leader_of, needs_roles, resolve
+from zraft.cluster.connect.targets import NodeView, check_term, leader_of, needs_roles, resolve
 from zraft.errors import Conflict, ControlError, Unavailable
 
 NODES = [

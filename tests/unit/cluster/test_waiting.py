@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tests.unit.cluster.health.test_conditions import view
-from zraft.cluster.access.view import NotYet
+from zraft.cluster.connect.view import NotYet
 from zraft.cluster.control import Cluster
 from zraft.cluster.health.conditions import Statuses
 from zraft.cluster.members import membership

@@ -17,7 +17,7 @@ from zraft.core.thrift import (
     STREAM_PAUSE_MS,
     STREAM_PROPOSALS,
 )
-from zraft.testing.bare.core_cluster import CoreCluster
+from zraft.testing.rafttest.core_cluster import CoreCluster
 
 
 class Timed(CoreCluster):

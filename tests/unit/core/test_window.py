@@ -7,7 +7,7 @@ import pytest
 from zraft.core.log import RaftLog
 from zraft.core.messages import AppendEntries, InstallSnapshot
 from zraft.core.model import NOBODY, ChangeKind, Entries, Settings
-from zraft.testing.bare.core_cluster import CoreCluster
+from zraft.testing.rafttest.core_cluster import CoreCluster
 
 SETTINGS = Settings(window_bytes=0, trailing_entries=0, trailing_bytes=0, held_bytes=0)
 

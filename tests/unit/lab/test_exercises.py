@@ -19,11 +19,11 @@ from zraft.core import election
 from zraft.lab.exercises.answer import Call, running_here
 from zraft.lab.exercises.arguments import Voter, VoteRequest
 from zraft.lab.exercises.catalog import EXERCISES
-from zraft.lab.exercises.judge import Judgement, Verdict, judge
+from zraft.lab.exercises.grader import Judgement, Verdict, judge
 from zraft.lab.exercises.scenarios import Trace, play, scenarios
 from zraft.lab.exercises.wording import Text, harm_of, load_texts
 from zraft.lab.exercises.worker import Outcome, Source
-from zraft.testing.zoo.patches import patched
+from zraft.testing.planted_bugs.patches import patched
 from zraft.web.export import packed_in
 
 HEAD = "def grant_vote(voter, request):\n"

@@ -9,10 +9,10 @@ from tests.unit.lab.answers import RIGHT
 from tests.unit.lab.mutants import mutants
 from zraft.lab.exercises.answer import AnswerFailed, running_here
 from zraft.lab.exercises.catalog import EXERCISES
-from zraft.lab.exercises.judge import judge
+from zraft.lab.exercises.grader import judge
 from zraft.lab.exercises.scenarios import play, scenarios
 from zraft.lab.exercises.worker import Source
-from zraft.testing.zoo.patches import patched
+from zraft.testing.planted_bugs.patches import patched
 
 SAFE = tomllib.loads(Path(__file__).with_name("safe_mutants.toml").read_text())
 ANSWERS = {f"{name}-{n}": text for name, texts in RIGHT.items() for n, text in enumerate(texts, 1)}

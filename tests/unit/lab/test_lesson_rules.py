@@ -18,10 +18,10 @@ from zraft.lab.lesson import load, names
 from zraft.lab.runner import LessonRun
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.replica import Replica
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.safety import Safety, all_entries
-from zraft.testing.zoo.catalog import ZOO
-from zraft.testing.zoo.patches import Patch, patched
+from zraft.testing.planted_bugs.catalog import ZOO
+from zraft.testing.planted_bugs.patches import Patch, patched
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.safety import Safety, all_entries
 
 pytestmark = pytest.mark.thorough
 

@@ -7,7 +7,7 @@ import pytest
 
 from zraft.core.model import Command, EntryType
 from zraft.errors import DecodeError
-from zraft.machine.access import (
+from zraft.machine.authorized_keys import (
     MAX_REVOKED,
     AddKey,
     KeyChange,

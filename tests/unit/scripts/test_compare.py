@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.compare import command, page
-from tests.bench.compare.command import DATA, DETAILS, SUMMARY, pages, read_results, save
-from tests.bench.compare.contenders import ROOT, Sample
-from tests.bench.compare.h2load import grpc_message
-from tests.bench.compare.rounds import Entrant, Plan, Result, alternate, writes
-from tests.bench.place import Place
+from scripts.benchmarks.compare import command, page
+from scripts.benchmarks.compare.command import DATA, DETAILS, SUMMARY, pages, read_results, save
+from scripts.benchmarks.compare.contenders import ROOT, Sample
+from scripts.benchmarks.compare.h2load import grpc_message
+from scripts.benchmarks.compare.rounds import Entrant, Plan, Result, alternate, writes
+from scripts.benchmarks.place import Place
 
 
 def rates(**by_contender: list[float]) -> Result:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.bench.idle import judge
+from scripts.benchmarks.idle import judge
 from zraft.testing.live.resources import Resources
 
 

@@ -24,7 +24,7 @@ from zraft.errors import CorruptLogError, StorageError
 from zraft.faults.files import FilesLayer
 from zraft.storage.files import OS_FILES, is_gone
 from zraft.storage.wal import Wal
-from zraft.testing.zoo.catalog import planted
+from zraft.testing.planted_bugs.catalog import planted
 
 FIRST = DIRECTORY / "00000001.wal"
 

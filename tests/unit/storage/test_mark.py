@@ -28,8 +28,8 @@ from zraft.storage.mark import EndMarkFile, read_end_mark
 from zraft.storage.recovery import recover
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
-from zraft.testing.zoo.catalog import planted
 
 HOME = Path("/n1")
 WAL, MARK, BOOT = HOME / "wal", HOME / "mark", HOME / "boot.json"

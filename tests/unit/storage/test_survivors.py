@@ -22,7 +22,7 @@ from zraft.protocol.entries import encode_configuration
 from zraft.storage.directory import Member, NamedMember
 from zraft.storage.inspection import LogDamage, LogSummary
 from zraft.storage.survivors import Survivor, compare
-from zraft.testing.bare.core_cluster import CoreCluster
+from zraft.testing.rafttest.core_cluster import CoreCluster
 
 NOTHING = EntryId(0, 0)
 MEMBERS = tuple(NamedMember(f"n{number}", number) for number in range(1, 6))

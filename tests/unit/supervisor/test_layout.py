@@ -11,10 +11,10 @@ import msgspec
 import pytest
 
 from tests.support.ports import own_address
-from zraft.cluster.access.ports import free_block, parse_host, parse_listen
 from zraft.cluster.checks.refusals import check_data_dir, check_platform, check_same
-from zraft.cluster.supervisors.ownership import runs_node
-from zraft.cluster.supervisors.record import read_state, rows_without_supervisor
+from zraft.cluster.connect.ports import free_block, parse_host, parse_listen
+from zraft.cluster.connect.supervisors.ownership import runs_node
+from zraft.cluster.connect.supervisors.record import read_state, rows_without_supervisor
 from zraft.config import Config, to_jsonable
 from zraft.errors import ConfigError, ControlError, ForeignDataError, StorageError, ZraftError
 from zraft.protocol.supervisor import LastExit, NodeRecord, StateFile, Up

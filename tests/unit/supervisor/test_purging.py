@@ -12,10 +12,10 @@ import msgspec
 import pytest
 
 from tests.support.data_directories import make_cluster
+from zraft.cluster.connect.supervisors.record import recorded_owner
 from zraft.cluster.control import Cluster
 from zraft.cluster.lifecycle.aliases import original_of, owner_of
 from zraft.cluster.provision.rekey_files import stage
-from zraft.cluster.supervisors.record import recorded_owner
 from zraft.errors import ControlError
 from zraft.lab import real_world
 from zraft.lab.world import Setup
@@ -23,10 +23,10 @@ from zraft.protocol.supervisor import DropMember
 from zraft.topology.keys import new_key_pair
 from zraft.topology.paths import FormerMember, MemberRecord
 from zraft.transport.control import ControlSockets
+from zraft_supervisor.copy_detection import doubt_about, forget_move
 from zraft_supervisor.creation import with_keys, write_cluster_file
 from zraft_supervisor.layout import make_cluster_dirs, remove_data, write_lock_file
 from zraft_supervisor.members import archive_former, with_dropped
-from zraft_supervisor.moves import doubt_about, forget_move
 
 KEY = "ab" * 32
 

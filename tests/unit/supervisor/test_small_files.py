@@ -15,9 +15,11 @@ import pytest
 from tests.support.data_directories import make_cluster
 from tests.support.power import DAMAGES
 from zraft.cli.main import main
-from zraft.cluster.access.contexts import use_access
-from zraft.cluster.access.credentials import AccessFile
 from zraft.cluster.backup.last_backup import record_backup
+from zraft.cluster.connect.contexts import use_access
+from zraft.cluster.connect.credentials import AccessFile
+from zraft.cluster.connect.supervisors.ownership import find_owner, last_exit_of, read_load_state
+from zraft.cluster.connect.supervisors.record import find_supervisor, rows_without_supervisor
 from zraft.cluster.lifecycle.aliases import owner_of
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.members.membership import ReplacementNote
@@ -25,8 +27,6 @@ from zraft.cluster.provision import service
 from zraft.cluster.provision.bootstrap import install_host_key
 from zraft.cluster.provision.join import JoinOperation
 from zraft.cluster.provision.rekey_files import remove_staged, stage
-from zraft.cluster.supervisors.ownership import find_owner, last_exit_of, read_load_state
-from zraft.cluster.supervisors.record import find_supervisor, rows_without_supervisor
 from zraft.events.writer import Telemetry
 from zraft.lab.progress import add_done, read_progress
 from zraft.node import process_files
@@ -37,8 +37,8 @@ from zraft.topology.hostnames import update_cached_ips
 from zraft.topology.keys import Role, new_key_pair
 from zraft.web.tokens import make_tokens
 from zraft_supervisor import layout, rot
+from zraft_supervisor.copy_detection import note_move
 from zraft_supervisor.faults import FaultRegistry
-from zraft_supervisor.moves import note_move
 from zraft_supervisor.state import StateStore
 
 KEYS = new_key_pair()

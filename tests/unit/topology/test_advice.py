@@ -20,7 +20,7 @@ PASSED_ON = {
     "zraft/cli/shared/users.py:_explained",
     "zraft/client/engine/outcomes.py",
     "zraft/client/engine/outcomes.py:_full",
-    "zraft/cluster/access/credentials.py:revoke_command",
+    "zraft/cluster/connect/credentials.py:revoke_command",
     "zraft/cluster/health/failures.py",
     "zraft/cluster/health/failures.py:divergence_advice",
     "zraft/cluster/health/failures.py:lost_data_advice",
@@ -34,8 +34,8 @@ PASSED_ON = {
     "zraft/errors.py:UnusableStateError",
     "zraft/machine/objects/calls.py:decode_result",
     "zraft/node/admin/members.py:_describe",
-    "zraft/node/server/user_code/settling/refusals.py",
-    "zraft/node/server/user_code/settling/settler.py:warnings",
+    "zraft/node/server/user_code/verification/refusals.py",
+    "zraft/node/server/user_code/verification/verifier.py:warnings",
 }
 """Where advice is made that its callers complete, or give as the `try_` of an error."""
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from zraft.cluster.supervisors.record import recorded_config
+from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.config import (
     Config,
     Etcd,

@@ -8,8 +8,8 @@ import pytest
 
 from tests.unit.cluster.health.test_conditions import view
 from zraft import clock
-from zraft.cluster.access.view import ClusterView
 from zraft.cluster.backup import snapshots
+from zraft.cluster.connect.view import ClusterView
 from zraft.errors import Unavailable
 from zraft.protocol.node import PeerStatus, Preparation
 from zraft.protocol.supervisor import NodeRow
@@ -116,7 +116,7 @@ def test_snapshot_take_waits_while_snapshots_up_to_its_own_advance(monkeypatch, 
 
     monkeypatch.setattr(clock, "now_ms", lambda: sum(pauses))
     monkeypatch.setattr(clock, "pause", pauses.append)
-    monkeypatch.setattr("zraft.cluster.access.view.rows_without_supervisor", lambda *_: {})
+    monkeypatch.setattr("zraft.cluster.connect.view.rows_without_supervisor", lambda *_: {})
     monkeypatch.setattr(snapshots, "snapshots_of", lambda *_: [])
     file = SimpleNamespace(member=lambda _: None)
     cluster = SimpleNamespace(statuses=statuses, table=dict, reload=dict, file=file, directory=None)

@@ -253,7 +253,7 @@ def _values(
 
 
 def _targets(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
-    from zraft.cluster.targets import WORDS
+    from zraft.cluster.connect.targets import WORDS
 
     with contextlib.suppress(ZraftError):
         file = read_cluster_file(cluster_dir(cluster or "default", environ))

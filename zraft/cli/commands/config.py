@@ -138,7 +138,7 @@ def warn_of_unused_settings(run: CommandContext, warn: Callable[[str], None] | N
 
 def _recorded(run: CommandContext) -> Config | None:
     """Return the settings of the cluster; None if there is no such cluster yet."""
-    from zraft.cluster.supervisors.record import recorded_config
+    from zraft.cluster.connect.supervisors.record import recorded_config
 
     try:
         return recorded_config(run.cluster_file())

@@ -53,7 +53,7 @@ def dashboard_address(run: CommandContext, http: str | None) -> str | None:
         ControlError: `--http off` was given.
         ConfigError: the `web` extra is not installed.
     """
-    from zraft.cluster.access.ports import HIGHEST_PORT, can_bind
+    from zraft.cluster.connect.ports import HIGHEST_PORT, can_bind
     from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port
     from zraft.topology.paths import LOOPBACK
 
@@ -306,7 +306,7 @@ def _is_script(from_: str) -> bool:
 def _record_script(file: str, broken: str | None, since: str | None) -> PageRecording:
     from zraft.cli.commands.sim.explore import play_command, play_file
     from zraft.cli.shared.recordings import of_script
-    from zraft.testing.bare.recorder import ScriptRecorder
+    from zraft.testing.rafttest.recorder import ScriptRecorder
 
     if since is not None:
         raise ControlError("--since is not for an interaction file", why="its steps take no time")

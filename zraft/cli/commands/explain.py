@@ -37,7 +37,7 @@ ERROR_MODULES = (
     "zraft.cli.commands.logs",
     "zraft.transport.control",
     "zraft.cluster.lifecycle.up",
-    "zraft.testing.bare.notation",
+    "zraft.testing.rafttest.notation",
     "zraft.testing.checker.history",
     "zraft.protocol.wire",
 )

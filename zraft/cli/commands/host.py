@@ -142,13 +142,13 @@ def _serve(
 
     from zraft.cli.commands.config import warn_of_unused_settings
     from zraft.cli.shared.hosts import hosts_path
-    from zraft.cluster.access.ports import parse_host, parse_http
+    from zraft.cluster.connect.ports import parse_host, parse_http
+    from zraft.cluster.connect.supervisors.launch import become_supervisor
     from zraft.cluster.lifecycle.versions import check_versions_at
     from zraft.cluster.provision import container
     from zraft.cluster.provision.first_start import is_unfinished
     from zraft.cluster.provision.forming import Forming
     from zraft.cluster.provision.hosts_file import read_hosts_file
-    from zraft.cluster.supervisors.launch import become_supervisor
     from zraft.topology.paths import runtime_root
 
     def waiting(text: str) -> None:
@@ -244,8 +244,8 @@ def find_(
     It works on a host, and with an access file. A host that is found passes on the addresses that
     it knows; the members that are still missing are named.
     """
-    from zraft.cluster.access.ports import parse_host
-    from zraft.cluster.access.view import ClusterView
+    from zraft.cluster.connect.ports import parse_host
+    from zraft.cluster.connect.view import ClusterView
     from zraft.cluster.provision.locate import search
 
     places = [parse_host(address, "zraft host find", ours=False) for address in addresses]
@@ -290,7 +290,7 @@ def code(run: CommandContext) -> int:
 
     The code holds this host's address and public key. It is no secret, and grants nothing.
     """
-    from zraft.cluster.access.view import ClusterView
+    from zraft.cluster.connect.view import ClusterView
     from zraft.cluster.provision.renew import host_code
 
     text = str(host_code(ClusterView.open(run.cluster, run.environ)))
@@ -339,7 +339,7 @@ def keys(
     with zraft cluster up on the first one. With --into, that host does so by itself, for a day.
     """
     from zraft.cli.stdout import make_file_private
-    from zraft.cluster.access.ports import LAST_FIRST_PORT
+    from zraft.cluster.connect.ports import LAST_FIRST_PORT
     from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
 
     if add is not None and into is not None:

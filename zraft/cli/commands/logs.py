@@ -159,7 +159,7 @@ class TraceRequests:
         """Repeat the trace request if it is due; return whether a node accepted it now."""
         if self._next_ms is None or clock.monotonic_ms() < self._next_ms:
             return False
-        from zraft.cluster.access.view import ClusterView
+        from zraft.cluster.connect.view import ClusterView
         from zraft.protocol.node import ControlDone, Trace
 
         self._next_ms = clock.monotonic_ms() + self.RENEW_MS
@@ -456,7 +456,7 @@ def _chosen(run: CommandContext, targets: list[str], names: Sequence[str]) -> li
     """Return the names of the directories to read; None for all. Only roles need a query."""
     if not targets or targets == ["all"]:
         return None
-    from zraft.cluster.targets import NodeView, needs_roles, resolve, views
+    from zraft.cluster.connect.targets import NodeView, needs_roles, resolve, views
 
     parts = [part for word in targets for part in word.split(",") if part]
     extra = [part for part in parts if part == SUPERVISOR]

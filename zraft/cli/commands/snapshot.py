@@ -17,7 +17,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
 from zraft.cli.render.entries import configuration_document, describe_configuration
-from zraft.cluster.targets import resolve, views
+from zraft.cluster.connect.targets import resolve, views
 from zraft.errors import (
     EXIT_DATA,
     Unavailable,
@@ -95,8 +95,8 @@ def list_(
     ] = None,
 ) -> int:
     """List the snapshots on the disks of all nodes. Exit 65 if one is damaged."""
-    from zraft.cluster.access.view import ClusterView
     from zraft.cluster.backup.snapshots import snapshots_of
+    from zraft.cluster.connect.view import ClusterView
 
     cluster = ClusterView.open(run.cluster, run.environ)
     names = _known(run, nodes)
@@ -174,8 +174,8 @@ def show(
 
 def show_snapshot(run: CommandContext, node: str, index: int | None = None) -> int:
     """Run `snapshot show`, which `node inspect NAME snapshot` uses, too."""
-    from zraft.cluster.access.view import ClusterView
     from zraft.cluster.backup.snapshots import verify_snapshot
+    from zraft.cluster.connect.view import ClusterView
 
     cluster = ClusterView.open(run.cluster, run.environ)
     snapshot = verify_snapshot(cluster, node, index)

@@ -20,7 +20,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and, to_json
 from zraft.cli.render.logs import time_of
-from zraft.cluster.access.view import ASK_MS, ClusterView
+from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.cluster.logs.blocks import HELD_LINES, BackwardScan, Block, Selection
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger

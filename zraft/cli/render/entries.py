@@ -14,7 +14,7 @@ from zraft.cli.durations import format_ms
 from zraft.core.model import Configuration, EntryType
 from zraft.errors import DecodeError
 from zraft.inputs.text import escape_controls
-from zraft.machine.access import AddKey, RevokeKey, UseInvitation, decode_key_change
+from zraft.machine.authorized_keys import AddKey, RevokeKey, UseInvitation, decode_key_change
 from zraft.machine.base import CommandError
 from zraft.machine.holds import decode_hold_change
 from zraft.machine.kv.commands import (

@@ -12,12 +12,12 @@ import typing
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from zraft.calls import kinds as call_kinds
+from zraft.call_faults import kinds as call_kinds
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.output import join_and
+from zraft.cluster.connect.targets import NodeView, electorate_of, resolve
+from zraft.cluster.faults.views import FaultView
 from zraft.cluster.health.quorum import Electorate, majority
-from zraft.cluster.injection.views import FaultView
-from zraft.cluster.targets import NodeView, electorate_of, resolve
 from zraft.errors import ControlError
 from zraft.faults.node_faults import COUNTED, parameters
 from zraft.protocol.node import CUTS, NODE_FAULTS, CallSelector, FaultKind

@@ -11,7 +11,7 @@ from zraft.cli.output import Output
 from zraft.cli.render.prose import WIDTH, wrap
 from zraft.lab.exercises.answer import AnswerFailed, Call
 from zraft.lab.exercises.catalog import Exercise
-from zraft.lab.exercises.judge import Judgement, Verdict
+from zraft.lab.exercises.grader import Judgement, Verdict
 from zraft.lab.exercises.scenarios import PlayedStep
 from zraft.lab.exercises.wording import say
 from zraft.testing.log_lines import name_of

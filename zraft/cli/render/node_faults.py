@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.output import join_and
-from zraft.cluster.injection.views import FaultView
+from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError
 
 _FACTOR = re.compile(r"(\d+(?:\.\d+)?|\.\d+) ?([xX×%]?)")

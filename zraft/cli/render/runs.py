@@ -14,8 +14,8 @@ from zraft.inputs.text import quoted
 from zraft.testing.live.run.findings import Narrator, Weight, ranked
 
 if TYPE_CHECKING:
-    from zraft.calls.places import Place
-    from zraft.calls.strikes import Strike
+    from zraft.call_faults.injection_points import Place
+    from zraft.call_faults.injections import Strike
     from zraft.cli.commands.lock.runner import ExitStatus
     from zraft.testing.live.run.calls import KeptCalls, Touched
 

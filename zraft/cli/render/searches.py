@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from zraft.calls.kinds import key_text
-from zraft.calls.places import Place
+from zraft.call_faults.injection_points import Place
+from zraft.call_faults.kinds import key_text
 from zraft.cli.output import Output, plural, to_json
 from zraft.cli.render.runs import FENCING, Result, name_of, replay_words, run_document, shortened
 from zraft.inputs.text import quoted

@@ -20,7 +20,9 @@ from zraft.cli.output import Cell, Output, join_and, plural
 from zraft.cli.render.faults import cut_off, fault_document, one_line
 from zraft.cli.render.problems import print_problems
 from zraft.cli.render.tables import print_fitted
-from zraft.cluster.access.view import survey
+from zraft.cluster.connect.view import survey
+from zraft.cluster.faults.faults import faults_of
+from zraft.cluster.faults.views import FaultView
 from zraft.cluster.health.conditions import backlog
 from zraft.cluster.health.failures import (
     returned_warnings,
@@ -37,8 +39,8 @@ from zraft.cluster.health.objects import (
     object_states,
 )
 from zraft.cluster.health.problems.consensus import is_alone
+from zraft.cluster.health.problems.evaluate import judge
 from zraft.cluster.health.problems.facts import Facts
-from zraft.cluster.health.problems.judge import judge
 from zraft.cluster.health.problems.notes import node_note
 from zraft.cluster.health.quorum import Electorate, Quorum, Statuses
 from zraft.cluster.health.replicas import (
@@ -55,8 +57,6 @@ from zraft.cluster.health.silence import last_words
 from zraft.cluster.health.stuck import stuck_ms
 from zraft.cluster.health.timeouts import timeout_warnings
 from zraft.cluster.health.voters import ALONE, spare_text, weak_spot
-from zraft.cluster.injection.faults import faults_of
-from zraft.cluster.injection.views import FaultView
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
 from zraft.topology.advice import Advisor

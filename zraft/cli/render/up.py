@@ -114,7 +114,7 @@ def print_etcd_api(
 def _etcd_text(file: ClusterFile, *, has_auth: bool | None = False) -> str:
     """Return where this host serves the etcd API, and who can use it."""
     from zraft.cluster.checks.gateways import INSECURE, needs_credentials
-    from zraft.cluster.supervisors.record import recorded_config
+    from zraft.cluster.connect.supervisors.record import recorded_config
 
     first, *others = sorted(file.etcd_address(member.name) for member in file.members)
     where = host_and_port(*first) + (f"-{others[-1][1]}" if others else "")

@@ -183,8 +183,8 @@ def _resolve_at(run: CommandContext, at: str, file: ClusterFile) -> str:
     """Return the one node that `--at` names, by name or by role."""
     if at in file.names:
         return at
+    from zraft.cluster.connect.targets import resolve, views
     from zraft.cluster.control import Cluster
-    from zraft.cluster.targets import resolve, views
 
     cluster = Cluster.open(run.cluster, run.environ)
     found = resolve([at], views(cluster.statuses(), cluster.table()), random.Random())

@@ -32,7 +32,7 @@ from zraft.web.feed import OMITTED_EVENTS, Event, Feed, is_beat
 from zraft.web.texts import EntryTexts, Text
 
 if TYPE_CHECKING:
-    from zraft.testing.bare.recorder import ScriptRecorder
+    from zraft.testing.rafttest.recorder import ScriptRecorder
     from zraft.testing.sim.recorder import Recorder
     from zraft.testing.sim.runner import Outcome
 

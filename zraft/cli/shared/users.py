@@ -76,7 +76,7 @@ def _call(
 
 def _await_level(run: CommandContext) -> None:
     """Wait until the cluster can have users. An older node would pass them to its state machine."""
-    from zraft.cluster.access.view import NotYet
+    from zraft.cluster.connect.view import NotYet
     from zraft.cluster.control import Cluster
     from zraft.transport.deadlines import Deadline
 

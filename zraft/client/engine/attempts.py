@@ -10,7 +10,7 @@ from __future__ import annotations
 from operator import attrgetter
 
 from zraft.client.engine.pending import Inquiry, Node, Pending
-from zraft.client.engine.witnesses import Witnesses
+from zraft.client.engine.read_confirmation import Witnesses
 from zraft.core.records import new_record
 from zraft.protocol.client import FLAG_BITS, Consistency, Request
 from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES

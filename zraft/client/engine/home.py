@@ -17,9 +17,9 @@ from collections.abc import Sequence
 from zraft.client.engine.core import ClientCore, Frames
 from zraft.client.engine.nodes import Member, NodeTable, Random
 from zraft.client.engine.pending import Node, Pending, State
+from zraft.client.engine.read_confirmation import Verdict, Witnesses
 from zraft.client.engine.timers import NEVER_MS
 from zraft.client.engine.witness_choice import WitnessChoice
-from zraft.client.engine.witnesses import Verdict, Witnesses
 from zraft.protocol.client import FLAG_BITS, Code, Consistency, Flag, Reply
 from zraft.protocol.voters import Voters
 

@@ -1,7 +1,7 @@
 """The I/O around `ClientCore`: sockets, polling, threads, and finding the nodes.
 
 driver       the blocking client's loop, for all threads
-turns        which of those threads polls
+poll_leader  which of those threads polls
 polling      the blocking client's poller
 sockets      the connections that both clients use
 plain        one connection over a Unix socket, without libzmq's thread

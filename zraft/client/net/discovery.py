@@ -179,7 +179,7 @@ def find_nodes(
     environ = os.environ if environ is None else environ
     name = cluster or selected_cluster(environ)
     if name == ACCESS_FILE_CLUSTER:
-        from zraft.cluster.access.named_file import refresh  # other clients start faster without
+        from zraft.cluster.connect.named_file import refresh  # other clients start faster without
 
         refresh(environ)
     directory = cluster_dir(name, environ).absolute()  # the program may change its directory

@@ -7,10 +7,10 @@ the waiting threads does the I/O for all of them, so their requests share frames
     with the mutex:  read replies ─▶ fill inboxes ─▶ run timers ─▶ send
     without it:      wait for the sockets, a deadline, or a thread that has submitted more
 
-Most threads take turns at that (`zraft.client.net.turns`). No thread may depend on one that can be
-diverted while it waits, so these poll for themselves: the main thread, which runs signal handlers,
-threads with greenlets, and a finalizer that calls the client in the middle of another call. So does
-any thread for as long as it is the only one, which is faster.
+Most threads take turns at that (`zraft.client.net.poll_leader`). No thread may depend on one that
+can be diverted while it waits, so these poll for themselves: the main thread, which runs signal
+handlers, threads with greenlets, and a finalizer that calls the client in the middle of another
+call. So does any thread for as long as it is the only one, which is faster.
 
 A signal handler or a finalizer can also call the client in the middle of a step under the mutex,
 when the core is half changed. Such a call goes to a *spare* driver, with sockets of its own.
@@ -36,10 +36,10 @@ from zraft.client.engine.outcomes import watch_closed
 from zraft.client.engine.pending import FinishedRequest, Inbox, Subscription
 from zraft.client.engine.sessions import ClientSession
 from zraft.client.net.discovery import DiscoveredCluster
+from zraft.client.net.poll_leader import Turns
 from zraft.client.net.polling import Poller
 from zraft.client.net.sockets import FRAMES_PER_TURN, Connection, Sockets, is_refused_argument
 from zraft.client.net.threads import Mutex, Process, green_library, original, start_thread
-from zraft.client.net.turns import Turns
 from zraft.errors import ControlError
 from zraft.protocol.client import Consistency, Flag
 from zraft.protocol.request_ids import WriteId

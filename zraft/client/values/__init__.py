@@ -12,6 +12,6 @@ job_models    such values that are pydantic models
 job_handlers  the handler and the options of `queue.work`
 job_info      what a queue tells about its jobs
 job_documents the same as JSON, for the command line and the dashboard
-hearing       whether a piece of work has had an answer from a cluster
+freshness     whether a piece of work has had an answer from a cluster
 pickling      the error for a client or a proxy that is pickled
 """

@@ -19,4 +19,5 @@ scratch         the temporary backup that either of those becomes
 restoring       the checks before a restore, and the settings that it takes from a backup
 revisions       the revision at which a restored store begins
 last_backup     each host's record of the last backup
+recovery/       a new cluster from what is left of a lost one
 """

@@ -42,7 +42,7 @@ from zraft.errors import (
     UnusableStateError,
 )
 from zraft.inputs.text import quoted
-from zraft.machine.access import KeyTable
+from zraft.machine.authorized_keys import KeyTable
 from zraft.machine.base import CommandError, Ctx, StateMachine
 from zraft.machine.durable.directories import Directories
 from zraft.machine.durable.versioned import VersionedRunner

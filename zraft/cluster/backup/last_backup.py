@@ -15,8 +15,8 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.cluster.supervisors.record import supervisor_dir
-from zraft.cluster.supervisors.remote import ask_hosts, other_hosts
+from zraft.cluster.connect.supervisors.record import supervisor_dir
+from zraft.cluster.connect.supervisors.remote import ask_hosts, other_hosts
 from zraft.errors import StorageError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import RecordBackup

@@ -15,8 +15,8 @@ from zraft.cluster.backup.backups import key_table_of
 from zraft.cluster.checks.gateways import listen_for_host, needs_credentials
 from zraft.cluster.checks.refusals import check_nodes, check_same
 from zraft.cluster.checks.settings import Difference, Sections, by_key, differences
+from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.provision.hosts_file import HostsFile
-from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import KEYS, Config, to_jsonable
 from zraft.errors import ConfigError, Conflict, CorruptLogError, NotRunning, StorageError
 from zraft.inputs.files import packing_of

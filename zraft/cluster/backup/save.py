@@ -6,13 +6,13 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from zraft import clock
-from zraft.cluster.access.disks import disk_of
-from zraft.cluster.access.host_settings import with_host_settings
-from zraft.cluster.access.view import ClusterView, portable_name
 from zraft.cluster.backup.backups import copy_snapshot, has_state_files, origin_of, save_backup
 from zraft.cluster.backup.last_backup import announce_backup
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
+from zraft.cluster.connect.disks import disk_of
+from zraft.cluster.connect.host_settings import with_host_settings
+from zraft.cluster.connect.view import ClusterView, portable_name
 from zraft.cluster.health.conditions import settled_index
 from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
 from zraft.protocol.supervisor import RecordBackup

@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.cluster.access.disks import disk_of
-from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.backup.snapshot_files import SnapshotListing, find_snapshots
+from zraft.cluster.connect.disks import disk_of
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import Statuses, leader_status, settled_index, written_text
 from zraft.core.model import SnapshotMeta
 from zraft.errors import NotFound, NotRunning, Unavailable, ZraftError

@@ -7,7 +7,7 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
     Statuses,
     backlog,

@@ -15,9 +15,10 @@ from typing import TypeVar
 import msgspec
 
 from zraft import clock
-from zraft.cluster.access.contexts import may_ask_supervisors
-from zraft.cluster.access.host_settings import classes_by_host, with_host_settings
-from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.connect.contexts import may_ask_supervisors
+from zraft.cluster.connect.host_settings import classes_by_host, with_host_settings
+from zraft.cluster.connect.supervisors.record import recorded_config
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.deploy.holding import (
     UNDO_MS,
     DeployEvent,
@@ -34,7 +35,6 @@ from zraft.cluster.health.conditions import Statuses, leader_status, members, un
 from zraft.cluster.health.failures import cannot_replay, has_diverged, has_stopped_for_its_code
 from zraft.cluster.health.objects import failed_migrations
 from zraft.cluster.lifecycle.class_check import run_check
-from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import Machine
 from zraft.errors import ConfigError, ControlError, Unavailable, ZraftError
 from zraft.machine.build import Build

@@ -21,7 +21,7 @@ from collections.abc import Callable, Collection
 
 import msgspec
 
-from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.deploy.holding import (
     UNDO_MS,
     HoldingOperation,

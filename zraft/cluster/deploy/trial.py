@@ -17,8 +17,8 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.cluster.access.view import ClusterView
-from zraft.cluster.supervisors.variables import child_environment
+from zraft.cluster.connect.supervisors.variables import child_environment
+from zraft.cluster.connect.view import ClusterView
 from zraft.errors import StorageError, Unavailable
 from zraft.inputs.units import format_ms, rounded_size
 from zraft.protocol.node import ControlFailure, NodeStatus

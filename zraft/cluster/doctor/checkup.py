@@ -10,13 +10,13 @@ from typing import Literal
 
 import msgspec
 
-from zraft.cluster.access.view import ClusterView, survey
+from zraft.cluster.connect.view import ClusterView, survey
 from zraft.cluster.health.failures import (
     can_replace,
 )
 from zraft.cluster.health.problems.codes import CODES, Problem
+from zraft.cluster.health.problems.evaluate import judge
 from zraft.cluster.health.problems.facts import Facts
-from zraft.cluster.health.problems.judge import judge
 from zraft.cluster.health.quorum import Electorate, Statuses
 from zraft.errors import ZraftError
 from zraft.inputs.text import quoted

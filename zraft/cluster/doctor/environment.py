@@ -23,6 +23,13 @@ import msgspec
 from zraft import clock
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.checks.refusals import check_platform
+from zraft.cluster.connect.supervisors.ownership import find_owner, was_contradicted
+from zraft.cluster.connect.supervisors.record import (
+    find_supervisor,
+    free_bytes,
+    read_state,
+    recorded_config,
+)
 from zraft.cluster.doctor.checkup import Check, Verdict, check_progress, refusal_advice
 from zraft.cluster.health.failures import cannot_replay, last_copy_text
 from zraft.cluster.health.memory import (
@@ -31,13 +38,6 @@ from zraft.cluster.health.memory import (
     more_memory_advice,
     node_memory,
     shortage,
-)
-from zraft.cluster.supervisors.ownership import find_owner, was_contradicted
-from zraft.cluster.supervisors.record import (
-    find_supervisor,
-    free_bytes,
-    read_state,
-    recorded_config,
 )
 from zraft.config import Timing
 from zraft.errors import ControlError, NotRunning, ZraftError

@@ -13,9 +13,9 @@ import os
 from pathlib import Path
 
 from zraft._version import __version__
-from zraft.cluster.supervisors.launch import greet
-from zraft.cluster.supervisors.record import find_supervisor, recorded_owner, supervisor_dir
-from zraft.cluster.supervisors.remote import GREETING_MS
+from zraft.cluster.connect.supervisors.launch import greet
+from zraft.cluster.connect.supervisors.record import find_supervisor, recorded_owner, supervisor_dir
+from zraft.cluster.connect.supervisors.remote import GREETING_MS
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.text import quoted
 from zraft.protocol.supervisor import Hello, HelloReply

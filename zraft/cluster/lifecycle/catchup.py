@@ -15,7 +15,7 @@ from zraft.errors import EXIT_DATA, EXIT_LOCKED, Unavailable
 from zraft.protocol.node import ControlFailure, NodeStatus
 
 if TYPE_CHECKING:
-    from zraft.cluster.access.view import ClusterView
+    from zraft.cluster.connect.view import ClusterView
     from zraft.cluster.control import Cluster
     from zraft.cluster.health.conditions import Statuses
     from zraft.protocol.supervisor import ActionResult, NodeRow
@@ -42,7 +42,7 @@ def wait_caught_up(
     If a majority is down, there is no leader to catch up with, so it returns immediately. It also
     stops waiting for a node that the supervisor will not restart.
     """
-    from zraft.cluster.access.view import NotYet
+    from zraft.cluster.connect.view import NotYet
     from zraft.cluster.health.conditions import catch_up_index, leader_status, settled_index
     from zraft.transport.deadlines import Deadline
 
@@ -81,7 +81,7 @@ def wait_all_caught_up(cluster: Cluster, timeout_ms: int) -> NodeStatus:
 
     Unlike the condition "converged", this also ends while writes continue.
     """
-    from zraft.cluster.access.view import NotYet
+    from zraft.cluster.connect.view import NotYet
     from zraft.cluster.health.conditions import (
         catch_up_index,
         leader_status,

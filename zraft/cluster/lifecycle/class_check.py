@@ -20,8 +20,8 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.cluster.supervisors.record import recorded_config
-from zraft.cluster.supervisors.variables import child_environment
+from zraft.cluster.connect.supervisors.record import recorded_config
+from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.errors import ConfigError, LockedError, ZraftError
 from zraft.protocol.node import ControlFailure

@@ -12,11 +12,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from zraft.cluster.access.view import ClusterView, load_access_file
 from zraft.cluster.checks.import_watch import ImportWatch
+from zraft.cluster.connect.supervisors.record import recorded_config
+from zraft.cluster.connect.view import ClusterView, load_access_file
 from zraft.cluster.lifecycle.bytecode import drop_stale_bytecode
 from zraft.cluster.lifecycle.kept_lines import lines_to_keep
-from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import Machine
 from zraft.errors import ConfigError, LevelError
 from zraft.inputs.text import printable

@@ -10,8 +10,8 @@ from typing import Literal
 
 import msgspec
 
-from zraft.cluster.supervisors.ownership import find_owner
-from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.ownership import find_owner
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.errors import ControlError, NotRunning, ZraftError
 from zraft.topology.paths import (
     cluster_dir,

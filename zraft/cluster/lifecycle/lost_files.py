@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from zraft import clock
-from zraft.cluster.access.view import ClusterView
+from zraft.cluster.connect.supervisors.ownership import find_owner
+from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.health.conditions import settled_index
 from zraft.cluster.health.failures import (
     can_replace,
     lost_file_text,
 )
 from zraft.cluster.health.quorum import can_start_again, has_lost_state
-from zraft.cluster.supervisors.ownership import find_owner
 from zraft.errors import ForeignDataError, StorageError
 from zraft.machine.snapshot_checks import finding_of
 from zraft.protocol.node import GetStatus, NodeStatus

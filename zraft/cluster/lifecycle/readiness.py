@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection
 
-from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
     Statuses,
     catch_up_index,

@@ -21,8 +21,8 @@ from typing import Literal, Protocol
 
 import msgspec
 
-from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.checks.gateways import check_tls_files
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
     Statuses,
     catch_up_index,

@@ -20,10 +20,28 @@ from typing import Any, Literal
 import msgspec
 
 from zraft._version import __version__
-from zraft.cluster.access.survey import statuses_of
-from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView
 from zraft.cluster.checks.gateways import gateway_failure, gateway_warnings
 from zraft.cluster.checks.refusals import check_data_dir, check_nodes, check_platform, check_same
+from zraft.cluster.connect.supervisors.launch import (
+    LaunchOptions,
+    SupervisorHandle,
+    ensure_supervisor,
+    greet,
+    kept_in_upgrade,
+    reap,
+    wait_for_end,
+)
+from zraft.cluster.connect.supervisors.record import supervisor_version
+from zraft.cluster.connect.supervisors.remote import (
+    SILENT,
+    Host,
+    HostRequests,
+    ask_hosts,
+    other_hosts,
+)
+from zraft.cluster.connect.supervisors.variables import review_import
+from zraft.cluster.connect.survey import statuses_of
+from zraft.cluster.connect.view import DEFAULT_TIMEOUT_MS, ClusterView
 from zraft.cluster.health.conditions import leader_status, unmet
 from zraft.cluster.health.failures import (
     edit_advice,
@@ -40,18 +58,6 @@ from zraft.cluster.lifecycle.environments import move_here, temporary_warnings
 from zraft.cluster.lifecycle.listing import list_clusters
 from zraft.cluster.lifecycle.readiness import wait_for_level, wait_for_objects, wait_for_replay
 from zraft.cluster.lifecycle.versions import check_versions_at
-from zraft.cluster.supervisors.launch import (
-    LaunchOptions,
-    SupervisorHandle,
-    ensure_supervisor,
-    greet,
-    kept_in_upgrade,
-    reap,
-    wait_for_end,
-)
-from zraft.cluster.supervisors.record import supervisor_version
-from zraft.cluster.supervisors.remote import SILENT, Host, HostRequests, ask_hosts, other_hosts
-from zraft.cluster.supervisors.variables import review_import
 from zraft.errors import (
     EXIT_CONFIG,
     EXIT_DATA,

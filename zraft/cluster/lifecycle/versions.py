@@ -7,8 +7,8 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from zraft._version import LAST_RELEASE, __version__
-from zraft.cluster.access.view import ASK_MS, ClusterView
-from zraft.cluster.supervisors.launch import is_too_old
+from zraft.cluster.connect.supervisors.launch import is_too_old
+from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.errors import ConfigError, NotRunning
 from zraft.protocol.node import GetStatus, NodeStatus
 from zraft.topology.paths import read_cluster

@@ -30,7 +30,7 @@ from zraft.cluster.logs.streams import Span, Stream, end_of_lines
 from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
 
 if TYPE_CHECKING:
-    from zraft.cluster.access.view import ClusterView
+    from zraft.cluster.connect.view import ClusterView
 
 WAIT_MS = 2_000  # for an answer, before a host counts as silent
 MAX_REQUESTS_PER_READ = 16  # the most requests per `read_new`, if every reply is full

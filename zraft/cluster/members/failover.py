@@ -19,7 +19,7 @@ from typing import Any, NamedTuple, Self
 import zmq
 
 from zraft import clock
-from zraft.cluster.access.view import ClusterView
+from zraft.cluster.connect.view import ClusterView
 from zraft.errors import ProtocolError
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.node import NodeStatus

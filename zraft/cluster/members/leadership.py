@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import Statuses, leader_status, unmet
 from zraft.errors import Unavailable
 from zraft.protocol.node import (

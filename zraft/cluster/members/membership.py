@@ -20,7 +20,8 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.connect.supervisors.remote import Host, host_of
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
     Statuses,
     catch_up_index,
@@ -35,7 +36,6 @@ from zraft.cluster.health.conditions import (
 from zraft.cluster.health.failures import has_failed, start_commands, why_not_serving
 from zraft.cluster.health.quorum import Electorate, awaiting_snapshot, in_contact, missing_links
 from zraft.cluster.members.leadership import NOT_LEADER
-from zraft.cluster.supervisors.remote import Host, host_of
 from zraft.errors import Conflict, ControlError, MembershipRefused, OutcomeUnknown, Unavailable
 from zraft.inputs.units import rounded_size
 from zraft.protocol.node import ChangeMembers, ChangeSpec, ControlFailure, NodeStatus, PeerStatus

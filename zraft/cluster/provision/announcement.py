@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from zraft import clock
-from zraft.cluster.access.view import ASK_MS, POLL_MS
+from zraft.cluster.connect.view import ASK_MS, POLL_MS
 from zraft.cluster.control import Cluster
 from zraft.cluster.health.conditions import Statuses, leader_status, members, unmet
 from zraft.cluster.health.quorum import Electorate, in_contact

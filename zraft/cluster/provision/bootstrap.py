@@ -19,15 +19,15 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cluster.access.credentials import JoinCode
-from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.connect.credentials import JoinCode
+from zraft.cluster.connect.supervisors.record import find_supervisor
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import Statuses, leader_status, unmet
 from zraft.cluster.provision.first_start import end_first_start
 from zraft.cluster.provision.hosts_file import HostEntry, HostsFile, supervisors_of
 from zraft.cluster.provision.join import JoinEvent, JoinOperation, JoinSpec
 from zraft.cluster.provision.join_listener import POLL_MS, JoinListener
 from zraft.cluster.provision.keyring import MAX_LABEL, change_keys, known_keys
-from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import Conflict, ControlError, Unavailable, ZraftError
 from zraft.inputs.text import quoted
 from zraft.protocol.node import ChangeKeys, NewKey, NodeStatus

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.provision.bootstrap import adopt_entry, install_host_key, may_bootstrap
 from zraft.cluster.provision.first_start import begin_first_start
 from zraft.cluster.provision.hosts_file import HostEntry, HostsFile
-from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import Conflict, NotRunning
 from zraft.topology.advice import Advisor
 from zraft.topology.paths import ClusterFile, read_cluster

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from zraft.cluster.access.view import ClusterView
+from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.provision.hosts_file import HostsFile
 from zraft.cluster.provision.keyring import SHORTEST_KEY, add_row, known_keys
 from zraft.errors import ControlError

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from zraft import clock
+from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.cluster.provision.bootstrap import (
     ASK_EVERY_MS,
@@ -24,7 +25,6 @@ from zraft.cluster.provision.first_start import (
 )
 from zraft.cluster.provision.hosts_file import HostsFile
 from zraft.cluster.settings_resolver import Given, resolve_settings
-from zraft.cluster.supervisors.record import recorded_config
 from zraft.errors import ConfigError, ZraftError
 from zraft.topology.advice import Advisor
 from zraft.topology.paths import read_cluster_file

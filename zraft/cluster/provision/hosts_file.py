@@ -15,8 +15,8 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from zraft import clock
-from zraft.cluster.access.pasted import LIMIT_BYTES, load_toml
-from zraft.cluster.access.ports import HIGHEST_STORED_PORT, HOST_FORMS, split_host
+from zraft.cluster.connect.pasted import LIMIT_BYTES, load_toml
+from zraft.cluster.connect.ports import HIGHEST_STORED_PORT, HOST_FORMS, split_host
 from zraft.errors import ConfigError, ControlError
 from zraft.inputs.files import Source, name_of, read_text
 from zraft.inputs.text import printable

@@ -22,10 +22,13 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.access.credentials import JoinCode
-from zraft.cluster.access.ports import address_towards, can_bind, free_block
-from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.checks.gateways import settings_for_host
+from zraft.cluster.connect.credentials import JoinCode
+from zraft.cluster.connect.ports import address_towards, can_bind, free_block
+from zraft.cluster.connect.supervisors.launch import service_host
+from zraft.cluster.connect.supervisors.ownership import find_orphans
+from zraft.cluster.connect.supervisors.variables import review_import
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.control import Cluster
 from zraft.cluster.health.conditions import Statuses, leader_status, preparation_text, unmet
 from zraft.cluster.health.quorum import failed_voters
@@ -33,9 +36,6 @@ from zraft.cluster.lifecycle.environments import temporary_warnings
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.provision.join_listener import JoinListener
 from zraft.cluster.provision.keyring import authorize_key
-from zraft.cluster.supervisors.launch import service_host
-from zraft.cluster.supervisors.ownership import find_orphans
-from zraft.cluster.supervisors.variables import review_import
 from zraft.config import Machine
 from zraft.errors import (
     ControlError,

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.cluster.access.credentials import AccessFile, revoke_command
-from zraft.cluster.access.pasted import QUOTES, unquoted
-from zraft.cluster.access.view import ClusterView, NotYet, portable_name
+from zraft.cluster.connect.credentials import AccessFile, revoke_command
+from zraft.cluster.connect.pasted import QUOTES, unquoted
+from zraft.cluster.connect.view import ClusterView, NotYet, portable_name
 from zraft.cluster.health.conditions import Statuses, leader_status, unmet
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.errors import ControlError, NotFound

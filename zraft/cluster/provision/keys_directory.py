@@ -16,7 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from zraft import clock
-from zraft.cluster.access.credentials import ADVANCE_FORMAT, NO_ID, AccessFile, render_access_file
+from zraft.cluster.connect.credentials import ADVANCE_FORMAT, NO_ID, AccessFile, render_access_file
 from zraft.cluster.provision.hosts_file import FIRST_START_FORMAT, HostsFile, render_hosts_file
 from zraft.errors import Conflict
 from zraft.inputs.text import quoted

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.cluster.access.contexts import store_known
-from zraft.cluster.access.view import ClusterView
+from zraft.cluster.connect.contexts import store_known
+from zraft.cluster.connect.view import ClusterView
 from zraft.protocol.node import ControlDone, GetKnown, KnownReply, Locate, Whoami, WhoamiReply
 from zraft.topology.addresses import KnownMember, NodeAddress, read_known
 from zraft.topology.hostnames import is_hostname, update_cached_ips

@@ -18,11 +18,11 @@ from typing import NamedTuple, Self
 
 import msgspec
 
-from zraft.cluster.access.contexts import is_context, store_known, use_access
-from zraft.cluster.access.credentials import AccessFile
-from zraft.cluster.access.outdated import GET_CODE
-from zraft.cluster.access.pasted import unquoted
-from zraft.cluster.access.view import ClusterView
+from zraft.cluster.connect.contexts import is_context, store_known, use_access
+from zraft.cluster.connect.credentials import AccessFile
+from zraft.cluster.connect.outdated import GET_CODE
+from zraft.cluster.connect.pasted import unquoted
+from zraft.cluster.connect.view import ClusterView
 from zraft.errors import Conflict, ControlError, NotRunning, Unavailable
 from zraft.protocol.node import (
     ControlFailure,

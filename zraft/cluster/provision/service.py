@@ -25,10 +25,10 @@ from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.cluster.connect.supervisors.launch import PROGRAM, start_successor
+from zraft.cluster.connect.supervisors.record import find_supervisor
+from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.cluster.lifecycle.versions import check_versions_at
-from zraft.cluster.supervisors.launch import PROGRAM, start_successor
-from zraft.cluster.supervisors.record import find_supervisor
-from zraft.cluster.supervisors.variables import child_environment
 from zraft.errors import ControlError, SupervisorError
 from zraft.storage.files import DiskStep
 from zraft.storage.private import sync_names

@@ -1,4 +1,4 @@
-"""The one point of the gateway at which calls meet the faults and the record (`zraft.calls`).
+"""The one point of the gateway at which calls meet the faults and the record (`zraft.call_faults`).
 
 Calls pass it after their credentials were checked. The errors are etcd's own, and a lost request
 looks exactly like a lost reply.
@@ -14,10 +14,10 @@ from functools import partial
 from pathlib import Path
 from weakref import WeakKeyDictionary
 
-from zraft.calls.armed import REREAD_SIGNAL
-from zraft.calls.call import Lost
-from zraft.calls.host import ASK_MS, Work
-from zraft.calls.interceptor import Interceptor
+from zraft.call_faults.armed import REREAD_SIGNAL
+from zraft.call_faults.call import Lost
+from zraft.call_faults.host import ASK_MS, Work
+from zraft.call_faults.interceptor import Interceptor
 from zraft.client.aio.client import AsyncClient
 from zraft.etcd.http.connection import Connection, Exchange
 from zraft.etcd.methods import Method
@@ -129,7 +129,7 @@ async def _intercepted(
 
 
 class _AsyncioHost:
-    """Implements `zraft.calls.host.Host`."""
+    """Implements `zraft.call_faults.host.Host`."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client

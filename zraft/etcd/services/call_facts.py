@@ -1,10 +1,10 @@
-"""Describes etcd's requests and responses for the faults and the record (`zraft.calls`)."""
+"""Describes etcd's requests and responses for the faults and the record (`zraft.call_faults`)."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from zraft.calls.call import LeasedKey, ProgramCall
+from zraft.call_faults.call import LeasedKey, ProgramCall
 from zraft.etcd.rpc.keys import store_lease
 from zraft.etcd.rpc.long_response import LongResponse
 from zraft.etcd.rpc.messages import ONEOF, Message

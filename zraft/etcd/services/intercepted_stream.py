@@ -11,8 +11,8 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-from zraft.calls.call import FellBehind, Lost, ProgramCall
-from zraft.calls.interceptor import Interceptor
+from zraft.call_faults.call import FellBehind, Lost, ProgramCall
+from zraft.call_faults.interceptor import Interceptor
 from zraft.etcd.rpc.call import REQUEST_TIMEOUT_MS, Stream
 from zraft.etcd.rpc.errors import COMPACTED, STOPPED, TIMED_OUT, RpcError
 from zraft.etcd.rpc.keys import store_lease

@@ -8,7 +8,7 @@ from typing import Any
 
 from zraft.lab.exercises.answer import Call, running_here
 from zraft.lab.exercises.catalog import EXERCISES
-from zraft.lab.exercises.judge import judge
+from zraft.lab.exercises.grader import judge
 from zraft.lab.exercises.picture import picture_of
 from zraft.lab.exercises.wording import say
 from zraft.testing.log_lines import name_of

@@ -14,7 +14,7 @@ from zraft.lab.exercises import mistakes, rules
 from zraft.lab.exercises.answer import Answer, Call
 from zraft.lab.exercises.wording import Text, load_texts, say
 from zraft.testing.explore.profiles import PLAIN, SINGLE_ENTRIES, Profile, budget
-from zraft.testing.zoo.patches import Patch
+from zraft.testing.planted_bugs.patches import Patch
 
 
 class Exercise(NamedTuple):

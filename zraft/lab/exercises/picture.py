@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from zraft.lab.exercises.judge import Judgement
+from zraft.lab.exercises.grader import Judgement
 from zraft.lab.exercises.wording import Harm
 from zraft.web.feed import Feed
 

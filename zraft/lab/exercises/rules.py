@@ -36,10 +36,10 @@ from zraft.lab.exercises.arguments import (
     Voter,
     VoteRequest,
 )
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.safety import all_entries
 from zraft.testing.log_lines import name_of
-from zraft.testing.zoo.patches import Patch
+from zraft.testing.planted_bugs.patches import Patch
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.safety import all_entries
 
 
 def vote(answer: Answer) -> list[Patch]:

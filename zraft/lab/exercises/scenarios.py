@@ -18,12 +18,12 @@ from zraft.lab.exercises.answer import Answer, Call
 from zraft.lab.exercises.arguments import Entry
 from zraft.lab.exercises.rules import log_of, vote_name
 from zraft.lab.exercises.wording import Text, load_texts, move_text, say
-from zraft.testing.bare.core_cluster import CoreCluster, Member
-from zraft.testing.bare.interaction import parse_script
-from zraft.testing.bare.playing import Player
-from zraft.testing.bare.recorder import STEP_NS, ScriptRecorder
 from zraft.testing.explore.counterexample import Counterexample
 from zraft.testing.log_lines import name_of
+from zraft.testing.rafttest.core_cluster import CoreCluster, Member
+from zraft.testing.rafttest.interaction import parse_script
+from zraft.testing.rafttest.playing import Player
+from zraft.testing.rafttest.recorder import STEP_NS, ScriptRecorder
 
 MAX_MESSAGES = 500  # in one scenario
 

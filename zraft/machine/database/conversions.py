@@ -6,7 +6,7 @@ as written.
 
 This only reads SQL, which SQLite has accepted when the class was loaded. It may change without a
 new level, because digests guard the one result that depends on it
-(`zraft.node.server.user_code.settling.early_commands`).
+(`zraft.node.server.user_code.verification.early_commands`).
 """
 
 from __future__ import annotations

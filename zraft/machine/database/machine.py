@@ -41,7 +41,7 @@ from zraft.machine.levels import (
     WITH_CLEARED_COPIES,
     WITH_CLOCK,
     WITH_DEFERRED_KEYS,
-    WITH_FIRM_TABLES,
+    WITH_EXACT_ROW_SUMS,
     WITH_OBJECTS,
     WITH_QUICK_FUNCTIONS,
     ClassVersion,
@@ -225,7 +225,11 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
                 rules.is_suspect = False
                 self._report(state.ctx, SuspectRefusal())
             tables.end_command(keep=self._has_returned)
-            if rules.has_failed_statement and self._has_returned and self.level >= WITH_FIRM_TABLES:
+            if (
+                rules.has_failed_statement
+                and self._has_returned
+                and self.level >= WITH_EXACT_ROW_SUMS
+            ):
                 tables.maybe_recount()
 
     def _changes(self, method: AnyMethod, instance: object) -> list[tuple[str, Rows, Changes]]:
@@ -424,7 +428,7 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
         """Return the file in chunks; commands may be applied between two of them."""
         clears = self.level >= WITH_CLEARED_COPIES and self.clears_copies
         chunks = self._file.freeze(clears_free_pages=clears)
-        return chunks if self.level >= WITH_FIRM_TABLES else without_stamp(chunks)
+        return chunks if self.level >= WITH_EXACT_ROW_SUMS else without_stamp(chunks)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Run all steps of `restore_in_steps`."""

@@ -31,7 +31,7 @@ from zraft.machine.database.scripts import (
 from zraft.machine.database.stamps import mark_exact_sum
 from zraft.machine.database.tables import Tables
 from zraft.machine.database.tokens import name_in, tokens_of
-from zraft.machine.levels import WITH_DEFERRED_KEYS, WITH_DUMPS, WITH_FIRM_TABLES
+from zraft.machine.levels import WITH_DEFERRED_KEYS, WITH_DUMPS, WITH_EXACT_ROW_SUMS
 from zraft.machine.objects.exact_views import CallAborted
 
 
@@ -60,7 +60,7 @@ def migrate(tables: Tables, scripts: Mapping[int, str], ctx: Ctx, level: int) ->
     if level >= WITH_DEFERRED_KEYS and not suspending and any(map(defers_foreign_keys, statements)):
         # Only second: level 8 skipped the pragma, and a script that ran there must run alike.
         plans.append(_Keys(set(), are_off=True))
-    has_cascades = level >= WITH_FIRM_TABLES and suspending and suspending != scripts.keys()
+    has_cascades = level >= WITH_EXACT_ROW_SUMS and suspending and suspending != scripts.keys()
     if has_cascades and not tables.version:
         # 0.7.0 has made new tables without any cascades, and a class that it loaded must load.
         plans.append(_Keys({*scripts}, are_off=True))
@@ -91,7 +91,7 @@ def _try_migration(
             migration = _Migration(tables, level)
             if level >= WITH_DUMPS:
                 statements = without_skipped(statements)
-            if level >= WITH_FIRM_TABLES:
+            if level >= WITH_EXACT_ROW_SUMS:
                 migration.run_portably(statements, keys)
             else:
                 for statement in statements:

@@ -15,7 +15,7 @@ from zraft.errors import StateFilesError, UnusableStateError
 from zraft.machine.database.full_text import FullTextTables, used_shadow
 from zraft.machine.database.triggers import Triggers, Write
 from zraft.machine.interruptions import QueryTimeout
-from zraft.machine.levels import WITH_DUMPS, WITH_FIRM_TABLES, WITH_FULL_TEXT
+from zraft.machine.levels import WITH_DUMPS, WITH_EXACT_ROW_SUMS, WITH_FULL_TEXT
 from zraft.machine.limits import query_timer
 from zraft.machine.objects.exact_views import CallAborted
 
@@ -137,7 +137,7 @@ class Rules:
         if action == sqlite3.SQLITE_PRAGMA:
             return self._judge_pragma(name)
         # For DROP COLUMN, SQLite passes the column's name in place of the database's.
-        is_column = action == sqlite3.SQLITE_ALTER_TABLE and self.level >= WITH_FIRM_TABLES
+        is_column = action == sqlite3.SQLITE_ALTER_TABLE and self.level >= WITH_EXACT_ROW_SUMS
         if db == "temp" and not is_column:
             return TEMPORARY
         if action in _DEFINITIONS:

@@ -15,7 +15,8 @@ These rules make the files safe without a sync for each write:
 5. During a replay, the files are ahead of the rest of the state, and nothing may read them.
 6. After a failure of the files, nothing calls the machine again: a second sync could succeed
    although the first has lost pages.
-7. The node commits only settled entries (`zraft.node.server.user_code.settling`). Otherwise wrong
+7. The node commits only settled entries (`zraft.node.server.user_code.verification`). Otherwise
+wrong
    rows would
    be stored, the journal would vouch for them, and undoing an edit would no longer help.
 """

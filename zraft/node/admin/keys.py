@@ -15,7 +15,13 @@ import msgspec
 from zraft.core.model import Command, EntryId, EntryType
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, DecodeError, MembershipRefused, NotLeader
-from zraft.machine.access import AddKey, KeyChange, RevokeKey, UseInvitation, decode_key_change
+from zraft.machine.authorized_keys import (
+    AddKey,
+    KeyChange,
+    RevokeKey,
+    UseInvitation,
+    decode_key_change,
+)
 from zraft.machine.levels import WITH_KEYS
 from zraft.machine.replica import Replica
 from zraft.protocol.node import Accepted, ChangeKeys

@@ -7,7 +7,7 @@ from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.events.spec import EventReporter
 from zraft.faults.links import LinkFaultSet
-from zraft.node.server.members.rollbacks import RollbackGuard
+from zraft.node.server.members.rollbacks import DataLossGuard
 from zraft.node.server.ports import ForwardPort, Limits, ReplyPort, Usage
 from zraft.node.server.requests.tracing import RequestTrace
 from zraft.storage.base import EntryReader, Storage
@@ -32,7 +32,7 @@ class Environment(NamedTuple):
     wall_time_ns: Callable[[], int]
     """Gives the user's code its dates, and the store its first revision after a restore."""
     limits: Limits
-    guard: RollbackGuard | None = None
+    guard: DataLossGuard | None = None
     """Without it, this node trusts every disk."""
     usage: Usage | None = None
     """Without it, all time on `clock_ns` counts as processor time."""

@@ -13,8 +13,8 @@ from zraft.core.log import RaftLog
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
+    LatencyProbe,
     Message,
-    Pace,
     ReadIndex,
     ReadIndexResponse,
     RequestVote,
@@ -35,7 +35,7 @@ EVENTS: Mapping[Direction, str] = {
     "received": "rpc.received",
     "dropped": "rpc.dropped",
 }
-_UNTRACED = frozenset({Watermarks, Pace})
+_UNTRACED = frozenset({Watermarks, LatencyProbe})
 _ROUTINE = frozenset({AppendEntries, ReadIndex, ReadIndexResponse})
 _MAX_UPKEEP_ENTRIES = 4  # at once; more are a load, or a follower that catches up
 _MAX_UPKEEP_BYTES = 4096

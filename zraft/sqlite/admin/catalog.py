@@ -17,7 +17,7 @@ from zraft.sqlite.store import layout
 from zraft.sqlite.store.cluster import SharedCluster
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.reader import Reader
-from zraft.sqlite.store.turn import describe_writer
+from zraft.sqlite.store.write_lock import describe_writer
 
 
 class Summary(NamedTuple):

@@ -18,7 +18,7 @@ from zraft.sqlite.admin.failures import explained
 from zraft.sqlite.admin.source import Source
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import BLOCK_BYTES
-from zraft.sqlite.store.turn import Turn
+from zraft.sqlite.store.write_lock import WriteLock
 from zraft.sqlite.store.writer import Writer
 
 
@@ -60,7 +60,7 @@ def _reported(source: Source, report: Reporter, before_last: Callable[[], None])
 def _commit(
     database: StoredDatabase, blocks: Iterator[bytes], size: int, may_replace: bool, wait_s: float
 ) -> bool:
-    turn = Turn(database)
+    turn = WriteLock(database)
     exists = turn.take(wait_s).head.commit > 0
     try:
         if exists and not may_replace:
@@ -83,7 +83,7 @@ def _commit(
     return exists
 
 
-def _tidy_afresh(database: StoredDatabase, turn: Turn) -> None:
+def _tidy_afresh(database: StoredDatabase, turn: WriteLock) -> None:
     """Delete the staged blocks. After Ctrl-C, only a new turn knows the last write's fate."""
     turn.release()
     turn.take(0)  # if another writer is waiting, it tidies

@@ -1,7 +1,7 @@
 """Python's values on their way into a statement, through `sqlite3`'s adapters.
 
 APSW keeps the values until the statement ends, and then drops them in the middle of a call. So it
-gets plain copies, and no object of the program; see `Door`.
+gets plain copies, and no object of the program; see `ReentryGuard`.
 """
 
 import sqlite3
@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from sqlite3 import PrepareProtocol, adapters
 from typing import Any
 
-from zraft.sqlite.dbapi.door import Door
+from zraft.sqlite.dbapi.reentry import ReentryGuard
 
 Bindings = list[Any] | Mapping[str, Any]
 
@@ -17,7 +17,7 @@ NATIVE_TYPES = frozenset({int, float, str, bytes, type(None)})
 """The types that SQLite stores as they are."""
 
 
-def bind(parameters: Any, door: Door) -> Bindings:
+def bind(parameters: Any, door: ReentryGuard) -> Bindings:
     """Return the parameters of `execute` as APSW takes them. Pass the result to `unbind` later."""
     if type(parameters) is not tuple and type(parameters) is not list:
         if type(parameters) is dict:
@@ -37,7 +37,7 @@ def unbind(bindings: Bindings) -> None:
         bindings.source = {}
 
 
-def bind_each(items: Iterable[Any], door: Door) -> Iterator[Bindings]:
+def bind_each(items: Iterable[Any], door: ReentryGuard) -> Iterator[Bindings]:
     """Yield the bindings for `executemany`. Each item lives until the next one has come."""
     for parameters in items:
         yield (bindings := bind(parameters, door))
@@ -58,7 +58,7 @@ def plain_copy(value: Any) -> object:
     return memoryview(value).tobytes()
 
 
-def _bind_other(parameters: Any, door: Door) -> Bindings:
+def _bind_other(parameters: Any, door: ReentryGuard) -> Bindings:
     if isinstance(parameters, dict):
         return _Named(parameters, door)
     if not hasattr(parameters, "__getitem__"):
@@ -81,7 +81,7 @@ def _adapt(value: object, place: int | str) -> object:
 class _Named(Mapping[str, Any]):
     """Adapts only the values that the statement asks for. The others may be of any type."""
 
-    def __init__(self, source: dict[str, Any], door: Door) -> None:
+    def __init__(self, source: dict[str, Any], door: ReentryGuard) -> None:
         self.source = source
         self._door = door
 

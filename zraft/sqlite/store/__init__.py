@@ -2,16 +2,16 @@
 
 Only the stored format is permanent.
 
-vfs           the entry for SQLite: which files are in the cluster, and which are local
-local_files   attached files, which `sqlite3` must not have open too
-file          one open file: SQLite's locks, reads and writes
-calls         notices each call of SQLite that has failed, even before its first line
-turn          the queue of writers, and the wait in it
-writer        small and large commits, and the tidying after a large one
-reader        the blocks of one snapshot
-database      one database: its newest snapshot, and its drop
-cluster       what the connections of a process share: a client, a cache and a lease
-cache         blocks in memory, and the snapshots for which they are right
-layout        format 1: the keys and their values
-errors        what SQLite and the user are told
+vfs          the entry for SQLite: which files are in the cluster, and which are local
+local_files  attached files, which `sqlite3` must not have open too
+file         one open file: SQLite's locks, reads and writes
+calls        notices each call of SQLite that has failed, even before its first line
+write_lock   the queue of writers, and the wait in it
+writer       small and large commits, and the tidying after a large one
+reader       the blocks of one snapshot
+database     one database: its newest snapshot, and its drop
+cluster      what the connections of a process share: a client, a cache and a lease
+cache        blocks in memory, and the snapshots for which they are right
+layout       format 1: the keys and their values
+errors       what SQLite and the user are told
 """

@@ -31,7 +31,7 @@ if "zraft.node" in sys.orig_argv and any(word.startswith({below!r}) for word in 
     try:
         from zraft.node import end_mark
         from zraft.node.server.members import rollbacks
-        from zraft.testing.zoo.catalog import plant
+        from zraft.testing.planted_bugs.catalog import plant
 
         plant({bug!r})
         end_mark.SYNC_EVERY_MS = rollbacks.SHARE_MS = {mark_sync_ms}

@@ -2,7 +2,7 @@
 
 A schedule begins with three nodes, of which n1 leads. It does not know whether they have the bug,
 and it judges nothing. It ends with a read that a true majority serves, so that the history of sound
-nodes has something to check too. The patches are those of `zraft.testing.zoo.catalog`.
+nodes has something to check too. The patches are those of `zraft.testing.planted_bugs.catalog`.
 """
 
 from __future__ import annotations

@@ -12,14 +12,14 @@ from typing import NamedTuple
 
 from zraft.core.messages import Message
 from zraft.core.model import MemberId, Role
-from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.testing.bare.interaction import Block, settings_text
-from zraft.testing.bare.notation import log_text, message_text
-from zraft.testing.bare.playing import Player
 from zraft.testing.explore.members import Ending, Input, Members
 from zraft.testing.explore.moves import Trail, steps_of
 from zraft.testing.explore.profiles import Profile
 from zraft.testing.explore.search import Finding
+from zraft.testing.rafttest.core_cluster import CoreCluster
+from zraft.testing.rafttest.interaction import Block, settings_text
+from zraft.testing.rafttest.notation import log_text, message_text
+from zraft.testing.rafttest.playing import Player
 
 _PHRASES = {
     "campaign": "campaigns",

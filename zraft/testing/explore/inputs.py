@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from zraft.core.model import NOBODY, Configuration, MemberId, Settings
 from zraft.core.state import RaftState
-from zraft.testing.bare.timers import Timer, running_timers
 from zraft.testing.explore.budget import Kind
+from zraft.testing.rafttest.timers import Timer, running_timers
 
 Commands = tuple[str, ...]
 

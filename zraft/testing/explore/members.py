@@ -15,19 +15,19 @@ from typing import Generic, NamedTuple, TypeVar
 from zraft.core import invariants
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
 from zraft.core.model import Entries, MemberId
-from zraft.testing.bare import counts, lemmas
-from zraft.testing.bare.core_cluster import Member
-from zraft.testing.bare.core_disk import StoredSnapshot
-from zraft.testing.bare.history import Reads
-from zraft.testing.bare.interaction import Interaction
-from zraft.testing.bare.safety import Safety
-from zraft.testing.bare.sending import CheckedSenders
-from zraft.testing.bare.strict_cluster import take_reads
-from zraft.testing.bare.views import View, view_of
 from zraft.testing.explore.budget import Kind
 from zraft.testing.explore.frozen import Frozen, freeze, thaw
 from zraft.testing.explore.inputs import Commands, offered
 from zraft.testing.explore.profiles import Profile
+from zraft.testing.rafttest import counts, lemmas
+from zraft.testing.rafttest.core_cluster import Member
+from zraft.testing.rafttest.core_disk import StoredSnapshot
+from zraft.testing.rafttest.history import Reads
+from zraft.testing.rafttest.interaction import Interaction
+from zraft.testing.rafttest.safety import Safety
+from zraft.testing.rafttest.sending import CheckedSenders
+from zraft.testing.rafttest.strict_cluster import take_reads
+from zraft.testing.rafttest.views import View, view_of
 
 T = TypeVar("T", bound=Hashable)
 

@@ -17,11 +17,11 @@ from typing import NamedTuple, TypeAlias
 
 from zraft._pickling import PicklableError
 from zraft.core.model import MemberId
-from zraft.testing.bare import lemmas
-from zraft.testing.bare.history import History, after_step
-from zraft.testing.bare.playing import FAILURES, describe
 from zraft.testing.explore.budget import Kind
 from zraft.testing.explore.members import Ending, Members, Table
+from zraft.testing.rafttest import lemmas
+from zraft.testing.rafttest.history import History, after_step
+from zraft.testing.rafttest.playing import FAILURES, describe
 
 MAX_HOPS = 100
 MAX_MESSAGES = 100  # in one hop

@@ -14,11 +14,11 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from zraft import clock
-from zraft.testing.bare.playing import require_asserts
-from zraft.testing.bare.watchdog import watchdog
 from zraft.testing.explore.counterexample import Counterexample, counterexample
 from zraft.testing.explore.profiles import Profile
 from zraft.testing.explore.search import Search
+from zraft.testing.rafttest.playing import require_asserts
+from zraft.testing.rafttest.watchdog import watchdog
 
 NARROW = 1000  # worlds
 LOOK_EVERY_MS = 200  # at the limits, and to report progress

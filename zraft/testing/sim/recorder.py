@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from zraft.cluster.logs.merge import Line
-from zraft.core.messages import Message, Pace, Watermarks, facts
+from zraft.core.messages import LatencyProbe, Message, Watermarks, facts
 from zraft.core.model import MemberId
 from zraft.core.notices import EntriesAppended, Notice
 from zraft.events.catalog import EVENTS
@@ -82,7 +82,7 @@ class Recorder(Listener):
     def _log_message(
         self, member_id: MemberId, event: str, peer: MemberId, message: Message, **more: object
     ) -> None:
-        if type(message) in (Watermarks, Pace):
+        if type(message) in (Watermarks, LatencyProbe):
             return  # as in a real node's trace
         number, _ = self._sent[id(message)]
         self._log(member_id, event, peer=peer, epoch=0, frame_seq=number, **facts(message), **more)

@@ -16,7 +16,7 @@ import msgpack
 
 from zraft.core.messages import Message
 from zraft.core.ready import Ready
-from zraft.testing.bare.notation import message_text, ready_text
+from zraft.testing.rafttest.notation import message_text, ready_text
 
 STEPS_KEPT = 400
 HASHED_AT_ONCE = 512

@@ -17,9 +17,9 @@ from pathlib import Path
 import msgspec.json
 
 import zraft
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.sim.report import to_document
 from zraft.testing.sim.runner import run_seed
-from zraft.testing.zoo.catalog import planted
 
 TRACE_LINES = 300
 

@@ -152,7 +152,7 @@ def test_a_host_keeps_its_port_at_a_new_address(dirs):
 
 @pytest.mark.needs("linux")
 def test_a_loopback_cluster_gets_the_usual_ports_with_its_first_address(dirs, monkeypatch):
-    monkeypatch.setattr("zraft.cluster.access.ports.can_bind", lambda *_: True)
+    monkeypatch.setattr("zraft.cluster.connect.ports.can_bind", lambda *_: True)
     tcp = msgspec.structs.replace(read_cluster_file(dirs.directory), transport="tcp")
     cluster = creation.with_keys(dirs, tcp)
     assert creation.with_keys(dirs, cluster, own_address(2)).base_port == FIRST_PORT

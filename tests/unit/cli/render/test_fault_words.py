@@ -23,8 +23,8 @@ from zraft.cli.render.faults import (
     sides,
     where,
 )
-from zraft.cluster.injection.views import FaultView
-from zraft.cluster.targets import NodeView
+from zraft.cluster.connect.targets import NodeView
+from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError
 from zraft.faults.kinds import KINDS, MESSAGE_KINDS
 from zraft.protocol.node import CALL_FAULTS, CUTS, NODE_FAULTS, FaultKind

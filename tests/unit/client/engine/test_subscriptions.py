@@ -17,7 +17,7 @@ from zraft.machine.kv.results import decode_changes_result
 from zraft.machine.levels import NEWEST
 from zraft.node.server.ports import Limits
 from zraft.protocol.client import KEPT_MS, Code, Consistency, Flag
-from zraft.testing.zoo.catalog import planted
+from zraft.testing.planted_bugs.catalog import planted
 
 STEP_MS = 50
 HOUR_MS = 3_600_000

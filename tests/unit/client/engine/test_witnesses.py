@@ -7,8 +7,8 @@ import pytest
 from tests.support.server_bench import CLUSTER
 from tests.support.witness_bench import GET, WitnessBench, read_at_a_deposed_leader
 from zraft.client.engine.nodes import Member
+from zraft.client.engine.read_confirmation import CONFIRM_TIMEOUT_MS
 from zraft.client.engine.witness_choice import SURVEY_ROUNDS
-from zraft.client.engine.witnesses import CONFIRM_TIMEOUT_MS
 from zraft.core.model import ChangeKind
 from zraft.errors import ZraftError
 from zraft.machine.kv.commands import encode_put

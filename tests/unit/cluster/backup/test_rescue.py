@@ -137,7 +137,7 @@ def survivors(tmp_path, monkeypatch):
     """Return a cluster whose rescue ends with the backup `rescued.zbak`."""
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setenv("ZRAFT_HOME", str(tmp_path))
-    monkeypatch.setattr("zraft.cluster.recovery.plan.origin_of", lambda _: ORIGIN)
+    monkeypatch.setattr("zraft.cluster.backup.recovery.plan.origin_of", lambda _: ORIGIN)
     record_starts(monkeypatch)
     return make_cluster(tmp_path / "old", nodes=2)
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.statuses import answer
-from zraft.cluster.access.view import NotYet
 from zraft.cluster.backup.snapshots import _wait_for_restarts
+from zraft.cluster.connect.view import NotYet
 
 
 @pytest.mark.parametrize(("uptime_ms", "is_awaited"), [(4_000, True), (6_000, False)])

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.shops import source
 from zraft.cluster.checks.import_probe import probe_import
-from zraft.cluster.supervisors.variables import child_environment
+from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.config import Machine
 
 pytestmark = pytest.mark.slow

@@ -17,7 +17,7 @@ from tests.unit.cluster.health.test_problems import (
 )
 from zraft.cli.render.status import status_document
 from zraft.cluster.health.problems.codes import CODES
-from zraft.cluster.health.problems.judge import judge
+from zraft.cluster.health.problems.evaluate import judge
 from zraft.cluster.health.stops import stop_warning
 from zraft.protocol.supervisor import LastExit, Validity
 

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from tests.support.statuses import NAMES, answer
 from tests.unit.cli.render.test_fault_words import between, fault
 from zraft.cli.render.faults import cut_off, explain, fault_document
+from zraft.cluster.connect.targets import resolve, views
 from zraft.cluster.health.conditions import leadership, lost_quorum, unmet
 from zraft.cluster.health.quorum import SEARCH_LIMIT, Electorate, assess_quorum, quorum_answers
 from zraft.cluster.health.voters import may_fail
-from zraft.cluster.targets import resolve, views
 from zraft.errors import ControlError, Unavailable
 from zraft.protocol.node import PeerStatus
 

@@ -16,7 +16,7 @@ from zraft.cli.render.status import status_document
 from zraft.cluster.doctor.checkup import cluster_checks
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.problems.codes import CODES
-from zraft.cluster.health.problems.judge import judge
+from zraft.cluster.health.problems.evaluate import judge
 from zraft.cluster.health.readiness import node_trouble
 from zraft.protocol.node import (
     FaultStatus,

@@ -14,7 +14,7 @@ from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.health.quorum import failure_tolerance
 from zraft.cluster.health.stuck import stuck_ms
 from zraft.protocol.node import PeerStatus, Preparation, RunningEntry
-from zraft.testing.zoo.catalog import planted
+from zraft.testing.planted_bugs.catalog import planted
 from zraft.topology.advice import Advisor
 from zraft.web import health
 from zraft.web.metrics import HostCollector

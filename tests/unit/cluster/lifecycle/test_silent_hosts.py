@@ -1,7 +1,7 @@
 """What `up` says about a host that does not answer."""
 
+from zraft.cluster.connect.supervisors.remote import SILENT, Host
 from zraft.cluster.lifecycle.up import UpOperation, UpSpec
-from zraft.cluster.supervisors.remote import SILENT, Host
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import UpReply
 

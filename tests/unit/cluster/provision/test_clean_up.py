@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.data_directories import make_cluster
-from zraft.cluster.access.credentials import JoinCode
+from zraft.cluster.connect.credentials import JoinCode
 from zraft.cluster.lifecycle.up import UpOperation, UpSpec
 from zraft.cluster.provision import rekey
 from zraft.cluster.provision.join import JoinOperation, JoinSpec

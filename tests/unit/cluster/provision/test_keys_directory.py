@@ -10,7 +10,7 @@ import time
 import pytest
 
 from tests.cluster.in_process import run_in_process
-from zraft.cluster.access.credentials import parse_access_file
+from zraft.cluster.connect.credentials import parse_access_file
 from zraft.cluster.provision import keys_directory
 from zraft.cluster.provision.hosts_file import parse_hosts_file, read_hosts_file
 from zraft.errors import ConfigError

@@ -7,9 +7,9 @@ import textwrap
 import msgspec
 import pytest
 
-from tests.unit.cluster.access.test_credentials import ACCESS, MEMBERS
+from tests.unit.cluster.connect.test_credentials import ACCESS, MEMBERS
 from zraft.client.net.tracking import _Members
-from zraft.cluster.access.contexts import store_known, update_known, use_access
+from zraft.cluster.connect.contexts import store_known, update_known, use_access
 from zraft.cluster.provision.renew import HostCode, _access_with, _check_replaces
 from zraft.errors import Conflict, ControlError
 from zraft.protocol.node import KnownReply

@@ -1,14 +1,14 @@
 """A guard of speed that counts the gateway's bytecodes, and takes no times.
 
-The budgets are about 15 % above the counts. `python -m tests.bench.gateway_bytecodes` lists the
-functions.
+The budgets are about 15 % above the counts. `python -m scripts.benchmarks.gateway_bytecodes` lists
+the functions.
 """
 
 import sys
 
 import pytest
 
-from tests.bench.gateway_bytecodes import count
+from scripts.benchmarks.gateway_bytecodes import count
 
 pytestmark = pytest.mark.slow
 

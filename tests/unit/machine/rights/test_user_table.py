@@ -7,7 +7,7 @@ import pytest
 from tests.support.users import ENABLE, UsersLog, under
 from zraft.core.model import EntryType
 from zraft.errors import DecodeError, VersionError
-from zraft.machine.access import AddKey
+from zraft.machine.authorized_keys import AddKey
 from zraft.machine.base import CommandError
 from zraft.machine.rights import messages as m
 from zraft.machine.rights import refusals, table

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from zraft.core.model import Command, Configuration, EntryType, MemberInfo
-from zraft.machine.access import AddKey, KeyChange, RevokeKey
+from zraft.machine.authorized_keys import AddKey, KeyChange, RevokeKey
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica

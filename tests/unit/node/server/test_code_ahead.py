@@ -18,7 +18,7 @@ from zraft.machine.objects.classes import newest_methods
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.node.server.user_code.forced_compaction import ForcedCompaction
 from zraft.node.server.user_code.gate import START_MS
-from zraft.node.server.user_code.settling.reports import Reports
+from zraft.node.server.user_code.verification.reports import Reports
 from zraft.protocol.client import Code, Consistency, Flag
 from zraft.protocol.entries import pack
 from zraft.protocol.watched_queries import QueryNews, WatchedQuery, decode_query_news

@@ -7,7 +7,7 @@ import pytest
 from tests.support.server_bench import ServerBench
 from zraft.core.messages import AppendEntries, RequestVote
 from zraft.core.model import Command, Entries, EntryType, Settings
-from zraft.machine.access import AddKey
+from zraft.machine.authorized_keys import AddKey
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.machine.levels import NEWEST
 from zraft.node.server.ports import Limits

@@ -5,11 +5,11 @@ from collections import deque
 import pytest
 
 from zraft.cluster.health.timeouts import timeout_warnings
-from zraft.core.messages import Pace
+from zraft.core.messages import LatencyProbe
 from zraft.core.model import Settings
 from zraft.node.server.members.timeouts import AdaptiveTimeouts, Delay, grown_timeout_for
 from zraft.protocol.node import GrownTimeouts
-from zraft.testing.bare.one_core import SingleCore
+from zraft.testing.rafttest.one_core import SingleCore
 
 SHORT = (150, 300)
 
@@ -38,7 +38,7 @@ class Bench:
         self.sent += messages
         for message in messages:
             if message.asked_ms and (delay := self.delays.get(message.dst)) is not None:
-                answer = Pace(message.dst, 1, 1, 0, message.asked_ms, delay.sync_ms, 0)
+                answer = LatencyProbe(message.dst, 1, 1, 0, message.asked_ms, delay.sync_ms, 0)
                 self.answers.append((self.solo.now_ms + delay.round_trip_ms, answer))
 
     def sync(self, elapsed_ms):
@@ -84,7 +84,7 @@ def test_the_slowest_member_of_the_fastest_majority_decides(own_ms, delays, time
 
 def test_a_slow_leader_among_fast_followers_never_grows_its_timeouts():
     bench = Bench({2: Delay(2000), 3: Delay(0, 20)})
-    bench.meter.on_message(Pace(2, 1, 1, 0, 0, 2000, 0), 0)
+    bench.meter.on_message(LatencyProbe(2, 1, 1, 0, 0, 2000, 0), 0)
     bench.run(5000)
     assert bench.sent
     assert not bench.events
@@ -100,7 +100,7 @@ def test_answers_that_a_partition_held_back_are_no_long_round_trip():
     bench = Bench({}, has_leader=False)
     bench.run(5000)
     for question in bench.sent[:-4]:
-        bench.meter.on_message(Pace(question.dst, 1, 1, 0, question.asked_ms, 0, 0), 5000)
+        bench.meter.on_message(LatencyProbe(question.dst, 1, 1, 0, question.asked_ms, 0, 0), 5000)
     assert not bench.events
 
 
@@ -187,7 +187,7 @@ def test_an_idle_leader_soon_learns_that_a_stall_has_ended():
 def test_without_pre_votes_a_node_only_answers():
     bench = Bench({}, settings=Settings(pre_vote=False), has_leader=False)
     bench.sync(400)
-    bench.meter.on_message(Pace(2, 1, 1, 7, 0, 400, 0), 400)
+    bench.meter.on_message(LatencyProbe(2, 1, 1, 7, 0, 400, 0), 400)
     bench.run(2000)
     assert ([message.echo_ms for message in bench.sent], bench.events) == ([7], [])
 

@@ -7,7 +7,7 @@ import pytest
 from tests.support.deploys import COMMENT, FORMS, HIGHER_FEE, OTHER_SIGNATURE, Tills, migration
 from zraft.errors import ConfigError, ControlError, MissedDeployError
 from zraft.node.server.user_code import holds as holder
-from zraft.testing.zoo.catalog import planted
+from zraft.testing.planted_bugs.catalog import planted
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ from zraft.machine.kv.commands import encode_put
 from zraft.machine.levels import NEWEST
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.node.server.ports import Limits, SnapshotLimits
-from zraft.node.server.user_code.settling.replies import MAX_DEFER_MS
+from zraft.node.server.user_code.verification.replies import MAX_DEFER_MS
 from zraft.storage.settled import NO_VERIFIED_DIGEST
 
 pytestmark = pytest.mark.slow

@@ -6,7 +6,7 @@ from tests.support.server_bench import ServerBench
 from tests.support.users import ENABLE, UsersLog, tenant, under
 from zraft.core.log import RaftLog
 from zraft.core.model import Command, Entries, EntryId, EntryType, Settings
-from zraft.machine.access import RevokeKey
+from zraft.machine.authorized_keys import RevokeKey
 from zraft.machine.base import Ctx
 from zraft.machine.kv import commands as kv
 from zraft.machine.rights import messages as m

@@ -11,12 +11,12 @@ from zraft.core.model import ChangeKind, MemberChange, MemberInfo
 from zraft.errors import StorageError
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.levels import NEWEST
-from zraft.node.server.user_code.settling import apply_limit, settler
-from zraft.node.server.user_code.settling.ties import Tie
-from zraft.node.server.user_code.settling.votes import Votes
+from zraft.node.server.user_code.verification import apply_limit, verifier
+from zraft.node.server.user_code.verification.ties import Tie
+from zraft.node.server.user_code.verification.votes import Votes
 from zraft.storage.settled import VerifiedDigest, VerifiedDigestFile
-from zraft.testing.zoo.catalog import ZOO
-from zraft.testing.zoo.patches import Patch, patched
+from zraft.testing.planted_bugs.catalog import ZOO
+from zraft.testing.planted_bugs.patches import Patch, patched
 
 pytestmark = pytest.mark.slow
 
@@ -219,7 +219,7 @@ def test_a_vote_that_its_members_own_decision_has_replaced_does_not_count(nodes,
     assert nodes.seen(2, 3) == {23}
 
     # Node 1 leads with the first code, and has replayed as far as that vote, but not the claim.
-    for module in apply_limit, settler:
+    for module in apply_limit, verifier:
         monkeypatch.setattr(module, "WINDOW", 1)
     nodes.passes = lambda report: report.dst != 1
     nodes.restart_with([], 1)

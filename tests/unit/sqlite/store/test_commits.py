@@ -12,7 +12,7 @@ from zraft.errors import OutcomeUnknown, PermissionDenied, Unavailable
 from zraft.sqlite.store import file
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import KEPT_HINTS, State
-from zraft.sqlite.store.turn import Turn
+from zraft.sqlite.store.write_lock import WriteLock
 from zraft.sqlite.store.writer import Writer
 from zraft.topology.advice import Advisor
 
@@ -226,7 +226,7 @@ def test_a_whole_file_replaces_a_database_as_a_new_one(site):
     other.executescript("CREATE TABLE u (w); INSERT INTO u VALUES ('new')")
     data = other.serialize()
     database = StoredDatabase(site.process().cluster, "db")
-    (turn := Turn(database)).take(0)
+    (turn := WriteLock(database)).take(0)
     Writer(database, turn).replace([data[:4096], data[4096:]], len(data))
     turn.release()
     assert_tidy(site)

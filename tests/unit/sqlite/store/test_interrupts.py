@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.sqlite_bench import one
 from zraft.sqlite import store
-from zraft.sqlite.store.turn import Turn
+from zraft.sqlite.store.write_lock import WriteLock
 
 SOURCE = str(Path(store.__file__).parent)
 STATE = "SELECT count(*), sum(v), count(DISTINCT v) FROM wide"
@@ -153,7 +153,7 @@ def test_rule_7_the_next_transaction_makes_up_for_interrupted_unlocks(site):
         raise TimeLimit
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Turn, "release", interrupted)
+        patch.setattr(WriteLock, "release", interrupted)
         with pytest.raises(TimeLimit):
             db.rollback()
     assert len(site.turns()) == 1

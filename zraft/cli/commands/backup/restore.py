@@ -83,10 +83,10 @@ def restore_backup(
     `source` is given if the backup was just made of an SQLite file, and needs no check.
     """
     from zraft.cli.commands.config import cluster_settings
-    from zraft.cluster.access.ports import parse_http
     from zraft.cluster.backup.restore import RestoreSpec, plan_restore, restore
     from zraft.cluster.backup.restoring import settings_of
     from zraft.cluster.backup.sources import read_source
+    from zraft.cluster.connect.ports import parse_http
     from zraft.cluster.lifecycle.up import UpFailed, UpSpec
     from zraft.cluster.provision.hosts_file import read_hosts_file
     from zraft.config import Config, Testing, to_jsonable
@@ -149,7 +149,7 @@ def restore_backup(
 
 def _parse_host(flags: RestoreFlags) -> tuple[str, int, str | None]:
     """Return the advertised address, its port and the bind address."""
-    from zraft.cluster.access.ports import check_own_name
+    from zraft.cluster.connect.ports import check_own_name
 
     if flags.hosts is not None and flags.dir is not None:
         raise ControlError(

@@ -57,8 +57,8 @@ def save(run: CommandContext, path: NewFile) -> int:
     The backup holds every write that was acknowledged before the command started.
     """
     from zraft.client.sync.client import Client
-    from zraft.cluster.access.view import ClusterView
     from zraft.cluster.backup.save import BackupStream, SaveSpec, commit_barrier, save_cluster
+    from zraft.cluster.connect.view import ClusterView
 
     refuse_url(path, "zraft backup follow s3://BUCKET/PREFIX    keeps a copy in S3")
     begun_ms = clock.now_ms()

@@ -18,7 +18,7 @@ from zraft.testing.broken.runner import BrokenResult, run_broken
 from zraft.testing.broken.schedules import SCHEDULES
 from zraft.testing.broken.stage import Step
 from zraft.testing.live.directory import run_directory
-from zraft.testing.zoo.catalog import ZOO
+from zraft.testing.planted_bugs.catalog import ZOO
 
 FIXED_BY_THE_SCHEDULE = ("nemesis", "time", "clients", "seed", "keys", "nodes", "workload", "etcd")
 TEXT_COLUMNS = 96

@@ -162,7 +162,7 @@ def _open_when_up(run: CommandContext, deadline: Deadline) -> Cluster:
 
 def _open_unless_first_start(run: CommandContext, deadline: Deadline) -> Cluster | None:
     """Return None if no host answers on the keys' first day: one line serves that start too."""
-    from zraft.cluster.access.named_file import may_be_first_start
+    from zraft.cluster.connect.named_file import may_be_first_start
 
     try:
         return _open_when_up(run, Deadline(min(SILENCE_MS, deadline.left_ms)))

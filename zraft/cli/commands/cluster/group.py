@@ -35,7 +35,7 @@ UP_TIMEOUT_MS = IdleTimeout(30_000)
 
 def parse_host_flags(host: str | None, listen: str | None) -> tuple[str, int, str | None]:
     """Return the advertised address, its port and the bind address of `--host` and `--listen`."""
-    from zraft.cluster.access.ports import parse_address
+    from zraft.cluster.connect.ports import parse_address
 
     if host is not None:
         return parse_address(host, listen)
@@ -46,9 +46,9 @@ def parse_host_flags(host: str | None, listen: str | None) -> tuple[str, int, st
 
 def own_memory_warnings(run: CommandContext) -> list[str]:
     """Return the warnings about the memory of this host's nodes. No other host is waited for."""
-    from zraft.cluster.access.view import ClusterView
+    from zraft.cluster.connect.supervisors.record import rows_without_supervisor
+    from zraft.cluster.connect.view import ClusterView
     from zraft.cluster.health.memory import memory_warnings
-    from zraft.cluster.supervisors.record import rows_without_supervisor
     from zraft.protocol.node import GetStatus, NodeStatus
 
     with closing(ClusterView(run.directory, run.cluster_file(), run.environ)) as view:

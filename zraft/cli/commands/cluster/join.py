@@ -125,8 +125,8 @@ def join(
     It takes the settings of the host that invited it. If it is interrupted, run the same
     command again to resume.
     """
-    from zraft.cluster.access.credentials import JoinCode
     from zraft.cluster.checks.gateways import insecure_warnings
+    from zraft.cluster.connect.credentials import JoinCode
     from zraft.cluster.provision.join import JoinEvent, JoinOperation, JoinSpec
 
     run.may_be_outdated = False  # the code says whom to ask
@@ -230,9 +230,9 @@ def use(
 
     On this machine, the cluster is then named after the file: -C prod for prod.zraft.
     """
-    from zraft.cluster.access.contexts import use_access
-    from zraft.cluster.access.credentials import parse_access_file
-    from zraft.cluster.access.named_file import completed
+    from zraft.cluster.connect.contexts import use_access
+    from zraft.cluster.connect.credentials import parse_access_file
+    from zraft.cluster.connect.named_file import completed
 
     access = completed(parse_access_file(_read(file, "the access file"), name_of(file)))
     named = run.given.get("cluster")
@@ -277,6 +277,6 @@ def _name_after(file: str) -> str:
 
 
 def _read(file: str, what: str) -> str:
-    from zraft.cluster.access.pasted import LIMIT_BYTES
+    from zraft.cluster.connect.pasted import LIMIT_BYTES
 
     return read_text(file, what=what, limit_bytes=LIMIT_BYTES)

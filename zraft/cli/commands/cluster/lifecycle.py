@@ -113,7 +113,11 @@ def status(
 
 def _report_strays(run: CommandContext) -> None:
     """Name the processes whose directory has left this path. They would answer in its name."""
-    from zraft.cluster.supervisors.leftovers import find_predecessors, find_strays, strays_error
+    from zraft.cluster.connect.supervisors.leftovers import (
+        find_predecessors,
+        find_strays,
+        strays_error,
+    )
 
     if strays := find_strays(run.directory):
         error = strays_error(run.directory, strays)

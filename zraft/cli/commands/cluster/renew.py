@@ -16,7 +16,7 @@ from zraft.inputs.files import read_text
 from zraft.inputs.text import printable
 
 if TYPE_CHECKING:
-    from zraft.cluster.access.credentials import AccessFile
+    from zraft.cluster.connect.credentials import AccessFile
 
 TIMEOUT_MS = 5_000
 
@@ -50,8 +50,8 @@ def renew(
     It works for an access file, and for a host that was off for long. The machine keeps its own
     key. It trusts the host that the code names, so take the code from a source that you trust.
     """
-    from zraft.cluster.access.credentials import render_access_file
-    from zraft.cluster.access.view import ClusterView
+    from zraft.cluster.connect.credentials import render_access_file
+    from zraft.cluster.connect.view import ClusterView
     from zraft.cluster.provision import renew as renewing
     from zraft.storage.files import OS_FILES, DiskStep, replace_file
 
@@ -90,8 +90,8 @@ def renew(
 
 
 def _read_access_file(file: Path) -> AccessFile:
-    from zraft.cluster.access.credentials import parse_access_file
-    from zraft.cluster.access.pasted import LIMIT_BYTES
+    from zraft.cluster.connect.credentials import parse_access_file
+    from zraft.cluster.connect.pasted import LIMIT_BYTES
 
     if not file.is_file():
         raise ControlError(

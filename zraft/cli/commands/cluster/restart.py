@@ -67,7 +67,7 @@ def restart(
 
 
 def _warn_of_other_environment(run: CommandContext) -> None:
-    from zraft.cluster.access.view import ClusterView
+    from zraft.cluster.connect.view import ClusterView
     from zraft.cluster.lifecycle.environments import is_elsewhere
 
     with closing(ClusterView(run.directory, run.cluster_file(), run.environ)) as view:

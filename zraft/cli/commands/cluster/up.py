@@ -277,7 +277,7 @@ def _changes(run: CommandContext, before: ClusterFile | None) -> list[Difference
 
 def _parse_host(flags: UpFlags, previous_host: str) -> tuple[str, int, str | None]:
     """Return the advertised address, its port and the bind address. Check a new address."""
-    from zraft.cluster.access.ports import check_own_name
+    from zraft.cluster.connect.ports import check_own_name
 
     if flags.host is not None and flags.transport == "ipc":
         raise ControlError(
@@ -300,7 +300,7 @@ def _parse_transport(text: str | None) -> Literal["ipc", "tcp"] | None:
 
 
 def _http_address(run: CommandContext, flags: UpFlags) -> str | None:
-    from zraft.cluster.access.ports import parse_http
+    from zraft.cluster.connect.ports import parse_http
 
     http = parse_http(flags.http)
     if not flags.dashboard:
@@ -315,9 +315,9 @@ def _make_spec(
 ) -> UpSpec:
     import msgspec
 
+    from zraft.cluster.connect.supervisors.record import recorded_config
     from zraft.cluster.control import UpSpec
     from zraft.cluster.settings_resolver import check_new_code
-    from zraft.cluster.supervisors.record import recorded_config
     from zraft.config import Machine
 
     settings = cluster_settings(run, flags.file, flags.faults, flags.machine, objects=flags.objects)
@@ -439,8 +439,8 @@ def _wait_in_foreground(run: CommandContext, result: UpResult) -> int:
 
 def _copy_logs(run: CommandContext, supervisor_pid: int) -> None:
     """Give a container the log that it would have under `host run`, until the supervisor ends."""
+    from zraft.cluster.connect.supervisors.launch import wait_for_end
     from zraft.cluster.logs.service import POLL_MS, ServiceLog
-    from zraft.cluster.supervisors.launch import wait_for_end
 
     with closing(ServiceLog(run.directory, quiet=run.out.quiet, copies_supervisor=True)) as log:
         while not wait_for_end(supervisor_pid, POLL_MS):

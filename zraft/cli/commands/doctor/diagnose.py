@@ -3,7 +3,7 @@
 Without arguments it checks the environment and every cluster of this user. With directories, of
 members or of whole clusters, it compares their logs and reports the longest one, what may be lost,
 and what cannot be determined. It changes nothing; only `--new-cluster` creates a cluster
-(`zraft.cluster.recovery`).
+(`zraft.cluster.backup.recovery`).
 """
 
 from __future__ import annotations
@@ -185,7 +185,7 @@ def _examine(run: CommandContext, given: Sequence[str]) -> int:
 
 
 def _compare_given(run: CommandContext, given: Sequence[str]) -> SurvivorComparison:
-    from zraft.cluster.recovery.survivors import compare_directories
+    from zraft.cluster.backup.recovery.survivors import compare_directories
 
     comparison, left_out = compare_directories([Path(text) for text in given])
     if left_out:
@@ -272,7 +272,7 @@ def findings_in_words(
     comparison: SurvivorComparison, *, has_whole_files: bool = True
 ) -> list[tuple[str, str]]:
     """Return what the comparison means, as lines with a verdict each."""
-    from zraft.cluster.recovery.survivors import has_diverged, rivals_text
+    from zraft.cluster.backup.recovery.survivors import has_diverged, rivals_text
 
     best, names = comparison.best, _names(comparison)
     last = best.last_id.index

@@ -13,7 +13,7 @@ from zraft.cli.commands.doctor.replay import replay_options
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.render.up import show_progress
-from zraft.cluster.recovery.plan import RecoverySpec, plan_recovery
+from zraft.cluster.backup.recovery.plan import RecoverySpec, plan_recovery
 
 if TYPE_CHECKING:
     from zraft.storage.survivors import SurvivorComparison
@@ -43,7 +43,7 @@ def recover_cluster(
     )
     plan = plan_recovery(spec, run.environ, run.out)
 
-    from zraft.cluster.recovery.recover import recover  # a refusal does not need it
+    from zraft.cluster.backup.recovery.recover import recover  # a refusal does not need it
 
     run.cluster = name  # from here on, advice is for the new cluster
     restored = recover(plan, run.out, partial(show_progress, run.out))

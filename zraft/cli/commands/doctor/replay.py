@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.render.entries import describe_entry
-from zraft.cluster.recovery.plan import lost_origin
-from zraft.cluster.recovery.replay import ENTRY_TIMEOUT_MS, ReplayOptions, find_fatal_entries
+from zraft.cluster.backup.recovery.plan import lost_origin
+from zraft.cluster.backup.recovery.replay import ENTRY_TIMEOUT_MS, ReplayOptions, find_fatal_entries
 from zraft.errors import ChangedResultError
 from zraft.inputs.text import quoted
 from zraft.topology.advice import Advisor

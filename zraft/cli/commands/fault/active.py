@@ -22,7 +22,7 @@ from zraft.cli.render.faults import (
     parse_kind,
     where,
 )
-from zraft.cluster.injection.views import FaultView
+from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError, Unavailable
 from zraft.protocol.node import Heal
 
@@ -124,7 +124,7 @@ def heal(
 
 def heal_own(cluster: Any) -> list[FaultView]:
     """Heal faults that were set on nodes directly, bypassing the supervisor; return them."""
-    from zraft.cluster.injection.faults import faults_of
+    from zraft.cluster.faults.faults import faults_of
 
     statuses = cluster.statuses()
     own = [fault for fault in faults_of(statuses) if fault.by == "control"]

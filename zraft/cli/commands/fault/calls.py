@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from zraft.calls.kinds import LATE_MS, OUTAGE_MS, describe
+from zraft.call_faults.kinds import LATE_MS, OUTAGE_MS, describe
 from zraft.cli.commands.fault.group import (
     For,
     app,
@@ -18,9 +18,9 @@ from zraft.cli.commands.fault.group import (
 from zraft.cli.options import CommandContext, command
 from zraft.cli.render.faults import parse_ms
 from zraft.cli.targets import ResolvedTargets
-from zraft.cluster.injection.call_faults import EventOptions
-from zraft.cluster.injection.faults import CLI
-from zraft.cluster.injection.views import FaultView
+from zraft.cluster.faults.call_faults import EventOptions
+from zraft.cluster.faults.faults import CLI
+from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError
 
 Key = Annotated[str | None, typer.Option("--key", metavar="KEY", help="Count only this key.")]

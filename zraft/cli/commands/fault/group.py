@@ -17,7 +17,7 @@ from zraft.cli.render.faults import (
 )
 from zraft.cli.render.node_faults import explain_node_fault
 from zraft.cli.targets import ResolvedTargets, resolve_targets
-from zraft.cluster.injection.views import FaultView
+from zraft.cluster.faults.views import FaultView
 from zraft.errors import NotRunning
 
 app = noun(

@@ -31,8 +31,8 @@ from zraft.cli.render.faults import (
     where,
 )
 from zraft.cli.targets import ExpectTerm, Seed, Targets
-from zraft.cluster.injection.faults import CLI
-from zraft.cluster.targets import resolve
+from zraft.cluster.connect.targets import resolve
+from zraft.cluster.faults.faults import CLI
 from zraft.errors import ControlError
 from zraft.faults.kinds import KINDS, ProbabilisticFault
 from zraft.protocol.node import FaultKind

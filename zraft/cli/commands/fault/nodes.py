@@ -21,10 +21,10 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.render.faults import parse_ms, parse_rate
 from zraft.cli.render.node_faults import parse_choice, parse_clock_rate, parse_jump_ms
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
+from zraft.cluster.faults.faults import CLI, NodeOptions
+from zraft.cluster.faults.views import FaultView, check_allowed
 from zraft.cluster.health.conditions import may_hold_data
 from zraft.cluster.health.failures import can_replace
-from zraft.cluster.injection.faults import CLI, NodeOptions
-from zraft.cluster.injection.views import FaultView, check_allowed
 from zraft.errors import Conflict, ControlError
 from zraft.faults.node_faults import describe
 from zraft.protocol.node import ClockName, DiskOperation

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft.cli.options import CommandContext
-from zraft.cluster.access.contexts import is_context
-from zraft.cluster.access.credentials import revoke_command
 from zraft.cluster.checks.gateway_tls import client_warnings
+from zraft.cluster.connect.contexts import is_context
+from zraft.cluster.connect.credentials import revoke_command
 from zraft.cluster.control import Cluster
 from zraft.cluster.provision import etcd_credentials as etcd
 from zraft.cluster.provision.keyring import known_keys

@@ -83,7 +83,7 @@ def add(
     """
     from msgspec.structs import replace
 
-    from zraft.cluster.access.credentials import render_access_file, revoke_command
+    from zraft.cluster.connect.credentials import render_access_file, revoke_command
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.keyring import MAX_LABEL, add_key
 
@@ -156,7 +156,7 @@ def add_etcd_credential(
     run: CommandContext, label: str, role: Role, credential: EtcdCredential
 ) -> int:
     """Authorize a credential. A password is printed, only this once."""
-    from zraft.cluster.access.credentials import revoke_command
+    from zraft.cluster.connect.credentials import revoke_command
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.keyring import add_row
     from zraft.machine.levels import WITH_NEW_CREDENTIALS

@@ -14,7 +14,7 @@ from zraft.inputs.files import name_of
 from zraft.inputs.text import printable, quoted
 from zraft.lab.exercises.answer import read_answer
 from zraft.lab.exercises.catalog import EXERCISES, Exercise
-from zraft.lab.exercises.judge import Judgement, Verdict, judge
+from zraft.lab.exercises.grader import Judgement, Verdict, judge
 from zraft.lab.exercises.wording import say
 from zraft.lab.judge import faults, starter
 

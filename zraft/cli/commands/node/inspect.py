@@ -28,8 +28,8 @@ from zraft.cli.render.entries import (
 )
 from zraft.cli.render.tables import print_fitted
 from zraft.cluster.backup.snapshot_files import newest_snapshot
-from zraft.cluster.supervisors.ownership import Owner, find_owner
-from zraft.cluster.targets import resolve, views
+from zraft.cluster.connect.supervisors.ownership import Owner, find_owner
+from zraft.cluster.connect.targets import resolve, views
 from zraft.core.model import Configuration, Entries
 from zraft.errors import EXIT_DATA, ControlError
 from zraft.inputs.text import quoted

@@ -18,8 +18,8 @@ from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
+from zraft.cluster.connect.targets import electorate_of
 from zraft.cluster.health.quorum import count_text
-from zraft.cluster.targets import electorate_of
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.transport.deadlines import IdleTimeout
 
@@ -171,7 +171,7 @@ def _break(
 
     With a `cut_seed`, the kill is a power cut; 0 is a random seed.
     """
-    from zraft.cluster.injection.faults import CLI
+    from zraft.cluster.faults.faults import CLI
     from zraft.cluster.members.failover import WriteProbe, failover_timings
 
     for_ms = None if undo_after is None else parse_duration_ms(undo_after, "--for")

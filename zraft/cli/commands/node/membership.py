@@ -329,8 +329,8 @@ def demote(
 
 
 def _warn_of_last_copy(run: CommandContext, name: str) -> None:
+    from zraft.cluster.connect.supervisors.ownership import was_contradicted
     from zraft.cluster.health.failures import last_copy_text
-    from zraft.cluster.supervisors.ownership import was_contradicted
 
     if was_contradicted(run.directory / name):
         rescue = "zraft doctor DIR --new-cluster NAME --accept-loss"

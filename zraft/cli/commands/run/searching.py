@@ -12,7 +12,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zraft import clock
-from zraft.calls.strikes import Strike
+from zraft.call_faults.injections import Strike
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.commands.run.child import Unattended
 from zraft.cli.commands.run.progress import Progress

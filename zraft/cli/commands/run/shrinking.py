@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from zraft.calls.strikes import Strike
+from zraft.call_faults.injections import Strike
 from zraft.cli.commands.run.progress import Progress
 from zraft.cli.output import plural
 from zraft.cli.render.runs import Result, Shrunk

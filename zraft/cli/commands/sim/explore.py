@@ -22,11 +22,11 @@ from zraft.cli.output import plural
 from zraft.inputs.files import read_text
 from zraft.inputs.text import printable, quoted
 from zraft.inputs.units import format_size
-from zraft.testing.bare.core_cluster import Watcher
-from zraft.testing.bare.playing import Played, play
 from zraft.testing.explore.profiles import LONG, STANDARD, Profile, named
 from zraft.testing.explore.runner import Limits, Progress, Report, Verdict, explore
 from zraft.testing.live.directory import run_directory
+from zraft.testing.rafttest.core_cluster import Watcher
+from zraft.testing.rafttest.playing import Played, play
 
 SCRIPT_BYTES = 1 << 20
 

@@ -256,7 +256,7 @@ def play(
     """Play an interaction file, such as a counterexample, and show every step.
 
     It has one command on each line, such as nodes 3, campaign 1, stabilise, propose 1 x, crash 2.
-    For all of them, see: python -m pydoc zraft.testing.bare.interaction
+    For all of them, see: python -m pydoc zraft.testing.rafttest.interaction
 
     Exit 0: no violation. Exit 8: the last step shown is a violation.
     """

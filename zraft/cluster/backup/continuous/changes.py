@@ -6,10 +6,10 @@ from collections.abc import Callable
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple
 
-from zraft.cluster.access.view import ClusterView
 from zraft.cluster.backup.continuous.chains import ChainFile, time_after_now_ms
 from zraft.cluster.backup.continuous.records import Record
 from zraft.cluster.backup.fold import store_reader
+from zraft.cluster.connect.view import ClusterView
 from zraft.errors import Compacted, ConfigError, Unavailable, Unsupported
 from zraft.machine.kv.snapshot import Row
 from zraft.machine.levels import WITH_HOLDS

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.access.view import ClusterView
 from zraft.cluster.backup.continuous.chains import (
     QUIET_MS,
     Chain,
@@ -38,6 +37,7 @@ from zraft.cluster.backup.last_backup import announce_backup
 from zraft.cluster.backup.reporter import Reporter, counted
 from zraft.cluster.backup.revisions import saved_store
 from zraft.cluster.backup.save import SaveSpec, commit_barrier, write_cluster_backup
+from zraft.cluster.connect.view import ClusterView
 from zraft.errors import StorageError, ZraftError
 from zraft.inputs.units import rounded_size
 from zraft.protocol.supervisor import RecordBackup

@@ -60,7 +60,7 @@ MAX_DEFERRED = 16  # messages that wait for answers; older ones are lost
 REPORT_AFTER = 10  # refusals of a peer that makes no progress; a few may be late messages
 
 
-class RollbackGuard:
+class DataLossGuard:
     """Stands between the peers and the core. It also keeps and spreads the watermarks."""
 
     def __init__(

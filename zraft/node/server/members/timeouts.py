@@ -7,10 +7,10 @@ its sync time plus the round trip to it, and the member is fast if that fits int
 election timeout of the settings. The slowest member of the fastest quorum sets the *quorum's
 delay*. One slow member among fast ones therefore changes nothing, even if it is the leader.
 
-Each node decides for itself, from the `Pace` messages of its peers. A healthy cluster sends none.
-A node begins to ask after a slow sync, its own or a peer's, or after an election timeout in which
-it has found no leader. Silence proves nothing about speed: a node that reaches no majority keeps
-the short timeouts, and so recovers quickly from a partition.
+Each node decides for itself, from the `LatencyProbe` messages of its peers. A healthy cluster sends
+none. A node begins to ask after a slow sync, its own or a peer's, or after an election timeout in
+which it has found no leader. Silence proves nothing about speed: a node that reaches no majority
+keeps the short timeouts, and so recovers quickly from a partition.
 
 During a long entry, SQLite sorts, commits and checkpoints without offering an inner turn. So a node
 has grown timeouts while an entry has outlasted the shortest election timeout, and for a while after
@@ -25,7 +25,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from zraft.core.membership import is_member
-from zraft.core.messages import Pace
+from zraft.core.messages import LatencyProbe
 from zraft.core.model import NOBODY, Command, EntryType, MemberId
 from zraft.core.quorum import reached_by_quorum
 from zraft.core.raft import Raft
@@ -143,7 +143,7 @@ class AdaptiveTimeouts:
             for member in st.peers:
                 self._tell(member, now_ms, entry_ms=elapsed_ms)
 
-    def on_message(self, message: Pace, now_ms: int) -> None:
+    def on_message(self, message: LatencyProbe, now_ms: int) -> None:
         """Record what a peer says of itself, and answer its question."""
         if message.asked_ms:
             self._tell(message.src, now_ms, echo_ms=message.asked_ms)
@@ -206,7 +206,9 @@ class AdaptiveTimeouts:
     ) -> None:
         st = self._st
         sync_ms = self._syncs.expected_ms(now_ms)
-        self._peers.send([Pace(st.me, peer, st.durable.term, asked_ms, echo_ms, sync_ms, entry_ms)])
+        self._peers.send(
+            [LatencyProbe(st.me, peer, st.durable.term, asked_ms, echo_ms, sync_ms, entry_ms)]
+        )
 
     def _maybe_remeasure(self, now_ms: int) -> None:
         """Make all members sync, because only a write shows whether a disk is still slow."""

@@ -14,7 +14,7 @@ from zraft.errors import DecodeError
 from zraft.events.spec import EventReporter
 from zraft.events.throttle import Throttle
 from zraft.inputs.text import printable, printable_bytes
-from zraft.machine.access import AddKey, KeyTable, RevokeKey, decode_key_change
+from zraft.machine.authorized_keys import AddKey, KeyTable, RevokeKey, decode_key_change
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.replica import Replica
 from zraft.machine.rights import messages, refusals, words

@@ -30,9 +30,9 @@ from zraft.node.server.user_code.inner_turns import InnerTurns
 from zraft.node.server.user_code.long_calls import LongCalls
 from zraft.node.server.user_code.ports import UserCodePorts
 from zraft.node.server.user_code.query_queue import QueryQueue
-from zraft.node.server.user_code.settling.settler import Settler
 from zraft.node.server.user_code.snapshots import SettledSnapshotter
 from zraft.node.server.user_code.turn_hooks import UserCode
+from zraft.node.server.user_code.verification.verifier import ResultVerifier
 
 if TYPE_CHECKING:  # these import SQLite, and a node without a database starts faster without it
     from zraft.node.server.user_code.databases.long_queries import LongQueries
@@ -131,7 +131,7 @@ def _make_replica(
     objects: Sequence[type],
     ports: UserCodePorts,
     sender: SnapshotSender,
-) -> tuple[Replica, Settler]:
+) -> tuple[Replica, ResultVerifier]:
     """Make the replica and its settler, which must hear of a failure before its reply is queued."""
 
     def on_error(ctx: Ctx, error: BaseException) -> None:
@@ -153,7 +153,7 @@ def _make_replica(
         observer=ChangeAudit(env.raft.state, env.report),
         on_release=on_release,
     )
-    settler = Settler(env, replica, ports.settling, awaiting_snapshot=lambda: sender.waiting)
+    settler = ResultVerifier(env, replica, ports.settling, awaiting_snapshot=lambda: sender.waiting)
     return replica, settler
 
 
@@ -162,7 +162,7 @@ def _restore(
     replica: Replica,
     sender: SnapshotSender,
     ports: UserCodePorts,
-    settler: Settler,
+    settler: ResultVerifier,
     scans: TableScans | None,
 ) -> SettledSnapshotter:
     if replica.durables is None:

@@ -8,7 +8,7 @@ entry, it counts its own entries as not applied.
 
 from __future__ import annotations
 
-from zraft.core.messages import Pace
+from zraft.core.messages import LatencyProbe
 from zraft.core.model import MemberId
 from zraft.core.quorum import holds_quorum
 from zraft.core.state import RaftState
@@ -31,7 +31,7 @@ class BusyFollowers:
         self.in_entry_until_ms: dict[MemberId, int] = {}
         """By peer. While this is empty, `limit_writes` has nothing to do."""
 
-    def on_message(self, message: Pace, now_ms: int) -> None:
+    def on_message(self, message: LatencyProbe, now_ms: int) -> None:
         """Record whether a peer is in a long entry. A low age means that the last one has ended."""
         if message.entry_ms >= MIN_ENTRY_MS:
             self.in_entry_until_ms[message.src] = now_ms + ENTRY_MEMORY_MS

@@ -15,13 +15,13 @@ from zraft.core.quorum import holds_quorum
 from zraft.core.raft import Raft
 from zraft.node.server.user_code.class_versions import ClassUpgrader
 from zraft.node.server.user_code.forced_compaction import answering_peers
-from zraft.node.server.user_code.settling.settler import Settler
+from zraft.node.server.user_code.verification.verifier import ResultVerifier
 
 
 class CodeAhead:
     """Knows which members are ahead."""
 
-    def __init__(self, raft: Raft, versions: ClassUpgrader, settler: Settler) -> None:
+    def __init__(self, raft: Raft, versions: ClassUpgrader, settler: ResultVerifier) -> None:
         self._raft = raft
         self._versions = versions
         self._settler = settler

@@ -18,7 +18,7 @@ from zraft.machine.replica import Replica
 from zraft.node.server.snapshots.snapshotter import RETAKE_MS, Snapshotter
 
 if TYPE_CHECKING:
-    from zraft.node.server.user_code.settling.settler import Settler
+    from zraft.node.server.user_code.verification.verifier import ResultVerifier
 
 POLL_MS = 10
 SMALL_BYTES = 16 << 20  # of a snapshot that is cheap to send
@@ -46,7 +46,7 @@ class ForcedCompaction:
         self.due_ms = FAR_MS
         """When to call `work`."""
 
-    def after_start(self, settler: Settler) -> None:
+    def after_start(self, settler: ResultVerifier) -> None:
         """Drop the commands that an earlier build has run, if this process has another one."""
         if settler.has_new_build and settler.last_call_index:
             self.compact_through(settler.last_call_index)

@@ -27,8 +27,8 @@ from zraft.node.server.requests.tickets import Ticket
 from zraft.node.server.user_code.class_versions import ClassUpgrader
 from zraft.node.server.user_code.code_ahead import CodeAhead
 from zraft.node.server.user_code.holds import RETRY_MS, Holds
-from zraft.node.server.user_code.settling.settler import Settler
 from zraft.node.server.user_code.stamps import stamped
+from zraft.node.server.user_code.verification.verifier import ResultVerifier
 from zraft.node.server.writes.dispatch import Dispatcher
 from zraft.protocol.client import Code, Consistency, Flag, Request
 from zraft.protocol.watched_queries import decode_watched_query
@@ -47,7 +47,7 @@ class RequestGate:
         versions: ClassUpgrader,
         holds: Holds,
         pending: Pending,
-        settler: Settler,
+        settler: ResultVerifier,
         code_ahead: CodeAhead,
     ) -> None:
         self.versions = versions

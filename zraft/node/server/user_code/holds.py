@@ -40,7 +40,7 @@ from zraft.protocol.entries import pack
 from zraft.protocol.node import HoldStatus
 
 if TYPE_CHECKING:
-    from zraft.node.server.user_code.settling.settler import Settler
+    from zraft.node.server.user_code.verification.verifier import ResultVerifier
 
 RETRY_MS = 50
 """The delay in the refusal of a held command."""
@@ -58,7 +58,7 @@ class Holds:
         levels: LevelUpgrader,
         compaction: ForcedCompaction,
         report: EventReporter,
-        settler: Settler | None,  # None on a node that has only the store
+        settler: ResultVerifier | None,  # None on a node that has only the store
     ) -> None:
         self._raft = raft
         self._replica = replica

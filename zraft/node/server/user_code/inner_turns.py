@@ -15,7 +15,7 @@ from zraft.node.server.user_code.busy_followers import BusyFollowers
 from zraft.node.server.user_code.early_renewals import EarlyRenewals
 from zraft.node.server.user_code.entry_names import describe_entry
 from zraft.node.server.user_code.long_calls import LongCalls
-from zraft.node.server.user_code.settling.settler import Settler
+from zraft.node.server.user_code.verification.verifier import ResultVerifier
 from zraft.protocol.entries import decode_entry
 from zraft.protocol.node import RunningEntry
 
@@ -30,7 +30,7 @@ class InnerTurns:
         applier: Applier,
         report: EventReporter,
         *,
-        settler: Settler,
+        settler: ResultVerifier,
         early_renewals: EarlyRenewals | None,
         busy_followers: BusyFollowers,
     ) -> None:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from zraft.machine.durable.directories import Directories
 from zraft.machine.snapshot_checks import RunCheck, run_here
-from zraft.node.server.user_code.settling.settler import SettlingPorts
+from zraft.node.server.user_code.verification.verifier import SettlingPorts
 
 if TYPE_CHECKING:
     from zraft.machine.database.file_pins import Answer, Attempt, Job

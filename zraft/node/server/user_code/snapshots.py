@@ -31,7 +31,7 @@ from zraft.machine.snapshot_checks import (
 from zraft.node.server.environment import Environment
 from zraft.node.server.snapshots.snapshotter import Snapshotter
 from zraft.node.server.snapshots.transfers import SnapshotSender
-from zraft.node.server.user_code.settling.settler import Settler
+from zraft.node.server.user_code.verification.verifier import ResultVerifier
 
 
 class SettledSnapshotter(Snapshotter):
@@ -42,7 +42,7 @@ class SettledSnapshotter(Snapshotter):
         env: Environment,
         replica: Replica,
         sending: SnapshotSender,
-        settler: Settler,
+        settler: ResultVerifier,
         run_check: RunCheck = run_here,
     ) -> None:
         self._settler = settler

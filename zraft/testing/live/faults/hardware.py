@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from zraft import clock
-from zraft.cluster.injection.faults import NodeOptions
-from zraft.cluster.injection.views import FaultView
+from zraft.cluster.faults.faults import NodeOptions
+from zraft.cluster.faults.views import FaultView
 from zraft.faults.node_faults import describe
 from zraft.testing.live.faults.target import (
     GRACE_MS,

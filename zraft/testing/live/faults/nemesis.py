@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from zraft import clock
-from zraft.cluster.injection.views import FaultView
+from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError
 from zraft.protocol.node import CALL_FAULTS, FaultKind
 from zraft.protocol.supervisor import Action

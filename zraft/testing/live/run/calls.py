@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from zraft.calls.records import CallRecord
+from zraft.call_faults.records import CallRecord
 from zraft.testing.live.directory import read_document
 from zraft.testing.live.faults.target import InjectedFault
 

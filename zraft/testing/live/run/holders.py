@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Protocol
 
 from zraft import clock
-from zraft.calls.call import LeasedKey, ProgramCall
-from zraft.calls.records import LeasedKeys, RecordWriter
-from zraft.calls.store import queue_prefix
-from zraft.calls.strikes import Strike, subject_of
+from zraft.call_faults.call import LeasedKey, ProgramCall
+from zraft.call_faults.injections import Strike, subject_of
+from zraft.call_faults.records import LeasedKeys, RecordWriter
+from zraft.call_faults.store import queue_prefix
 from zraft.errors import InvalidCommand, Unavailable, ZraftError
 from zraft.testing.live.faults.nemesis import PAUSE_HOLDER
 from zraft.testing.live.run.pauses import Pauser

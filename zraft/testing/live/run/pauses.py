@@ -13,7 +13,7 @@ from contextlib import suppress
 import psutil
 
 from zraft import clock
-from zraft.calls.strikes import Strike
+from zraft.call_faults.injections import Strike
 from zraft.system.portable import read_name
 from zraft.system.processes import has_sockets
 from zraft.testing.live.faults.nemesis import PAUSE_PROGRAM

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from zraft.calls.kinds import WATCH_FAULTS, key_text
-from zraft.calls.places import RECIPES, Place
-from zraft.calls.store import lock_prefixes
-from zraft.calls.strikes import without_ids
+from zraft.call_faults.injection_points import RECIPES, Place
+from zraft.call_faults.injections import without_ids
+from zraft.call_faults.kinds import WATCH_FAULTS, key_text
+from zraft.call_faults.store import lock_prefixes
 from zraft.testing.live.run.findings import subject_of_key
 
 KINDS = ("lose-request", "lose-reply", "expire", "cut-watch", "compact-watch")

@@ -9,13 +9,13 @@ from functools import partial
 from pathlib import Path
 
 from zraft import clock
-from zraft.calls.counters import Counters
-from zraft.calls.interceptor import is_out
-from zraft.calls.places import Place, count_places, read_places
-from zraft.calls.records import CallRecord, count_calls, read_calls
-from zraft.calls.strikes import RUN_OWNER, Strike, read_strikes, restrict
+from zraft.call_faults.counters import Counters
+from zraft.call_faults.injection_points import Place, count_places, read_places
+from zraft.call_faults.injections import RUN_OWNER, Strike, read_strikes, restrict
+from zraft.call_faults.interceptor import is_out
+from zraft.call_faults.records import CallRecord, count_calls, read_calls
 from zraft.cluster.control import Cluster
-from zraft.cluster.injection.expiry import QuickLeases
+from zraft.cluster.faults.expiry import QuickLeases
 from zraft.errors import ZraftError
 from zraft.protocol.node import CALL_FAULTS, FaultRule
 from zraft.system.reaper import Reaper

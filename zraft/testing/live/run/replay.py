@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from zraft._version import __version__
-from zraft.calls.strikes import Strike
+from zraft.call_faults.injections import Strike
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.testing.live.directory import read_document

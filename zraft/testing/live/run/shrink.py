@@ -13,7 +13,7 @@ import random
 from collections import Counter
 from collections.abc import Collection, Sequence
 
-from zraft.calls.strikes import Strike
+from zraft.call_faults.injections import Strike
 
 RECURS = 0.7  # how often a failure is assumed to come, if all that it needs is there
 CERTAIN = 0.95

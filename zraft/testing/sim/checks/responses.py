@@ -30,7 +30,7 @@ from zraft.core.notices import ElectionWon
 from zraft.core.state import RaftState
 from zraft.machine.kv.results import decode_renew_result
 from zraft.protocol.client import Code, Consistency, Reply, Request
-from zraft.testing.bare.notation import message_text
+from zraft.testing.rafttest.notation import message_text
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:

@@ -15,11 +15,11 @@ from zraft.machine.object_settings import load_objects
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.node.server import assembly
 from zraft.node.server.environment import Environment
-from zraft.node.server.members.rollbacks import RollbackGuard
+from zraft.node.server.members.rollbacks import DataLossGuard
 from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
 from zraft.node.server.user_code.ports import UserCodePorts
-from zraft.node.server.user_code.settling.settler import SettlingPorts
+from zraft.node.server.user_code.verification.verifier import SettlingPorts
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.voters import process_id
 from zraft.storage.base import Identity, LoadWindow
@@ -157,7 +157,7 @@ def state_directories(node: SimNode, machines: list[object]) -> StateDirectories
     return StateDirectories(real.root, Identity(CLUSTER_ID, node.member_id))
 
 
-def _make_guard(node: SimNode, raft: ObservedRaft, this_process: int) -> RollbackGuard | None:
+def _make_guard(node: SimNode, raft: ObservedRaft, this_process: int) -> DataLossGuard | None:
     """Return the guard against lost data, in worlds that have it; older versions have none."""
     if not node.plan.guarded or node.level < WITH_GUARD:
         return None
@@ -173,8 +173,8 @@ def _make_guard(node: SimNode, raft: ObservedRaft, this_process: int) -> Rollbac
     return guard
 
 
-class _Guard(RollbackGuard):
-    """Knows that simulated older versions send `Pace` messages, which real ones do not."""
+class _Guard(DataLossGuard):
+    """Knows that simulated older versions send `LatencyProbe` messages, which real ones do not."""
 
     level_of: Callable[[MemberId], int]
 

@@ -26,8 +26,8 @@ from typing import TYPE_CHECKING
 from zraft.core.quorum import holds_quorum
 from zraft.errors import ControlError
 from zraft.machine.levels import WITH_HOLDS
-from zraft.node.server.user_code.settling.settler import Settler
 from zraft.node.server.user_code.turn_hooks import UserCode
+from zraft.node.server.user_code.verification.verifier import ResultVerifier
 from zraft.testing.sim.env.code import FEES, Source
 from zraft.testing.sim.trace import Violation
 
@@ -56,7 +56,7 @@ Script = Iterator[None]
 """What the user does. Each step ends with a pause of `POLL_US`."""
 
 
-def settler_of(node: SimNode) -> Settler:
+def settler_of(node: SimNode) -> ResultVerifier:
     """Return the settler of a node that runs, for what `cluster status` would show the user."""
     user_code = None if node.server is None else node.server.user_code
     assert isinstance(user_code, UserCode)

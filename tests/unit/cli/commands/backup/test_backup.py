@@ -18,7 +18,7 @@ from zraft.cluster.provision.first_host import claim_address
 from zraft.cluster.provision.hosts_file import new_entries, render_hosts_file
 from zraft.core.model import EntryType
 from zraft.errors import ConfigError
-from zraft.machine.access import AddKey, RevokeKey
+from zraft.machine.authorized_keys import AddKey, RevokeKey
 from zraft.machine.levels import encode_level
 from zraft.protocol.entries import pack
 from zraft.storage.backups import open_backup

@@ -79,7 +79,10 @@ def start_like(program, directory, environ, code=PRINTS_ORIGIN):
 def test_only_nodes_in_the_temporary_directory_get_the_bug(tmp_path):
     (base := tmp_path / "run").mkdir()
     environ = with_bug(BUG, base, os.environ)
-    assert start_like("zraft.node", base / "n1", environ).stdout == "zraft.testing.zoo.catalog\n"
+    assert (
+        start_like("zraft.node", base / "n1", environ).stdout
+        == "zraft.testing.planted_bugs.catalog\n"
+    )
     assert start_like("zraft.node", tmp_path / "run2/n1", environ).stdout == "zraft.core.outbox\n"
     assert start_like("zraft_supervisor", base / "n1", environ).stdout == "zraft.core.outbox\n"
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.cluster.access.test_credentials import ACCESS
+from tests.unit.cluster.connect.test_credentials import ACCESS
 from zraft.cli.main import main
-from zraft.cluster.access.credentials import JoinCode, render_access_file
+from zraft.cluster.connect.credentials import JoinCode, render_access_file
 from zraft.cluster.provision import join
 from zraft.errors import Unavailable
 

@@ -16,8 +16,8 @@ from tests.support.snapshot_files import take
 from tests.unit.supervisor.test_members_on_disk import carry_out
 from zraft.cli.main import main
 from zraft.cluster.backup.backups import replay
-from zraft.cluster.recovery.plan import lost_origin
-from zraft.cluster.recovery.survivors import find_survivors
+from zraft.cluster.backup.recovery.plan import lost_origin
+from zraft.cluster.backup.recovery.survivors import find_survivors
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.messages import TermStart, Watermark
 from zraft.core.model import SnapshotMeta

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from tests.unit.cli.shared.test_recordings import export, line, write_logs
-from zraft.calls.records import CallRecord, EndedLease
+from zraft.call_faults.records import CallRecord, EndedLease
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.output import Output
 from zraft.cli.render.runs import Result, Shrunk, write_summary

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 from zraft import clock
-from zraft.calls.places import Place
-from zraft.calls.records import CallRecord
-from zraft.calls.strikes import Strike
+from zraft.call_faults.injection_points import Place
+from zraft.call_faults.injections import Strike
+from zraft.call_faults.records import CallRecord
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.commands.run import run
 from zraft.cli.commands.run.progress import Progress

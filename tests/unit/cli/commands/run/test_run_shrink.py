@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from zraft.calls.strikes import Strike
+from zraft.call_faults.injections import Strike
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.commands.run import run
 from zraft.cli.main import main

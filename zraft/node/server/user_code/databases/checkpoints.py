@@ -36,8 +36,8 @@ from zraft.node.server.snapshots.pacing import EVERY_MS
 from zraft.node.server.snapshots.snapshotter import State
 from zraft.node.server.snapshots.transfers import SnapshotSender
 from zraft.node.server.snapshots.writing import PendingSnapshot
-from zraft.node.server.user_code.settling.settler import Settler
 from zraft.node.server.user_code.snapshots import SettledSnapshotter
+from zraft.node.server.user_code.verification.verifier import ResultVerifier
 from zraft.system.disk_space import reserve_bytes, used_bytes
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class Checkpointer(SettledSnapshotter):
         env: Environment,
         replica: Replica,
         sending: SnapshotSender,
-        settler: Settler,
+        settler: ResultVerifier,
         *,
         scans: TableScans | None,
         spare_bytes: Callable[[], int],

@@ -1,0 +1,38 @@
+"""Planted bugs in a client's retries. None breaks safety; each breaks a rule of docs/adr/0037.
+
+`zraft.testing.planted_bugs.catalog` names them.
+"""
+
+from __future__ import annotations
+
+from zraft.client.engine.core import ClientCore
+from zraft.client.engine.nodes import SILENCE_MS
+from zraft.client.engine.pending import Node, Pending
+from zraft.client.engine.timers import reply_due_ms
+
+_expire = ClientCore._expire
+
+
+def forget_attempt(self: Node, pending: Pending) -> None:
+    """Give an overdue attempt up, so that its result counts as late."""
+    pending.unsure = pending.is_write
+    self.take(pending.wire_id)
+
+
+def due_after_a_second(pending: Pending, _node: Node) -> int:
+    """Wait no longer for a later attempt than for the first."""
+    return pending.sent_ms + pending.wait_ms + SILENCE_MS
+
+
+def due_when_silent(pending: Pending, node: Node) -> int:
+    """Stay with a node for as long as it answers anything."""
+    return max(reply_due_ms(pending, node), node.waiting_since_ms + SILENCE_MS)
+
+
+def expire_and_strand(self: ClientCore, pending: Pending, now_ms: int) -> None:
+    """Stop the timers at a node that one call's timeout has marked as silent."""
+    node = pending.node
+    _expire(self, pending, now_ms)
+    if node is not None and node.silent:
+        for other in node.in_flight.values():
+            other.sent_ms = other.deadline_ms
