@@ -71,7 +71,8 @@ TOPICS = {
     "faults": Topic(
         "Faults and tests",
         "`cluster.faults` breaks [links, disks, clocks](../test/faults.md) and "
-        "[calls](../test/call-faults.md). The [pytest plugin](../test/pytest.md) checks results.",
+        "[calls](../test/bugs.md#inject-one-fault-into-a-call). "
+        "The [pytest plugin](../test/bugs.md#test-with-pytest) checks results.",
         r"cluster\.injection|protocol|checked",
         "Faults FaultView checked.CheckedCluster",
     ),

@@ -9,6 +9,7 @@ from textwrap import dedent
 import pytest
 
 from tests.cluster.supervised import home
+from tests.support.manual import python_blocks, section
 from zraft.cli.main import main
 
 ROOT = Path(__file__).parents[3]
@@ -30,9 +31,8 @@ def test_the_histories_get_the_verdicts_that_the_page_shows(tmp_path, monkeypatc
 @pytest.mark.cluster
 @pytest.mark.thorough
 def test_the_tests_in_the_guides_pass(tmp_path):
-    guides = (ROOT / "docs/test" / name for name in ("pytest.md", "call-faults.md"))
-    text = "".join(guide.read_text("utf-8") for guide in guides)
-    code = "\n".join(re.findall(r"(?s)```python\n(.*?)```", text))
+    guide = section("test/bugs.md", "Test with pytest", subsections=True)
+    code = "\n".join(python_blocks(guide, 9))
     (tmp_path / "test_samples.py").write_text(code)
     with home() as place:
         environ = {**place.environ, "PYTHONPATH": str(ROOT)}
