@@ -14,6 +14,7 @@ from examples.bank import Bank
 from examples.inventory import Inventory
 from tests.cluster.recipe_fixtures import client, cluster, shared  # noqa: F401
 from tests.cluster.supervised import home
+from tests.support.manual import python_blocks, read, section
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.cluster
@@ -32,9 +33,11 @@ except NameError as error:
 """
 
 
-def samples(guide):
-    text = (GUIDES / f"{guide}.md").read_text("utf-8")
-    return "".join(re.findall(r"(?s)```python\n(.*?)```", text))
+def samples(guide, count, *headings):
+    """Return the `count` samples under these headings, or else those of the whole guide."""
+    page = f"build/{guide}.md"
+    text = "".join(section(page, heading, subsections=True) for heading in headings)
+    return "".join(python_blocks(text if headings else read(page), count))
 
 
 def run(code, **names):
@@ -63,7 +66,7 @@ def watched(client, monkeypatch):
 
 @pytest.mark.slow
 def test_store(watched):
-    names = run(samples("store"), client=watched)
+    names = run(samples("store", 12), client=watched)
     assert names["users"] == {b"user/": b"new"}
     assert watched.kv.get("job/1") == b"mine"
     assert (names["late"], names["facts"].keys) == ([], [b"workers/w1"])
@@ -73,27 +76,27 @@ def test_store(watched):
 
 @pytest.mark.slow
 def test_reads(client):
-    assert run(samples("reads"), client=client)["found"].node == "n1"
+    assert run(samples("reads", 3), client=client)["found"].node == "n1"
 
 
 @pytest.mark.slow
 def test_sessions(cluster, client, monkeypatch):
     monkeypatch.setenv("ZRAFT_HOME", cluster.environ["ZRAFT_HOME"])
     monkeypatch.setenv("ZRAFT_CLUSTER", cluster.name)
-    run(samples("sessions"), zraft=zraft)
+    run(samples("sessions", 2), zraft=zraft)
     assert client.kv.get("visits") == b"1"
 
 
 @pytest.mark.slow
 def test_client_details(client):
-    run(samples("../reference/client-details"), client=client, zraft=zraft)
+    run(samples("../reference/client-details", 5), client=client, zraft=zraft)
 
 
 @pytest.mark.slow
 def test_locks(client):
     seen = []
     run(
-        samples("locks"),
+        samples("locks", 10),
         client=client,
         upload=lambda fencing_token: seen.append(fencing_token > 0),
         migrate=lambda leader: seen.append(leader.holder().owner),
@@ -104,27 +107,27 @@ def test_locks(client):
 
 @pytest.mark.slow
 def test_recipes(client):
-    run(samples("recipes"), client=client, workers=1)
+    run(samples("recipes", 8), client=client, workers=1)
     assert client.counter("hits").get() == 1
 
 
 @pytest.mark.slow
 def test_watched_queries(client, capsys):
     client.proxy(Inventory).add("apple", 10)
-    run(samples("watched-queries"), client=client, Inventory=Inventory)
+    run(samples("watched-queries", 2), client=client, Inventory=Inventory)
     assert capsys.readouterr().out == "10\n"
 
 
 @pytest.mark.slow
 def test_the_calls_in_place_of_python_etcd3s(client):
-    run(samples("from-etcd3"), client=client, zraft=zraft)
+    run(samples("from-etcd3", 3), client=client, zraft=zraft)
 
 
 @pytest.mark.slow
 def test_a_watch_in_place_of_kazoos(watched):
     watched.kv.put("a/b", "old")
     seen = []
-    run(samples("from-kazoo"), client=watched, use=seen.append, zraft=zraft)
+    run(samples("from-kazoo", 3), client=watched, use=seen.append, zraft=zraft)
     assert [one.value for one in seen] == [b"old", b"new"]
 
 
@@ -156,7 +159,7 @@ def output_of(program, directory):
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", ["Counter", "Scores"])
 def test_the_classes_in_place_of_pysyncobjs(name, tmp_path):
-    programs = samples("from-pysyncobj").split("import zraft\n")
+    programs = samples("from-pysyncobj", 3).split("import zraft\n")
     [code] = [program for program in programs if f"class {name}(zraft" in program]
     [stated] = re.findall(r"print\(.*\)  # (.*\n)", code)
     assert output_of(f"import zraft\n{code}", tmp_path) == stated
@@ -167,7 +170,7 @@ def test_objects(tmp_path):
     """The first program also gets the other classes of the page, and then makes its other calls."""
     page = (GUIDES / "objects.md").read_text("utf-8")
     checked = re.sub(r"(?m)^( *)(\w.*\))  # (.*)$", r"\1assert \2 == \3", page)
-    first, *blocks = re.findall(r"(?s)```python\n(.*?)```", checked)
+    first, *blocks = python_blocks(checked, 16)
     classes = [block for block in blocks if re.search("(?m)^class ", block)]
     calls = "".join(block for block in blocks if block not in classes)
     start, guard, main = first.partition("if __name__")
@@ -183,12 +186,12 @@ def test_objects(tmp_path):
 
 
 def test_the_smallest_state_machine():
-    run(re.search(r"(?s)class Total.*", samples("state-machines"))[0], zraft=zraft)
+    run(re.search(r"(?s)class Total.*", samples("state-machines", 3))[0], zraft=zraft)
 
 
 @pytest.mark.thorough
 def test_state_machines(tmp_path, monkeypatch):
     monkeypatch.setenv("ZRAFT_HOME", str(tmp_path))
     with zraft.start(Bank, nodes=2) as cluster, pytest.raises(zraft.InvalidCommand) as refusal:
-        run(samples("state-machines").replace('"bank"', repr(cluster.name)))
+        run(samples("state-machines", 3).replace('"bank"', repr(cluster.name)))
     assert refusal.value.why.endswith("ada has only 70")

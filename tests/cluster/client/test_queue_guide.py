@@ -16,16 +16,17 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import zraft
-from tests.cluster.client.test_guides import GUIDES, output_of
+from tests.cluster.client.test_guides import output_of
 from tests.cluster.recipe_fixtures import client, cluster, eventually, shared  # noqa: F401
+from tests.support.manual import python_blocks, read
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.cluster
-GUIDE = (GUIDES / "queues.md").read_text("utf-8")
+GUIDE = read("build/queues.md")
 
 
 def blocks(*, are_programs):
-    found = re.findall(r"(?s)```python\n(?!#)(.*?)```", GUIDE)
+    found = [block for block in python_blocks(GUIDE, 21) if not block.startswith("#")]
     return [block for block in found if ("__main__" in block) == are_programs]
 
 
