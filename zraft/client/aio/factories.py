@@ -180,7 +180,8 @@ class AsyncFactories(AsyncBaseClient):
         Args:
             name: any text. A queue exists as soon as it has a job.
             type: the type of the jobs' values, such as a dataclass, a pydantic model or
-                `list[UUID]`. `put` checks it, and `job.value` has it.
+                `list[UUID]`. `put` checks it, and `job.value` has it. A pydantic model is stored
+                as `model_dump(mode="json", by_alias=True)`, and cannot be inside a dataclass.
 
         Raises:
             TypeError: values cannot be decoded as `type`.
