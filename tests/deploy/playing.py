@@ -19,13 +19,14 @@ import yaml
 
 from tests.cluster.harness import end_everything, wait_until
 from tests.cluster.machines import CODE, PROGRAM, Machine, machines
+from tests.support import manual
 from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.topology.addresses import FIRST_PORT
 
 ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "configs" / "deploy"
 PAGES = {
-    name: (ROOT / f"docs/operate/{name}.md").read_text()
+    name: manual.read(f"operate/{name}.md")
     for name in ("compose", "helm", "kustomize", "systemd", "deployment")
 }
 GUIDE = "".join(PAGES.values())
@@ -34,8 +35,10 @@ STEADY = {"ZRAFT_TIMING_ELECTION_MIN_MS": "1000", "ZRAFT_TIMING_ELECTION_MAX_MS"
 
 
 def section(heading: str, page: str = "") -> str:
-    """Return the text between a heading and the next one, on one page or on any."""
-    return (PAGES[page] if page else GUIDE).split(f"# {heading}\n")[1].partition("\n#")[0]
+    """Return the text between a heading and the next one, on a page or the only one that has it."""
+    pages = [page] if page else [name for name in PAGES if f"# {heading}\n" in PAGES[name]]
+    assert len(pages) == 1, f"the heading {heading!r} is on the pages {pages}"
+    return manual.section(f"operate/{pages[0]}.md", heading)
 
 
 def recipe(heading: str, page: str = "") -> list[str]:

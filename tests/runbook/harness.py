@@ -2,7 +2,7 @@
 
 To add a recipe:
 
-1. Write it under a heading of its own in one of `PAGES`. A command is an indented line with the
+1. Write it under a heading of its own in docs/operate. A command is an indented line with the
    prompt of its machine, `a$` to `e$`. The lines after it are sample output, which is not compared.
    A command must exit with 0, unless its sample begins with `error[CODE]`, which it must then
    print, or its line ends with `# exit N`.
@@ -45,12 +45,11 @@ from typing import NamedTuple
 
 from tests.cluster.harness import end_everything, print_last_events, processes_of, wait_until
 from tests.cluster.machines import CODE, PROGRAM, Machine
+from tests.support import manual
 from tests.support.ports import own_address
 from zraft import Cluster
 
 ROOT = Path(__file__).parents[2]
-DOCS = ROOT / "docs" / "operate"
-PAGES = ("runbook.md", "backups.md")
 HOSTS = "abcde"
 COMMAND_S = 100
 PATIENT = "ZRAFT_TIMING_ELECTION_MIN_MS=500 ZRAFT_TIMING_ELECTION_MAX_MS=1000"
@@ -75,22 +74,16 @@ class Step(NamedTuple):
     error: str = ""
 
 
-def section(heading: str, *pages: str) -> str:
-    """Return the text between a heading and the next one, in these pages or else in `PAGES`."""
-    pages = pages or PAGES
-    text = "".join((DOCS / page).read_text("utf-8") for page in pages)
-    found = re.findall(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#|\Z)", text, re.MULTILINE | re.DOTALL)
-    assert len(found) == 1, f"{len(found)} headings {heading!r} in {pages}"
-    return found[0]
-
-
-def recipe(heading: str, *pages: str) -> list[Step]:
-    """Return the commands under a heading."""
+def recipe(heading: str) -> list[Step]:
+    """Return the commands under a heading, which only one page may have with such commands."""
+    pages = [f"operate/{path.name}" for path in manual.DOCS.glob("operate/*.md")]
+    texts = [manual.section(one, heading) for one in pages if f"# {heading}\n" in manual.read(one)]
+    found = [*filter(None, map(STEP.findall, texts))]
+    assert len(found) == 1, f"{len(found)} recipes under {heading!r}"
     steps = []
-    for host, command, error in STEP.findall(section(heading, *pages)):
+    for host, command, error in found[0]:
         stated = re.search(r"# exit (\d+)$", command)
         steps.append(Step(host, command, int(stated[1]) if stated else None if error else 0, error))
-    assert steps, f"no commands under {heading!r}"
     return steps
 
 

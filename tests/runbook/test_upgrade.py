@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("hist
 def test_no_old_process_is_left_on_any_host_and_there_is_a_way_back(tmp_path):
     """Each version has its own directory, as on a server, so old supervisors start old nodes."""
     old = shlex.join([*python(unpack(LAST, tmp_path)), "-c", COMMAND])
-    backup, *steps = recipe("Do a rolling upgrade, without downtime", "upgrading.md")
+    backup, *steps = recipe("Do a rolling upgrade, without downtime")
     with empty_hosts() as site, contextlib.ExitStack() as stack:
         site.a.sh(f"{PATIENT} {old} cluster up --host 10.77.0.1 --http off")
         site.b.sh(f"{old} cluster join zr1:… --host 10.77.0.2")
@@ -44,7 +44,7 @@ def test_no_old_process_is_left_on_any_host_and_there_is_a_way_back(tmp_path):
         assert site.c.sh("zraft kv get hello") == "world\n"
 
         site.a.sh("zraft kv put hello again && zraft snapshot take && zraft kv put later too")
-        stop, *steps = recipe("Downgrade, or roll back an upgrade", "upgrading.md")
+        stop, *steps = recipe("Downgrade, or roll back an upgrade")
         for host in (site.a, site.b, site.c):
             host.sh(stop.command)
             for step in steps:

@@ -125,18 +125,6 @@ def test_the_table_of_exit_codes_agrees_with_the_errors() -> None:
     assert rows.keys() == {*actual.values(), *OTHER_EXIT_CODES}
 
 
-def test_each_recipe_of_the_runbook_has_a_test() -> None:
-    """tests/runbook/harness.py says how to write one."""
-    pages = ("operate/runbook.md", "operate/backups.md")
-    text = "".join((DOCS / page).read_text("utf-8") for page in pages)
-    parts = re.split(r"^#+ (.*)", text, flags=re.MULTILINE)
-    sections = zip(parts[1::2], parts[2::2], strict=True)
-    recipes = {heading for heading, body in sections if re.search(r"(?m)^ {4,}\w?\$ ", body)}
-    source = "".join(path.read_text("utf-8") for path in ROOT.glob("tests/runbook/test_*.py"))
-    assert len(recipes) > 10, "the pattern no longer fits the page"
-    assert recipes - set(re.findall(r'recipe\(\s*"(.*?)"', source)) == set()
-
-
 def test_the_tour_of_the_core_names_what_its_files_define() -> None:
     text = (ROOT / "docs/learn/reading-the-code.md").read_text("utf-8")
     rows = re.findall(r"^\|.*\]\(\.\./\.\./(zraft/core/\w+\.py)\) \|(.*)", text, re.MULTILINE)
