@@ -644,7 +644,7 @@ class Cluster(ClusterView):
 
     def _why_a_copy(self, timeout_ms: int) -> str:
         """Return why this directory may not be the host that the others know; else nothing."""
-        if isinstance(self.file, StoppedCopy):
+        if isinstance(self.file, StoppedCopy) and self.file.original:
             return f"this is a copy of {self.file.original}"
         if at := aliases.original_of(self._sockets, self.link, self.file):
             return f"this is a copy of {at}"

@@ -30,7 +30,7 @@ def disk_errors(path: Path) -> Iterator[None]:
         ) from error
 
 
-def make_private(path: Path) -> None:
+def make_private(path: Path, *, way_out: str = "choose another directory") -> None:
     """Create a directory that only this user can access, or check that an existing one is so.
 
     Raises:
@@ -45,7 +45,7 @@ def make_private(path: Path) -> None:
     if stat.S_ISLNK(seen.st_mode) or not stat.S_ISDIR(seen.st_mode):
         raise not_private(path, "it is not a directory", f"move {path} away")
     if seen.st_uid != os.getuid():
-        raise not_private(path, f"it belongs to user {seen.st_uid}", "choose another directory")
+        raise not_private(path, f"it belongs to user {seen.st_uid}", way_out)
     if seen.st_mode & 0o077:
         mode = stat.S_IMODE(seen.st_mode)
         raise not_private(path, f"its mode {mode:04o} lets others in", f"chmod 700 {quoted(path)}")
@@ -68,5 +68,5 @@ def not_private(path: Path, why: str, try_: str) -> ConfigError:
 
 def make_socket_dir(path: Path) -> None:
     """Make the directory of a cluster's sockets, and zraft's run directory that contains it."""
-    make_private(path.parent)
+    make_private(path.parent, way_out="set XDG_RUNTIME_DIR to a directory of yours")
     make_private(path)

@@ -3,6 +3,9 @@
 A copy of a cluster's directory names the original's sockets until its first start, and its ports
 after that too. Another path proves no copy: it may be a link, a bind mount or a move. The proof is
 a visible directory with another device or inode that uses those sockets. In doubt, there is none.
+
+A cluster whose run directory is another user's gets the same treatment. Its nodes refuse to start
+there, so whatever listens is that user's. Anyone can take the name in /tmp after a reboot.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from zraft.errors import ZraftError
 from zraft.system.directories import is_same_file
 from zraft.system.interrupts import raise_if_read_interrupted
 from zraft.system.locks import LOCK_FILE, lock_holder
+from zraft.system.owners import other_owner
 from zraft.topology.addresses import EndpointKind
 from zraft.topology.holders import NODE_PROGRAM, find_holders, read_holder
 from zraft.topology.paths import MOVED_FILE, ClusterFile, has_moved, read_cluster_file
@@ -25,7 +29,7 @@ from zraft.topology.paths import MOVED_FILE, ClusterFile, has_moved, read_cluste
 class StoppedCopy(ClusterFile, frozen=True):
     """The cluster file of such a copy: it has no other hosts, and its endpoints lead nowhere."""
 
-    original: str = ""
+    original: str = ""  # empty if it is no copy, but its sockets are another user's
 
     def endpoint(self, name: str, kind: EndpointKind) -> str:
         """Return an endpoint at which nothing listens."""
@@ -41,20 +45,33 @@ class _Note(msgspec.Struct):
 
 def isolate_copy(link: Path, cluster: ClusterFile) -> ClusterFile:
     """Return the cluster file as a client may use it: a `StoppedCopy`, or else unchanged."""
-    original = None if isinstance(cluster, StoppedCopy) else _find_original(link, cluster)
-    if original is None:
+    if isinstance(cluster, StoppedCopy):
         return cluster
-    nowhere = Path(cluster.socket_dir).with_name("none")
-    alone = msgspec.structs.replace(cluster, socket_dir=str(nowhere), elsewhere=[])
-    return StoppedCopy(**msgspec.structs.asdict(alone), original=os.path.realpath(original))
+    found = _find_original(link, cluster)
+    if found is None and not _has_foreign_sockets(link, cluster):
+        return cluster
+    original = os.path.realpath(found) if found else ""
+    alone = msgspec.structs.replace(cluster, socket_dir="/nonexistent", elsewhere=[])
+    return StoppedCopy(**msgspec.structs.asdict(alone), original=original)
 
 
 def why_stopped(cluster: ClusterFile) -> str:
     """Return the reason for an error about a stopped cluster."""
     why = "none of its nodes is running; its data is still there"
-    if isinstance(cluster, StoppedCopy):
+    if isinstance(cluster, StoppedCopy) and cluster.original:
         why += f". It was copied or moved from {cluster.original}, whose nodes were not contacted"
+    elif isinstance(cluster, StoppedCopy):
+        why += ". Another user has taken the directory of its sockets, which were not contacted"
     return why
+
+
+def _has_foreign_sockets(link: Path, cluster: ClusterFile) -> bool:
+    try:
+        owner = other_owner(Path(cluster.socket_dir).parent)
+        return bool(cluster.members) and owner not in {None, (link / "cluster.toml").stat().st_uid}
+    except OSError as error:
+        raise_if_read_interrupted(error)
+        return False
 
 
 def _find_original(link: Path, cluster: ClusterFile) -> Path | None:
