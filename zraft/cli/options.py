@@ -36,6 +36,7 @@ from zraft.topology.paths import (
     ClusterFile,
     check_cluster_name,
     cluster_dir,
+    refuse_empty_choice,
     selected_cluster,
 )
 
@@ -96,7 +97,6 @@ def _parameters(function: Callable[..., None]) -> list[Any]:
 
 GLOBAL_FLAGS = _parameters(_global_flags)
 
-_NAME_A_CLUSTER = ("ZRAFT_CLUSTER", "ZRAFT_ACCESS_FILE")
 _FOR_THIS_MACHINE = (
     "backup restore",
     "cluster down",
@@ -146,25 +146,7 @@ class CommandContext(typer.Context):
         timeout = self.given.get("timeout")
         self._timeout_ms = None if timeout is None else parse_duration_ms(timeout, "--timeout")
         if not hasattr(self.command, "list_commands"):  # a verb, so all flags are known
-            self._refuse_empty_choice()
-
-    def _refuse_empty_choice(self) -> None:
-        """Refuse an empty flag or variable that chooses the cluster: the default is another one."""
-        flag = self.given.get("cluster")
-        variables = ["ZRAFT_HOME"]
-        if flag is None:  # the first of these that is set decides
-            variables += [name for name in _NAME_A_CLUSTER if name in self.environ][:1]
-        if flag == "":
-            empty, way_out = "-C", 'name the cluster, or write -C "${NAME:-default}"'
-        elif empty := next((name for name in variables if self.environ.get(name) == ""), ""):
-            way_out = f"give it a value, or use the default: unset {empty}"
-        else:
-            return
-        raise ControlError(
-            f"{empty} is empty; nothing was done",
-            why="a variable of a script may be unset, and the default may be the wrong cluster",
-            try_=way_out,
-        )
+            refuse_empty_choice(self.given.get("cluster"), self.environ, "-C")
 
     def _choose_cluster(self) -> str:
         name: str = self.given.get("cluster") or selected_cluster(self.environ)

@@ -20,7 +20,7 @@ from zraft.sqlite.dbapi.transactions import LEGACY_TRANSACTION_CONTROL
 from zraft.sqlite.store import errors, layout
 from zraft.sqlite.store.cluster import SharedCluster
 from zraft.sqlite.store.vfs import PREFIX, Vfs
-from zraft.topology.paths import cluster_dir, selected_cluster
+from zraft.topology.paths import cluster_dir, refuse_empty_choice, selected_cluster
 
 MEMORY = ":memory:"
 
@@ -144,8 +144,10 @@ def check_name(name: object) -> str:
 
 def shared_cluster(name: str | None) -> SharedCluster:
     """Return this process's client, cache and lease for a cluster; None: the selected one."""
-    name = name or selected_cluster(redirection.selecting_environ())
+    environ = redirection.selecting_environ()
     try:
+        refuse_empty_choice(name, environ)
+        name = name or selected_cluster(environ)
         # Not the name: it stands for another cluster once the access file or the home has changed.
         key = name if "://" in name else cluster_dir(name, os.environ)
         while (known := _clusters.get(key)) is None or known.is_gone:

@@ -381,6 +381,26 @@ def selected_cluster(environ: Mapping[str, str]) -> str:
     return environ.get("ZRAFT_CLUSTER") or unnamed
 
 
+def refuse_empty_choice(
+    name: str | None, environ: Mapping[str, str], argument: str = "the cluster's name"
+) -> None:
+    """Raise ControlError for an empty name or variable that chooses the cluster."""
+    variables = ["ZRAFT_HOME"]
+    if name is None:  # the first of these that is set decides
+        variables += [one for one in ("ZRAFT_CLUSTER", ACCESS_FILE_VARIABLE) if one in environ][:1]
+    if name == "":
+        empty, way_out = argument, 'name the cluster; the default one is "default"'
+    elif empty := next((one for one in variables if environ.get(one) == ""), ""):
+        way_out = f"give it a value, or use the default: unset {empty}"
+    else:
+        return
+    raise ControlError(
+        f"{empty} is empty; nothing was done",
+        why="a variable of a script may be unset, and the default may be the wrong cluster",
+        try_=way_out,
+    )
+
+
 def cluster_dir(name: str, environ: Mapping[str, str]) -> Path:
     """Return STATE/<name>: a directory, or a link to the one given with `--dir`."""
     if name == ACCESS_FILE_CLUSTER:

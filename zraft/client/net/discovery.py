@@ -34,6 +34,7 @@ from zraft.topology.paths import (
     read_cluster,
     read_keys,
     refresh_cached_ips,
+    refuse_empty_choice,
     selected_cluster,
 )
 from zraft.transport.tcp import is_tcp, is_unresolved
@@ -166,7 +167,7 @@ def find_nodes(
 
     Raises:
         NotRunning: there is no such cluster.
-        ControlError: an endpoint or name is malformed.
+        ControlError: an endpoint or name is malformed, or empty.
         ConfigError: the nodes are reached over tcp, and keys are missing.
     """
     if cluster is not None and "://" in cluster:
@@ -177,6 +178,7 @@ def find_nodes(
     if follows_environment(cluster, endpoints, environ):
         environ = selecting_environ()
     environ = os.environ if environ is None else environ
+    refuse_empty_choice(cluster, environ)
     name = cluster or selected_cluster(environ)
     if name == ACCESS_FILE_CLUSTER:
         from zraft.cluster.connect.named_file import refresh  # other clients start faster without
@@ -214,8 +216,10 @@ def finder(
         return find
     if endpoints is not None or (cluster is not None and "://" in cluster):
         find()
-    elif cluster:
-        cluster_dir(cluster, os.environ if environ is None else environ)
+    elif cluster is not None:
+        environ = os.environ if environ is None else environ
+        refuse_empty_choice(cluster, environ)
+        cluster_dir(cluster, environ)
 
     def find_or_report_outage() -> DiscoveredCluster:
         try:

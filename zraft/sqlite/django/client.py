@@ -19,7 +19,7 @@ class DatabaseClient(BaseDatabaseClient):
     ) -> tuple[list[str], None]:
         """Return the command. The program `zraft` itself need not be on the PATH."""
         command = [sys.executable, "-P", "-m", "zraft", "sqlite", "shell", settings_dict["NAME"]]
-        if cluster := settings_dict["OPTIONS"].get("cluster"):
+        if (cluster := settings_dict["OPTIONS"].get("cluster")) is not None:
             command += ["-C", cluster]
         return [*command, *parameters], None
 
