@@ -1,4 +1,4 @@
-"""A web shop whose workers share one cluster. See docs/build/web-service.md.
+"""A web shop whose workers share one cluster. See examples/web-service.md.
 
 zraft cluster up -n 3 --object examples.service.shop:Shop
 uvicorn examples.service.app:app --workers 3

@@ -76,20 +76,22 @@ def test_store(watched):
 
 @pytest.mark.slow
 def test_reads(client):
-    assert run(samples("reads", 3), client=client)["found"].node == "n1"
+    code = samples("python", 3, "Read consistency: linearizable, lease and stale reads")
+    assert run(code, client=client)["found"].node == "n1"
 
 
 @pytest.mark.slow
 def test_sessions(cluster, client, monkeypatch):
     monkeypatch.setenv("ZRAFT_HOME", cluster.environ["ZRAFT_HOME"])
     monkeypatch.setenv("ZRAFT_CLUSTER", cluster.name)
-    run(samples("sessions", 2), zraft=zraft)
+    run(samples("python", 2, "Exactly-once writes"), zraft=zraft)
     assert client.kv.get("visits") == b"1"
 
 
 @pytest.mark.slow
-def test_client_details(client):
-    run(samples("../reference/client-details", 5), client=client, zraft=zraft)
+def test_full_results_lazy_clients_and_the_leader(client):
+    headings = "Full results", "Start before the cluster", "Retries and failover"
+    run(samples("python", 5, *headings), client=client, zraft=zraft)
 
 
 @pytest.mark.slow

@@ -7,11 +7,24 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.cluster.reader import new_reader
+from tests.support.manual import python_blocks, section
 from tests.support.ports import own_address
 
 GUIDE = Path(__file__).parents[3] / "docs/build"
 TUTORIAL = (GUIDE / "tutorial.md").read_text("utf-8")
-PYTHON = (GUIDE / "python.md").read_text("utf-8")
+EVERYDAY = (
+    "Connect to a cluster",
+    "Put, get and delete a key",
+    "List keys by prefix",
+    "Compare-and-swap (CAS)",
+    "What a call returns",
+    "Watch keys for changes",
+    "Timeouts",
+    "Handle errors and exceptions",
+    "Thread safety, forks and shutdown",
+    "Use asyncio: async and await",
+    "Embed a cluster: start nodes from Python",
+)
 
 
 @pytest.mark.cluster
@@ -26,7 +39,7 @@ def test_the_tutorial_from_top_to_bottom():
 @pytest.mark.cluster
 @pytest.mark.thorough
 def test_the_everyday_calls_return_what_their_comments_say():
-    listings = re.findall(r"```python\n(.*?)```", PYTHON.partition("## Web servers")[0], re.DOTALL)
+    listings = python_blocks("".join(section("build/python.md", name) for name in EVERYDAY), 14)
     stated = r'(?m)^(\S.*)  # (True|False|None|\d+|b".*|[\[{].*)$'
     code, count = re.subn(stated, r"assert \1 == \2", "".join(listings))
     assert count >= 10, "the pattern no longer fits the page"
