@@ -1,4 +1,4 @@
-"""The examples of docs/build/kv-commands.md work when they are pasted, in order."""
+"""The commands in docs/build/store.md work when they are pasted, in order."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.harness import live_cluster
+from tests.support.manual import section
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
-MANUAL = Path(__file__).parents[3] / "docs/build/kv-commands.md"
 EXAMPLE = re.compile(
     r"^    \$ (.*<<'END'\n(?:.*\n)*?    END|.*)\n((?:    (?!\$ ).*\n)*)", re.MULTILINE
 )
@@ -24,8 +24,9 @@ def unindented(text):
 
 
 def test_each_example_succeeds_and_prints_what_the_manual_shows(tmp_path):
-    examples = EXAMPLE.findall(MANUAL.read_text(encoding="utf-8"))
-    assert len(examples) > 20
+    text = section("build/store.md", "Use the store from the command line", subsections=True)
+    examples = EXAMPLE.findall(text)
+    assert len(examples) == 31
     script = "".join(f"{unindented(command)}\nprintf '\\0'\n" for command, _ in examples)
     with live_cluster(1) as live:
         path = f"{Path(sys.executable).parent}:{live.environ['PATH']}"
