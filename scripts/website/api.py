@@ -38,7 +38,7 @@ TOPICS = {
     "recipes": Topic(
         "Locks and recipes",
         "[Locks, elections](../build/locks.md), [job queues](../build/queues.md) and "
-        "[other recipes](../build/recipes.md). "
+        "[other recipes](../build/locks.md#limit-concurrency-semaphores-and-read-write-locks). "
         "The methods of a client make them: `client.lock(name)`.",
         r"client\.(sync|cache|recipes|values\.job_info)",
         "Lock Election LeaderJob Semaphore ReadWriteLock Queue QueueWorker Delivery "

@@ -169,7 +169,7 @@ def search(page, text):
 def test_search_puts_the_guide_first(url):
     guides = {
         "distributed lock": "build/locks.html",
-        "semaphore": "build/recipes.html",
+        "semaphore": "build/locks.html",
         "compare-and-swap": "build/python.html",
         "split brain": "operate/leadership.html",
         "How do I take a backup?": "operate/backups.html",

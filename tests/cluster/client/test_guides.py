@@ -98,7 +98,14 @@ def test_full_results_lazy_clients_and_the_leader(client):
 def test_locks(client):
     seen = []
     run(
-        samples("locks", 10),
+        samples(
+            "locks",
+            10,
+            "Take a distributed lock",
+            "Fencing tokens",
+            "Leader election: run only one instance of your program",
+            "Leases: ephemeral keys with keep-alive",
+        ),
         client=client,
         upload=lambda fencing_token: seen.append(fencing_token > 0),
         migrate=lambda leader: seen.append(leader.holder().owner),
@@ -109,7 +116,14 @@ def test_locks(client):
 
 @pytest.mark.slow
 def test_recipes(client):
-    run(samples("recipes", 8), client=client, workers=1)
+    headings = (
+        "Limit concurrency: semaphores and read-write locks",
+        "An atomic counter, and unique ids",
+        "Wait for other processes: barriers",
+        "Service discovery: list the live members of a group",
+        "A local cache for configuration and feature flags",
+    )
+    run(samples("locks", 8, *headings), client=client, workers=1)
     assert client.counter("hits").get() == 1
 
 
