@@ -136,21 +136,28 @@ def test_watched_queries(client, capsys):
 
 @pytest.mark.slow
 def test_the_calls_in_place_of_python_etcd3s(client):
-    run(samples("from-etcd3", 3), client=client, zraft=zraft)
+    top = section("build/migrating.md", "Coming from python-etcd3, kazoo or PySyncObj")
+    [first] = python_blocks(top, 1)
+    run(first + samples("migrating", 2, "From python-etcd3"), client=client, zraft=zraft)
 
 
 @pytest.mark.slow
 def test_a_watch_in_place_of_kazoos(watched):
     watched.kv.put("a/b", "old")
     seen = []
-    run(samples("from-kazoo", 3), client=watched, use=seen.append, zraft=zraft)
+    run(
+        samples("migrating", 3, "From ZooKeeper and kazoo"),
+        client=watched,
+        use=seen.append,
+        zraft=zraft,
+    )
     assert [one.value for one in seen] == [b"old", b"new"]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("guide", ["from-etcd3", "from-kazoo"])
+@pytest.mark.parametrize("guide", ["python-etcd3", "kazoo"])
 def test_the_translated_calls(client, guide):
-    table = (GUIDES / f"{guide}.md").read_text("utf-8").partition("## Differences from")[0]
+    table = section("build/migrating.md", f"Translate {guide}'s calls")
     cells = re.findall(r"(?m)^\|.* \| (.*) \|$", table)
     calls = [
         re.findall(r"`((?:with |for |client\.|t\.|counter\.)[^`…]*\([^`…]*)`", cell)
@@ -175,7 +182,7 @@ def output_of(program, directory):
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", ["Counter", "Scores"])
 def test_the_classes_in_place_of_pysyncobjs(name, tmp_path):
-    programs = samples("from-pysyncobj", 3).split("import zraft\n")
+    programs = samples("migrating", 3, "From PySyncObj").split("import zraft\n")
     [code] = [program for program in programs if f"class {name}(zraft" in program]
     [stated] = re.findall(r"print\(.*\)  # (.*\n)", code)
     assert output_of(f"import zraft\n{code}", tmp_path) == stated
