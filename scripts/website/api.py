@@ -64,7 +64,7 @@ TOPICS = {
     "clusters": Topic(
         "Clusters",
         "Start and stop clusters, kill nodes, and "
-        "[add or remove them](../operate/membership.md#add-and-remove-nodes-from-python).",
+        "[add or remove them](../operate/running.md#add-and-remove-nodes-from-python).",
         r"local|cluster\.(?!injection)",
         "start LocalCluster",
     ),

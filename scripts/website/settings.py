@@ -8,7 +8,7 @@ from scripts.website.commands import escaped
 
 def page() -> str:
     """Return every key with its default, its variable, and the comment above it."""
-    blocks = ["# All settings", "[Settings](operate/settings.md) explains how to change them."]
+    blocks = ["# All settings", "[Settings](operate/running.md#settings) shows how to set them."]
     section, comment = "", ""
     for line in (ROOT / "configs/default.toml").read_text("utf-8").splitlines():
         if line.startswith("#"):

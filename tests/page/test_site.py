@@ -81,7 +81,7 @@ def test_the_text_of_the_manual_leads_to_the_references(site):
         return {*re.findall(r'<a href="([^"]+)">', html_of(site, page).partition("<article")[2])}
 
     assert {"api/index.html", "commands/index.html", "settings.html"} <= links("contents.html")
-    assert "../settings.html" in links("operate/settings.html")
+    assert "../settings.html" in links("operate/running.html")
 
 
 @pytest.mark.slow
@@ -98,7 +98,7 @@ def test_the_tab_of_each_reader_begins_with_that_readers_way():
         {"Lab": "learn/lab.md"},
         {"Tutorial": "build/tutorial.md"},
         {"Find your bugs": "test/bugs.md"},
-        {"Several hosts": "operate/several-hosts.md"},
+        {"Running a cluster": "operate/running.md"},
     ]
 
 
@@ -171,7 +171,7 @@ def test_search_puts_the_guide_first(url):
         "distributed lock": "build/locks.html",
         "semaphore": "build/locks.html",
         "compare-and-swap": "build/python.html",
-        "split brain": "operate/leadership.html",
+        "split brain": "operate/running.html",
         "How do I take a backup?": "operate/backups.html",
         "what happens when the lock holder crashes": "build/locks.html",
     }
