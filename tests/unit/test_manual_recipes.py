@@ -19,7 +19,6 @@ NOT_RUN = {
     "Run behind NAT: advertise one address, bind another": "needs a router",
     "Run your class with systemd": "needs root and systemd",
     "Deploy with systemd": "needs root and systemd",
-    "Roll back with systemd": "needs root and systemd",
     "Install and deploy with Ansible": "needs root and systemd",
 }
 
