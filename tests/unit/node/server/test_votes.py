@@ -173,6 +173,32 @@ def test_a_result_changes_only_with_a_planted_bug(bug):
         assert len(scene(nodes)) == 2
 
 
+# Cost
+
+
+@pytest.mark.parametrize(("batch", "is_parallel"), [(1, False), (16, True)])
+def test_in_a_burst_a_follower_computes_a_long_batch_beside_its_leader(nodes, batch, is_parallel):
+    def pay():
+        for _ in range(batch):
+            nodes.send("pay", 1)
+        nodes.settle()
+
+    def send(messages):
+        if nodes.first.applied_index == applied_index:  # all that it says later is lost
+            nodes.network.extend(messages)
+
+    st = nodes.first.raft.state
+    st.settings = st.settings._replace(thrifty=True)
+    for _ in range(2 * st.settings.burst_commits):
+        pay()
+    assert st.leadership.burst.is_deferring
+    applied_index, nodes.first.peers.send = nodes.first.applied_index, send
+    pay()
+    assert nodes.first.applied_index == applied_index + batch
+    furthest = max(nodes.servers[node].applied_index for node in (2, 3))
+    assert furthest == applied_index + batch * is_parallel
+
+
 # Records
 
 

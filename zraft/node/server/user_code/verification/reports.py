@@ -210,8 +210,9 @@ class Reports:
             for member, progress in leadership.progress.items():
                 if told.get(member) == results or member not in self.by_member:
                     continue
-                # In a burst, a claim travels with the next proposal, as a commit does.
-                has_use = has_proposal or st.now_ms < progress.clients_until_ms
+                # In a burst, a claim waits for the next commit.
+                has_commit = has_proposal or st.commit_index > st.applied_index
+                has_use = has_commit or st.now_ms < progress.clients_until_ms
                 if leadership.burst.is_deferring and (progress.is_deferred or not has_use):
                     self.has_news = True
                 else:
