@@ -171,6 +171,7 @@ class ServerBench:
         self.servers: dict[MemberId, Server] = {}
         self._peers: dict[MemberId, FakePeers] = {}
         self._starts: Counter[MemberId] = Counter()
+        self.boots: Counter[MemberId] = Counter()  # of each node's host
         self._next_id = 1
         self._settings = Settings() if settings is None else settings
         self.disks = {me: SimulatedDisk() for me in self.ids}
@@ -232,7 +233,8 @@ class ServerBench:
 
     def settling(self, me: MemberId) -> SettlingPorts:
         """Return what a node that starts needs in order to settle."""
-        return SettlingPorts(self.build, self._record_file(me), self._starts[me], str)
+        boot_id = str(self.boots[me])
+        return SettlingPorts(self.build, self._record_file(me), self._starts[me], str, boot_id)
 
     def _record_file(self, me: MemberId) -> VerifiedDigestFile:
         return VerifiedDigestFile(Path(f"/n{me}"), Identity(1, me), files=self.disks[me])

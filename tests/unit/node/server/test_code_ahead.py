@@ -173,6 +173,46 @@ def test_nor_is_one_that_a_leader_of_0_14_0_has_acknowledged_without_votes(nodes
     assert (nodes.totals(), nodes.exits) == ({1: 7, 2: 7, 3: 7}, {})
 
 
+@pytest.mark.parametrize("hosts", [(1, 2, 3), (1,)], ids=["all", "leader"])
+def test_after_a_power_cut_an_acknowledged_command_waits_for_the_old_code(nodes, hosts):
+    assert nodes.pay_unannounced() == 7
+    nodes.lose_records(*hosts)
+    nodes.boots.update(hosts)
+    nodes.install(*CENTS)
+    nodes.start(1, 2, 3)
+    nodes.start(1, 2, 3)  # killed again, in the same boot
+    nodes.run_for(8000)
+    assert 1 in nodes.exits
+    assert "needs a migration" in nodes.exits[1].what
+    nodes.install()
+    nodes.start(1, 2, 3)
+    nodes.run_for(3000)
+    assert (nodes.totals(), nodes.exits) == ({1: 7, 2: 7, 3: 7}, {})
+
+
+def test_a_power_cut_stops_no_node_for_commands_that_its_tables_have(nodes):
+    for server in nodes.live:
+        server.replica.durables.commit()
+    nodes.lose_records(1, 2, 3)
+    nodes.boots.update(nodes.ids)
+    nodes.install(*CENTS)
+    nodes.start(1, 2, 3)
+    nodes.run_for(8000)
+    assert (nodes.totals(), nodes.exits) == ({1: 5, 2: 5, 3: 5}, {})
+
+
+def test_a_reboot_after_a_clean_stop_is_no_power_cut(nodes):
+    nodes.down |= {2, 3}
+    nodes.send("pay", 4)
+    nodes.run_for(10)
+    nodes.settler(1).on_stop()
+    nodes.boots.update([1])
+    nodes.install(*CENTS)
+    nodes.start(1, 2)
+    nodes.run_for(8000)
+    assert (nodes.exits, bool(nodes._record_file(1).refused)) == ({}, True)
+
+
 def test_commands_are_refused_again_once_the_last_node_is_upgraded(nodes):
     last = nodes.settler(1).reports.by_member[3].report
     old = last._replace(number=last.number + 1, settles_alone=True)

@@ -6,6 +6,8 @@ when the old nodes stop. So a node that is ahead
     runs a command     if a member has settled it. A result that differs is then repaired. Also if
                        the command is older than this node's record, and so may be acknowledged
     waits for a second if a member with other code may yet settle it
+    stops              if a power cut may have taken its record. To refuse the command could lose an
+                       acknowledged write, and to run it could store wrong rows
     refuses it         otherwise. That is a result like any other, and stands only with a quorum
 
 Both a refusal and a result of the old code may be settled, so the node records what it refuses.
@@ -17,7 +19,9 @@ from zraft.core.model import EntryType
 from zraft.core.state import RaftState
 from zraft.machine.objects.addressed import class_in
 from zraft.machine.replica import Replica
+from zraft.node.server.user_code.verification import refusals
 from zraft.node.server.user_code.verification.recorder import Recorder
+from zraft.node.server.user_code.verification.repairs import START_POLLS
 from zraft.node.server.user_code.verification.reports import WAIT_POLLS, Reports
 from zraft.protocol.entries import Entry
 
@@ -42,7 +46,7 @@ class EarlyCommands:
         self._tell_databases()
 
     def admit(self, entries: list[Entry]) -> int:
-        """Return how many of the next entries may be applied now."""
+        """Return how many of the next entries may be applied now; ChangedResultError."""
         polls, self.polls = self.polls, 0
         # A database without tables counts too, because one of these entries may make old ones.
         due = {
@@ -60,7 +64,10 @@ class EarlyCommands:
             if index > first:
                 return index - first  # the entries before it may change the version
             if self.databases[name].awaited_version:
-                if polls <= WAIT_POLLS and self._may_be_settled_elsewhere():
+                is_lost = index <= self._recorder.lost_index
+                if is_lost and polls > START_POLLS:
+                    raise refusals.after_power_cut(index, self.databases[name].kind.__name__)
+                if is_lost or (polls <= WAIT_POLLS and self._may_be_settled_elsewhere()):
                     self.polls = polls or 1
                     return 0
                 self._refuse_from(index)
@@ -69,7 +76,8 @@ class EarlyCommands:
     def _settled_anywhere(self) -> int:
         reports = [peer.report for peer in self._reports.by_member.values()]
         indices = [max(report.claim_index, report.settled_index) for report in reports]
-        return max([self._recorder.verified.index, *indices])
+        stored = (runner.stored_index for runner in self._replica.durables or ())
+        return max([self._recorder.verified.index, *stored, *indices])
 
     def _may_be_settled_elsewhere(self) -> bool:
         reports = self._reports

@@ -26,7 +26,12 @@ class Recorder:
     """
 
     def __init__(
-        self, file: VerifiedDigestFile, build: Build, st: RaftState, report: EventReporter
+        self,
+        file: VerifiedDigestFile,
+        build: Build,
+        boot_id: str,
+        st: RaftState,
+        report: EventReporter,
     ) -> None:
         """Take over what the file has, as far as it is about this log."""
         self.verified = file.verified
@@ -47,6 +52,10 @@ class Recorder:
             file.unrecorded_index = st.log.last_index
         self.unrecorded_index = file.unrecorded_index
         """Up to this entry, a client may have got a result of which this node has no record."""
+        if file.boot_id not in ("", boot_id):  # the host went down under the last process
+            file.lost_index = st.log.last_index
+        self.lost_index, file.boot_id = file.lost_index, boot_id
+        """Up to this entry, a power cut may have taken the record of such a result."""
         self.is_beside_old = False
         """Whether a peer runs a release that acknowledges results without votes."""
         self._replace()
@@ -121,15 +130,16 @@ class Recorder:
     def sync_regularly(self, now_ms: int) -> None:
         """Make the verified digest durable, and plan the next time."""
         self.sync_due_ms = now_ms + SYNC_EVERY_MS
-        self.sync()
-
-    def sync(self) -> None:
-        """Make the verified digest durable now."""
         if self._has_failed:
             self._replace()
         else:
             with self._tolerating_failure():
                 self._file.sync()
+
+    def on_stop(self) -> None:
+        """Make the file durable, and say that no power cut can take anything from it."""
+        self._file.boot_id = ""
+        self._replace()
 
     def erase(self) -> None:
         """Forget the verified digest, because this node's state has turned out to be wrong."""

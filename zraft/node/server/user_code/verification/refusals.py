@@ -49,6 +49,16 @@ def against_peer(
     )
 
 
+def after_power_cut(index: int, name: str) -> ChangedResultError:
+    """Return the error for a command that code ahead of its migration may not run or refuse."""
+    return ChangedResultError(
+        f"the installed code of {name} needs a migration, and entry {index} comes before that",
+        why="the host went down, so a client may have got that command's result although no node "
+        "has a record of it. No data was lost",
+        try_=(_UNDO, _DEPLOY, _ACCEPT),
+    )
+
+
 def add_changes(error: ZraftError, build: Build, earlier: Build) -> None:
     """Add to a failed restore that an edit of `restore` or `digest` may be its cause."""
     error.why += f". Since this node last ran, {build.changes_since(earlier)}"

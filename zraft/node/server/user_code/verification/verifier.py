@@ -58,6 +58,7 @@ class SettlingPorts(NamedTuple):
     file: VerifiedDigestFile
     incarnation: int
     name_of: Callable[[MemberId], str]
+    boot_id: str = ""
 
     def answer_while_loading(self, question: DigestReport) -> DigestReport:
         """Return the answer to a peer's report, before the node has a settler."""
@@ -103,7 +104,7 @@ class ResultVerifier:
         self._raft = raft
         self._replica = replica
         self._history = replica.history
-        recorder = self._recorder = Recorder(code.file, code.build, st, report)
+        recorder = self._recorder = Recorder(code.file, code.build, code.boot_id, st, report)
         self._earlier_build = recorder.common_build
         self.has_new_build = self._earlier_build not in (None, code.build)
         """Whether this process started with another build than the members last had in common."""
@@ -266,7 +267,7 @@ class ResultVerifier:
 
     def on_stop(self) -> None:
         """Make the verified digest durable."""
-        self._recorder.sync()
+        self._recorder.on_stop()
 
     # Around a slice of entries, and a turn
 
