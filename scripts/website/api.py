@@ -65,7 +65,7 @@ TOPICS = {
         "Clusters",
         "Start and stop clusters, kill nodes, and "
         "[add or remove them](../operate/running.md#add-and-remove-nodes-from-python).",
-        r"local|cluster\.(?!injection)",
+        r"local|cluster\.(?!faults)",
         "start LocalCluster",
     ),
     "faults": Topic(
@@ -73,7 +73,7 @@ TOPICS = {
         "`cluster.faults` breaks [links, disks, clocks](../test/faults.md) and "
         "[calls](../test/bugs.md#inject-one-fault-into-a-call). "
         "The [pytest plugin](../test/bugs.md#test-with-pytest) checks results.",
-        r"cluster\.injection|protocol|checked",
+        r"cluster\.faults|protocol|checked",
         "Faults FaultView checked.CheckedCluster",
     ),
     "errors": Topic(
