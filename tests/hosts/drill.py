@@ -250,7 +250,7 @@ class Drill:
 def new_drill(*, is_shortened=not AT_LENGTH):
     """Make the hosts, the cluster and its Prometheus."""
     rules = (ROOT / "configs/observe/alerts.yaml").read_text()
-    guide = (ROOT / "docs/operate/metrics.md").read_text()
+    guide = (ROOT / "docs/operate/monitoring.md").read_text()
     example = re.search(r"(?m)^    - alert: JobsWaiting\n(    .*\n)+", guide)[0]
     rules += textwrap.indent(example.replace("> 600", "> 10") if is_shortened else example, "  ")
     interval = "3s" if is_shortened else "5s"

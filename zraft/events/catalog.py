@@ -881,7 +881,7 @@ def render_events_markdown() -> str:
         "The tables list the fields that each event adds; those with a `?` only if they apply.",
         "Units are the last part of a name.",
         "",
-        "`skipped`? counts the [repetitions](../operate/logs.md#repetitions) that this file lacks.",
+        "`skipped`? counts the omitted [repetitions](../operate/monitoring.md#repetitions).",
         "`replayed`? is true for an entry from before the node's start.",
     ]
     titles = {

@@ -19,7 +19,7 @@ from zraft.web.queues import QueueCollector
 
 ROOT = Path(__file__).parents[3]
 ALERTS = ROOT / "configs/observe/alerts.yaml"
-GUIDE = ROOT / "docs/operate/metrics.md"
+GUIDE = ROOT / "docs/operate/monitoring.md"
 DASHBOARD = ROOT / "configs/observe/dashboard.json"
 
 
