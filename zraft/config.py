@@ -23,11 +23,11 @@ from typing import Annotated, Any, Literal, NoReturn, get_args, get_origin
 import msgspec
 from msgspec import Meta, Struct, field
 
+from zraft.advice import Advice, quoted, suggest
 from zraft.errors import ConfigError
 from zraft.inputs import units
 from zraft.inputs.files import name_of, parse_toml, read_text
 from zraft.inputs.settings import Settings, joined_if_list, split_by_format
-from zraft.inputs.text import quoted
 from zraft.system.owners import other_owner
 
 KIB = 1024
@@ -35,7 +35,7 @@ MIB = 1024 * KIB
 DEFAULT_FILE = "zraft.toml"
 READY_MADE = ("default", "dev", "classroom", "wan")
 MAX_FILE_BYTES = MIB
-EXPLAIN = "zraft config init example.toml    (writes a file that explains every key)"
+EXPLAIN = suggest("config init example.toml", note="(writes a file that explains every key)")
 RECORDED = "cluster.toml"  # the origin of a value that a cluster keeps
 BUILT_IN_MACHINE = "zraft.machine.kv:KV"
 
@@ -518,7 +518,7 @@ def _rule_of(key: str) -> str:
     return f"it is a whole number from {limits.ge} to {limits.le}"
 
 
-def _similar(key: str) -> str:
+def _similar(key: str) -> Advice | str:
     import difflib  # takes 5 ms, and only a misspelt key needs it
 
     close = difflib.get_close_matches(key, KEYS, n=1)

@@ -44,10 +44,11 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import ClassVar
 
 from zraft._pickling import PicklableError
+from zraft.advice import Advisor, Text, suggest
 
 EXIT_DATA = 65  # corrupt, wiped or foreign data
 EXIT_SOFTWARE = 70  # a broken invariant
@@ -57,6 +58,9 @@ EXIT_CONFIG = 78  # configuration
 
 HOPELESS_EXITS = frozenset({EXIT_DATA, EXIT_SOFTWARE, EXIT_LOCKED, EXIT_CONFIG})
 """Exit codes that a restart cannot fix, so the supervisor does not restart the node."""
+
+Steps = Sequence[Text] | Text
+"""What to try: one line, or several."""
 
 
 class ZraftError(PicklableError):
@@ -75,12 +79,38 @@ class ZraftError(PicklableError):
     code: ClassVar[str] = "error"
     exit_code: ClassVar[int] = 1
     passes: bool = False
+    # The replicated result of a user's command that raises has all attributes but such ones.
+    __advice__: tuple[Text, ...] | None = None
+    __advisor__ = Advisor()
 
-    def __init__(self, what: str, *, why: str = "", try_: tuple[str, ...] | str = ()) -> None:
+    def __init__(self, what: str, *, why: str = "", try_: Steps = ()) -> None:
         self.what = what
         self.why = why
-        self.try_: tuple[str, ...] = (try_,) if isinstance(try_, str) else try_
+        self.try_: tuple[str, ...] = ()
+        self.advice = (try_,) if isinstance(try_, Text) else try_
         super().__init__(what)
+
+    @property
+    def advice(self) -> tuple[Text, ...]:
+        """The values from which `try_` is rendered. Assign to this, and not to `try_`."""
+        return self.try_ if self.__advice__ is None else self.__advice__
+
+    @advice.setter
+    def advice(self, steps: Iterable[Text]) -> None:
+        self.__advice__ = (*steps,)
+        self.render_advice(self.__advisor__)
+
+    def render_advice(self, advisor: Advisor) -> None:
+        """Make the commands in `try_` act on a cluster, unless another one was given before."""
+        if not self.__advisor__.cluster:
+            self.__advisor__ = advisor
+        self.try_ = (*filter(None, map(self.__advisor__.render, self.advice)),)
+
+    def reworded(self, what: str, why: str, try_: Steps) -> ZraftError:
+        """Return an error with other words, whose advice is about the same cluster."""
+        error = ZraftError(what, why=why, try_=try_)
+        error.render_advice(self.__advisor__)
+        return error
 
     def __str__(self) -> str:
         parts = [self.what]
@@ -160,7 +190,7 @@ class SupervisorError(ZraftError):
         what: str,
         *,
         why: str = "",
-        try_: tuple[str, ...] | str = (),
+        try_: Steps = (),
         exit_code: int | None = None,
     ) -> None:
         super().__init__(what, why=why, try_=try_)
@@ -199,7 +229,7 @@ class CorruptLogError(StorageError):
         path: str,
         offset: int,
         why: str = "",
-        try_: tuple[str, ...] | str = (),
+        try_: Steps = (),
     ) -> None:
         super().__init__(f"{path}: {what} at byte offset {offset}", why=why, try_=try_)
         self.path = path
@@ -230,12 +260,12 @@ class StateFilesError(StorageError):
     """The files of a durable machine failed. This stops the node, and is never a result."""
 
     code = "storage.state"
-    advice: ClassVar[str] = "check the disk and its free space; the log has all writes"
+    remedy: ClassVar[Text] = "check the disk and its free space; the log has all writes"
 
     @classmethod
     def of(cls, directory: object, why: str) -> StateFilesError:
         """Return the error for a machine's directory."""
-        return cls(f"the state's files in {directory} cannot be used", why=why, try_=cls.advice)
+        return cls(f"the state's files in {directory} cannot be used", why=why, try_=cls.remedy)
 
 
 class UnusableStateError(StateFilesError):
@@ -243,15 +273,16 @@ class UnusableStateError(StateFilesError):
 
     code = "storage.state_unusable"
     exit_code = EXIT_DATA
-    advice = "zraft node replace NODE    takes the state from the other nodes"
+    remedy = suggest("node replace NODE", note="takes the state from the other nodes")
 
     @classmethod
     def of(cls, directory: object, why: str) -> StateFilesError:
         """Add what helps a single node, which has no quorum for a replacement."""
         error = super().of(directory, why)
-        error.try_ += (
-            "if they are no majority: zraft backup restore FILE -C NEW",
-            "without a backup: zraft doctor DIR --new-cluster NEW --accept-loss",
+        error.advice += (
+            "if they are no majority: " + suggest("backup restore FILE", cluster="NEW"),
+            "without a backup: "
+            + suggest("doctor DIR --new-cluster NEW --accept-loss", cluster=""),
         )
         return error
 
@@ -317,7 +348,7 @@ class DivergedError(ZraftError):
             why=f"digests were compared at index {compared}: the state machine is not"
             " deterministic, or memory or disk changed a byte",
             try_=(
-                f"zraft node inspect NAME wal --index {max(1, index - 2)}..{index + 2}",
+                suggest("node inspect NAME wal", index=f"{max(1, index - 2)}..{index + 2}"),
                 "if the command there uses a clock, random numbers or the environment, fix it",
                 "otherwise start the node again: it rebuilds its state from its log",
             ),
@@ -385,7 +416,7 @@ class RequestError(ZraftError):
         what: str,
         *,
         why: str = "",
-        try_: tuple[str, ...] | str = (),
+        try_: Steps = (),
         leader_hint: str | None = None,
         request_id: str | None = None,
     ) -> None:

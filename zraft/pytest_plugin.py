@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from zraft.advice import Advisor, joined, suggest
+
 if TYPE_CHECKING:
     from zraft.checked import CheckedCluster
 
@@ -27,10 +29,14 @@ MARKER = (
     "zraft(machine=None, objects=(), nodes=3, settings=None, etcd=False):"
     " what `zraft_cluster` runs; see zraft.start"
 )
-KEPT = """\
-read its logs:   zraft logs tail -C {0}
-start it again:  zraft cluster up -C {0}
-delete it:       zraft cluster down -C {0} --purge"""
+KEPT = joined(
+    "\n",
+    [
+        "read its logs:   " + suggest("logs tail"),
+        "start it again:  " + suggest("cluster up"),
+        "delete it:       " + suggest("cluster down --purge"),
+    ],
+)
 HAS_FAILED = pytest.StashKey[bool]()
 NO_CLUSTER = "request-zraft_cluster-first"  # as a cluster's name, which its errors show
 
@@ -115,7 +121,7 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
         is_kept = keeps and (differences or request.node.stash.get(HAS_FAILED, False))
         cluster.stop(purge=not is_kept)
     if differences:
-        kept = f"\n{KEPT.format(cluster.name)}" if is_kept else ""
+        kept = f"\n{Advisor(cluster.name).render(KEPT)}" if is_kept else ""
         pytest.fail(differences[0] + kept, pytrace=False)
 
 
@@ -131,5 +137,7 @@ def pytest_runtest_makereport(
         title = f"cluster {cluster.name}: its last {EVENTS} events"
         report.sections.append((title, cluster.last_events(EVENTS)))
         if item.config.getoption("--zraft-keep-on-fail"):
-            report.sections.append((f"cluster {cluster.name}: kept", KEPT.format(cluster.name)))
+            report.sections.append(
+                (f"cluster {cluster.name}: kept", Advisor(cluster.name).render(KEPT))
+            )
     return report

@@ -10,6 +10,9 @@ from __future__ import annotations
 
 import gc
 
+from zraft.protocol.node import ControlFailure
+from zraft.topology.paths import advisor_for
+
 if __name__ == "__main__":
     gc.disable()  # the imports create no garbage worth collecting
 
@@ -45,8 +48,6 @@ from zraft.storage.private import disk_errors
 from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.system.processes import open_pidfd
 from zraft.system.signals import reset_inherited
-from zraft.topology.advice import Advisor
-from zraft.transport.control import failure_of
 from zraft_supervisor.children import DEFAULT_PROGRAM, ERR_ROTATE_BYTES, NodeProgram
 from zraft_supervisor.layout import ClusterDirs, make_cluster_dirs, remove_data
 from zraft_supervisor.lock import take_lock
@@ -130,12 +131,12 @@ def main(
         ready_fd = None
         return supervisor.run()
     except ZraftError as error:
-        Advisor.of(arguments.dir).complete_error(error)
+        error.render_advice(advisor_for(arguments.dir))
         if takes_text:
             say_last_words(f"{error}\n")
         if log is not None:
             log.fail(error)
-        _write_ready_line(ready_fd, {"error": msgspec.to_builtins(failure_of(error))})
+        _write_ready_line(ready_fd, {"error": msgspec.to_builtins(ControlFailure.of(error))})
         return error.exit_code
     except Exception as error:  # noqa: BLE001  # the top of the loop: a bug ends the process
         trace = traceback.format_exc()

@@ -15,11 +15,12 @@ import msgspec
 import zmq
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.errors import EXIT_LOCKED, ControlError, SupervisorError
+from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import STOPPING, SupervisorReply, SupervisorRequest
 from zraft.topology.keys import Role
 from zraft.transport.bind import make_router
-from zraft.transport.control import failure_of
 from zraft.transport.listeners import Listeners
 from zraft_supervisor.listener import TcpListener, check_role
 
@@ -82,10 +83,10 @@ class ControlSocket:
             request = self._decoder.decode(body)
             check_role(role, request)
         except ControlError as error:
-            self.send(requester, failure_of(error))
+            self.send(requester, ControlFailure.of(error))
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             why = str(error) if isinstance(error, msgspec.ValidationError) else ""
-            self.send(requester, failure_of(ControlError("not a request", why=why[:200])))
+            self.send(requester, ControlFailure.of(ControlError("not a request", why=why[:200])))
         else:
             yield requester, request
 
@@ -111,7 +112,7 @@ def stopped_meanwhile(name: str) -> SupervisorError:
     return SupervisorError(
         f'cluster "{name}" was stopped in the meantime',
         why="another command ran: zraft cluster down",
-        try_=f"zraft cluster up -C {name}",
+        try_=suggest("cluster up", cluster=name),
         exit_code=EXIT_LOCKED,
     )
 

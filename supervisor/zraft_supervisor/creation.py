@@ -22,6 +22,7 @@ from typing import Any
 
 import msgspec
 
+from zraft.advice import Text, suggest
 from zraft.cluster.checks.refusals import DEFAULT_NODES, check_nodes
 from zraft.cluster.checks.settings import differences
 from zraft.cluster.connect.ports import block_port, can_bind, free_block, ports_of
@@ -149,10 +150,10 @@ def with_address(dirs: ClusterDirs, up: Up, cluster: ClusterFile, *, alive: bool
     )
 
 
-def _stop_and_repeat(cluster: ClusterFile) -> tuple[str, str]:
+def _stop_and_repeat(cluster: ClusterFile) -> tuple[Text, ...]:
     which = "this host's nodes" if cluster.elsewhere else "the whole cluster"
     return (
-        f"zraft cluster down --here -C {cluster.name}    stops {which}",
+        suggest("cluster down --here", cluster=cluster.name, note=f"stops {which}"),
         "then the same command again",
     )
 

@@ -32,6 +32,7 @@ import msgspec
 import zmq
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.call_faults import kinds
 from zraft.call_faults.armed import calls_dir
 from zraft.call_faults.counters import Counters, remove_counters
@@ -200,10 +201,12 @@ class FaultRegistry:
             self._end([one for one in spent if one.rule.kind not in kinds.TIMED_FAULTS][:1])
         if len(self._active) >= MAX_FAULTS:
             raise ControlError(
-                f"at most {MAX_FAULTS} faults can be active", try_="zraft fault heal --all"
+                f"at most {MAX_FAULTS} faults can be active", try_=suggest("fault heal --all")
             )
         if request.id in self._active:
-            raise ControlError(f'there is a fault "{request.id}" already', try_="zraft fault list")
+            raise ControlError(
+                f'there is a fault "{request.id}" already', try_=suggest("fault list")
+            )
         if request.kind in CALL_FAULTS:
             self._prepare_call_fault(request)
         elif request.kind in NODE_FAULTS:
@@ -276,7 +279,7 @@ class FaultRegistry:
                 raise NotFound(
                     f'there is no fault "{fault_id}"',
                     why=f"these are active: {', '.join(known)}" if known else "no fault is active",
-                    try_="zraft fault list",
+                    try_=suggest("fault list"),
                 )
         ended = [held for held in self._active.values() if _is_meant(held.rule, request)]
         self._end(ended)

@@ -15,6 +15,7 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.advice import suggest
 from zraft.errors import ControlError
 from zraft.inputs.settings import split_by_format
 from zraft.protocol.supervisor import AskToJoin, Hello, HelloReply, JoinOffer
@@ -126,7 +127,8 @@ class PendingOffer:
                 why="none of its name servers returned an address",
                 try_=(
                     f"there: getent hosts {self.host}",
-                    "echo CODE | zraft cluster join - --host ADDRESS    an IP, or another name",
+                    "echo CODE | "
+                    + suggest("cluster join - --host ADDRESS", note="an IP, or another name"),
                 ),
             )
         first = self._address.first_port
@@ -136,7 +138,8 @@ class PendingOffer:
             why="a firewall is in between, or the address only works on the new machine itself",
             try_=(
                 f"open ports {first}–{first + PORTS_PER_CLUSTER - 1} between the hosts",
-                "echo CODE | zraft cluster join - --host ADDRESS    one that others reach",
+                "echo CODE | "
+                + suggest("cluster join - --host ADDRESS", note="one that others reach"),
             ),
         )
 

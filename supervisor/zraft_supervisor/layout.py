@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.record import LockFile, supervisor_dir
 from zraft.cluster.lifecycle.aliases import claim
 from zraft.cluster.provision.container import is_own_volume
@@ -94,7 +95,10 @@ def make_cluster_dirs(link: Path, *, data: Path | None, ephemeral: bool) -> Clus
         raise ControlError(
             f'cluster "{dirs.name}" is in {dirs.directory}',
             why=f"it cannot be in {data} as well",
-            try_=(f"zraft cluster up -C {dirs.name}", "or another name: zraft cluster up -C NAME"),
+            try_=(
+                suggest("cluster up", cluster=dirs.name),
+                "or another name: " + suggest("cluster up", cluster="NAME"),
+            ),
         )
     make_private(dirs.directory)
     make_private(supervisor_dir(dirs.directory))
@@ -129,7 +133,7 @@ def _check_unused(target: Path, name: str) -> None:
         raise ControlError(
             f"{target} is in use",
             why=f"it holds {', '.join(found[:3])}, which is not a cluster's",
-            try_=f"an empty or new directory: zraft cluster up -C {name} --dir NEW",
+            try_="an empty or new directory: " + suggest("cluster up --dir NEW", cluster=name),
         )
 
 

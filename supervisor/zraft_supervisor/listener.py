@@ -20,6 +20,7 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.advice import suggest
 from zraft.core.model import MemberId
 from zraft.errors import EXIT_LOCKED, ControlError, StorageError, SupervisorError
 from zraft.protocol.supervisor import AskToJoin, Hello, HelloReply
@@ -268,7 +269,7 @@ def check_role(role: Role | None, request: object) -> None:
     raise ControlError(
         "this key is not authorized for this request",
         why=f"its role is {role}" if role is not None else "it is unknown here, or was revoked",
-        try_="on a host of the cluster: zraft key add NAME --role admin",
+        try_=suggest("key add NAME --role admin", on="a host of the cluster"),
     )
 
 
@@ -278,7 +279,10 @@ def _unreachable(endpoint: str) -> SupervisorError:
         f"this host cannot reach itself at {address}",
         why="a firewall is in between, or the address belongs to another machine;"
         " the others would not reach it either",
-        try_=("open that port", "zraft cluster up --host ADDRESS    with an address that works"),
+        try_=(
+            "open that port",
+            suggest("cluster up --host ADDRESS", note="with an address that works"),
+        ),
         exit_code=EXIT_LOCKED,
     )
 
@@ -290,7 +294,7 @@ def _copied_host(endpoint: str) -> CopiedHostError:
         why="this directory may be a copy of another host's",
         try_=(
             "delete this directory, if it was copied from there; the original is not affected",
-            "echo CODE | zraft cluster join -    makes this machine a host of its own",
+            "echo CODE | " + suggest("cluster join -", note="makes this machine a host of its own"),
         ),
         exit_code=EXIT_LOCKED,
     )

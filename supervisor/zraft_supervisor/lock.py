@@ -10,6 +10,7 @@ import contextlib
 import os
 from pathlib import Path
 
+from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.errors import EXIT_LOCKED, StorageError, SupervisorError
 from zraft.storage.files import PRIVATE_FILE
@@ -93,7 +94,7 @@ class HeldLock:
         return SupervisorError(
             f"{self._directory} was deleted, moved or replaced while its cluster ran",
             why=f"its supervisor (pid {os.getpid()}) starts nothing and writes nothing there",
-            try_=("move it back", "or on that host: zraft cluster down --here"),
+            try_=("move it back", "or " + suggest("cluster down --here", on="that host")),
             exit_code=EXIT_LOCKED,
         )
 

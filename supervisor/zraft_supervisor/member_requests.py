@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.errors import ControlError
 from zraft.protocol.supervisor import (
     ALIVE,
@@ -191,5 +192,5 @@ def check_down(fleet: Fleet, name: str) -> None:
         raise ControlError(
             f"{name} runs (pid {process.pid}); only a node that is down can be replaced",
             why="its data is in use, and as valid as any other member's",
-            try_=f"zraft node stop {name}",
+            try_=suggest("node stop", name),
         )

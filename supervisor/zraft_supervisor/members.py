@@ -22,6 +22,7 @@ from typing import Literal
 import msgspec
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cluster.connect.ports import can_bind, ports_of
 from zraft.errors import Conflict, ControlError, SupervisorError
 from zraft.protocol.supervisor import AddMember, DropMember, ReplaceMember
@@ -54,13 +55,13 @@ def with_added(cluster: ClusterFile, request: AddMember) -> ClusterFile:
         raise ControlError(
             f'there is a node "{name}" already',
             why=f"cluster {cluster.name} has {', '.join(cluster.names)}",
-            try_=("zraft node add", f"zraft node replace {name}    when its data is lost"),
+            try_=(suggest("node add"), suggest("node replace", name, note="when its data is lost")),
         )
     if len(cluster.members) >= MAX_NODES:
         raise ControlError(
             f'cluster "{cluster.name}" has {MAX_NODES} nodes, and no more are possible',
             why="every write would be sent to all of them",
-            try_="zraft node remove NAME",
+            try_=suggest("node remove NAME"),
         )
     record = MemberRecord(name, request.member_id, joined=True, position=_free_position(cluster))
     return msgspec.structs.replace(cluster, members=[*cluster.members, record])
@@ -156,7 +157,7 @@ def _changed(name: str) -> Conflict:
     return Conflict(
         f'"{name}" is now a different member; nothing was done',
         why="another command added, removed or replaced a node",
-        try_="zraft cluster status",
+        try_=suggest("cluster status"),
     )
 
 

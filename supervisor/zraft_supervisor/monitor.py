@@ -13,6 +13,7 @@ import zmq
 from msgspec.structs import replace
 
 from zraft import clock
+from zraft.advice import Advisor
 from zraft.cluster.connect.survey import Survey, unresolved_members
 from zraft.cluster.health.problems.codes import Problem
 from zraft.cluster.health.problems.evaluate import judge
@@ -20,7 +21,6 @@ from zraft.cluster.health.problems.facts import Facts
 from zraft.errors import EXIT_IO
 from zraft.events.spec import EventReporter
 from zraft.protocol.supervisor import NodeRow
-from zraft.topology.advice import Advisor
 from zraft.topology.paths import read_cluster
 from zraft.transport.control import ControlSockets
 from zraft_supervisor.disk_probe import DiskProbe

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from zraft import clock
+from zraft.advice import Text, suggest
 from zraft.cluster.checks.gateways import gateway_failure
 from zraft.errors import EXIT_CONFIG, EXIT_LOCKED, ConfigError, ControlError
 from zraft.protocol.node import ControlFailure, PowerLoss
@@ -52,9 +53,8 @@ def not_running(node: SupervisedNode) -> ControlFailure:
     return ControlFailure(
         "not_running",
         f"{node.name} is not running ({node.process.state})",
-        try_=[f"zraft node start {node.name}"],
         exit_code=3,
-    )
+    ).with_advice(suggest("node start", node.name))
 
 
 def foreign(fleet: Fleet, node: SupervisedNode) -> ControlFailure:
@@ -63,9 +63,8 @@ def foreign(fleet: Fleet, node: SupervisedNode) -> ControlFailure:
         "storage.locked",
         f"the directory of {node.name} is in use by a process that is not ours",
         why=fleet.why_failed(node),
-        try_=[f"stop process {node.process.pid}, then zraft node start {node.name}"],
         exit_code=EXIT_LOCKED,
-    )
+    ).with_advice(f"stop process {node.process.pid}, then " + suggest("node start", node.name))
 
 
 def python_is_gone(node: SupervisedNode) -> ControlFailure:
@@ -74,11 +73,14 @@ def python_is_gone(node: SupervisedNode) -> ControlFailure:
         ConfigError.code,
         f"{node.name} could not start, because {sys.executable} is gone; it was left as it is",
         why="the Python environment of its supervisor was moved or deleted",
-        try_=[
-            "on its host: zraft cluster up    moves the nodes to the environment of that command",
-            "if a service runs them: point it to the new environment, and reload it",
-        ],
         exit_code=EXIT_CONFIG,
+    ).with_advice(
+        suggest(
+            "cluster up",
+            on="its host",
+            note="moves the nodes to the environment of that command",
+        ),
+        "if a service runs them: point it to the new environment, and reload it",
     )
 
 
@@ -180,7 +182,7 @@ class PendingAct:
     def _start(self, node: SupervisedNode) -> _Outcome:
         process = node.process
         if node.is_frozen or (process.desired == "paused" and process.state in ALIVE):
-            return self._result(node, message=f"paused: zraft node resume {node.name}")
+            return self._result(node, message="paused; resume it to continue")
         was_running = process.state in {"running", "starting"}
         self._fleet.do(node, process.start())
         self._fleet.gateways.retry(node.name)
@@ -280,21 +282,19 @@ class PendingAct:
             "supervisor",
             f"{node.name} did not start: {self._fleet.why_failed(node)}",
             why=last.stderr_tail if last is not None else "",
-            try_=[*self._heal_disk(node), f"zraft logs tail {node.name}"],
             exit_code=code,
-        )
+        ).with_advice(*self._heal_disk(node), suggest("logs tail", node.name))
 
-    def _heal_disk(self, node: SupervisedNode) -> list[str]:
-        return [f"zraft fault heal {fault_id}" for fault_id in self._fleet.slow_disk(node.name)]
+    def _heal_disk(self, node: SupervisedNode) -> list[Text]:
+        return [suggest("fault heal", fault_id) for fault_id in self._fleet.slow_disk(node.name)]
 
     def _timed_out(self, target: _Target) -> ActionResult:
         failure = ControlFailure(
             "supervisor.timeout",
             f"{self._act.action} of {target.node.name} was not done in {self._act.timeout_ms} ms",
             why=f"the node is {target.node.process.state}; the request remains in effect",
-            try_=[*self._heal_disk(target.node), "zraft node list"],
             exit_code=1,
-        )
+        ).with_advice(*self._heal_disk(target.node), suggest("node list"))
         return self._result(target.node, child=target.before, failure=failure)
 
     def _until_ms(self) -> int | None:
@@ -341,7 +341,7 @@ def check_act(act: Act, names: list[str]) -> int:
             raise ControlError(
                 f'no node "{name}"',
                 why=f"the nodes are {', '.join(names)}",
-                try_="zraft node list",
+                try_=suggest("node list"),
             )
     if act.for_ms is not None:
         if act.action not in {"kill", "stop", "pause"}:
@@ -355,13 +355,13 @@ def check_act(act: Act, names: list[str]) -> int:
     if act.signal is None:
         return signal.SIGKILL
     if act.action != "kill":
-        raise ControlError(f"{act.action} takes no signal", try_="zraft node kill --signal TERM")
+        raise ControlError(f"{act.action} takes no signal", try_=suggest("node kill --signal TERM"))
     short = act.signal.upper().removeprefix("SIG")
     if short not in KILL_SIGNALS:
         raise ControlError(
             f"signal {act.signal} does not kill",
             why=f"these do: {' '.join(KILL_SIGNALS)}",
-            try_="zraft node pause, zraft node resume",
+            try_=suggest("node pause") + ", " + suggest("node resume"),
         )
     return signal.Signals[f"SIG{short}"]
 

@@ -16,6 +16,7 @@ from typing import get_args
 import msgspec
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.errors import Conflict, LockedError, NotFound
 from zraft.protocol.node import FaultRule
 from zraft.protocol.supervisor import FlippedBit, HeldFault, RotFile, RottingFile
@@ -98,7 +99,7 @@ def rot_file(directory: Path, request: RotFile) -> FlippedBit:
         if not any(sizes.values()):
             raise NotFound(
                 f"{request.name} has no intact {request.file} to damage",
-                try_=f"zraft node inspect {request.name} {request.file}",
+                try_=suggest("node inspect", request.name, request.file),
             )
         seed = request.seed or random.SystemRandom().randrange(1, 1 << 31)
         rng = random.Random(seed)
@@ -129,7 +130,7 @@ def still_running(name: str) -> Conflict:
     return Conflict(
         f"{name} is running; nothing was changed",
         why="a node reads its files only when it starts, so rot is for stopped nodes",
-        try_=f"zraft node stop {name}",
+        try_=suggest("node stop", name),
     )
 
 

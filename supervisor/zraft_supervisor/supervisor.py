@@ -27,6 +27,7 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.advice import Advisor, suggest
 from zraft.cluster.backup.last_backup import record_backup
 from zraft.cluster.checks.refusals import check_same, check_same_id
 from zraft.cluster.connect.supervisors.record import recorded_config, supervisor_dir
@@ -43,6 +44,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.events.writer import Telemetry
+from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import (
     SUPERVISOR_CONTROL_VERSION,
     Act,
@@ -86,7 +88,6 @@ from zraft.system.signals import Signals
 from zraft.topology.addresses import read_known, tcp_endpoint
 from zraft.topology.hostnames import is_hostname
 from zraft.topology.paths import ClusterFile, read_cluster, read_keys, socket_dir
-from zraft.transport.control import failure_of
 from zraft.transport.listeners import Listeners, raise_limit
 from zraft.transport.poller import PlainPoller
 from zraft_supervisor import creation
@@ -415,7 +416,7 @@ class Supervisor:
                     self._log.poll()
         except ZraftError as error:
             for requester in [*(waiting.requester for waiting in self._waiting), *self._downs]:
-                self._control.send(requester, failure_of(error))
+                self._control.send(requester, ControlFailure.of(error))
             raise
         finally:
             self._close()
@@ -537,7 +538,7 @@ class Supervisor:
                     self._load_new_key(self._cluster)
                 reply = self._dispatch(requester, request)
             except ZraftError as error:
-                reply = failure_of(error)
+                reply = ControlFailure.of(error)
             if reply is not None:
                 self._control.send(requester, reply)
 
@@ -644,8 +645,10 @@ class Supervisor:
                 wanted = creation.with_address(self.dirs, up, wanted, alive=alive)
                 changed = wanted is not self._cluster and not alive
                 if alive and wanted is not self._cluster:  # only its classes can have changed
-                    reload = f"zraft cluster restart -C {wanted.name}"
-                    warnings.append(f"running nodes load classes when they restart: {reload}")
+                    reload = suggest("cluster restart", cluster=wanted.name)
+                    warnings.append(
+                        f"running nodes load classes when they restart: {Advisor().render(reload)}"
+                    )
                 if up.http not in {None, wanted.http}:  # no node has to stop for this
                     wanted = msgspec.structs.replace(wanted, http=up.http)
                 wanted = with_etcd(up, wanted, self._fleet.gateways.ports())  # nor for this
@@ -726,7 +729,7 @@ class Supervisor:
         check_allowed(self._require_cluster())
         node = self._fleet.nodes.get(name)
         if node is None:
-            raise ControlError(f'no node "{name}" on this host', try_="zraft node list")
+            raise ControlError(f'no node "{name}" on this host', try_=suggest("node list"))
         if node.process.state not in {"down", "fatal"}:
             raise still_running(node.name)
         return node.directory
@@ -758,7 +761,7 @@ class Supervisor:
     def _require_cluster(self) -> ClusterFile:
         if self._cluster is None:
             self._exit_reason = "" if self._stay else "no such cluster"
-            raise NotRunning(f'no cluster "{self.dirs.name}"', try_="zraft cluster up -n 5")
+            raise NotRunning(f'no cluster "{self.dirs.name}"', try_=suggest("cluster up -n 5"))
         return self._cluster
 
     def _retire(self) -> SupervisorReply:
@@ -790,7 +793,7 @@ class Supervisor:
 
     def _fail_waiting(self, error: ZraftError) -> None:
         for waiting in self._waiting:
-            self._control.send(waiting.requester, failure_of(error))
+            self._control.send(waiting.requester, ControlFailure.of(error))
         self._close_waiting()
         self._waiting.clear()
 
@@ -805,7 +808,7 @@ class Supervisor:
             try:
                 reply = waiting.pending.poll()
             except ZraftError as error:
-                reply = failure_of(error)
+                reply = ControlFailure.of(error)
             if reply is not None:
                 self._waiting.remove(waiting)
                 self._control.send(waiting.requester, reply)
@@ -894,7 +897,7 @@ class Supervisor:
         """Close everything; the nodes are left alone, the lock goes last."""
         for requester, request in self._control.receive():  # these arrived too late to be handled
             if not isinstance(request, Hello):
-                self._control.send(requester, failure_of(stopping(self.dirs.name)))
+                self._control.send(requester, ControlFailure.of(stopping(self.dirs.name)))
         self._close_waiting()
         self._next_start.close()
         self._monitor.close()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 
+from zraft.advice import suggest
 from zraft.errors import CorruptLogError, LockedError, NotFound
 from zraft.protocol.supervisor import ShortenedLog, ShortenLog
 from zraft.storage.directory import Member, lock, read_incarnation, vouch_for_mark
@@ -43,7 +44,7 @@ def shorten_log(member: Member, request: ShortenLog) -> ShortenedLog:
             raise NotFound(
                 f"{request.name} cannot lose {request.entries} entries; nothing was changed",
                 why="only intact entries can go, and only those written after its last snapshot",
-                try_=f"zraft node inspect {request.name} wal",
+                try_=suggest("node inspect", request.name, "wal"),
             )
         if request.roll_back:
             _roll_back_mark(member, end)

@@ -12,7 +12,6 @@ from zraft.cluster.connect.credentials import (
     JoinCode,
     parse_access_file,
     render_access_file,
-    revoke_command,
 )
 from zraft.cluster.connect.pasted import LIMIT_BYTES
 from zraft.cluster.connect.ports import parse_address, parse_host, parse_http
@@ -255,9 +254,3 @@ def test_any_text_gives_a_value_or_a_printable_refusal(parse, render, clean, dat
         refusal = ""
         assert parse(render(value), "f") == value
     assert refusal.isprintable()
-
-
-def test_a_label_stays_one_word_in_the_suggested_command():
-    """A shell must not run it, and the parser must not take it for a flag."""
-    assert revoke_command("$(x)", " -C c") == "zraft key revoke '$(x)' -C c"
-    assert revoke_command("-x", " -C c") == "zraft key revoke -C c -- -x"

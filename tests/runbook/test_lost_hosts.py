@@ -18,6 +18,6 @@ def test_one_survivor_of_three_makes_a_new_cluster() -> None:
         site.b.power_off()
         site.c.power_off()
         said = site.run(recipe("Disaster recovery: recover from a lost majority (quorum loss)"))
-        assert re.search(r"echo zr1:\S+ \| zraft cluster join - -C rescued\n", "".join(said))
+        assert re.search(r"echo zr1:\S+ \| zraft -C rescued cluster join -\n", "".join(said))
         assert site.e.sh("zraft kv get hello -C rescued") == "world\n"
         assert site.e.json("cluster", "status", "-C", "rescued")["quorum"]["have"] == 3

@@ -7,12 +7,12 @@ from typing import Any
 
 import msgspec
 
+from zraft.advice import Advisor
 from zraft.cli.output import Output
 from zraft.cli.render.status import print_status, status_document
 from zraft.cluster.health.problems.facts import Facts
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
-from zraft.topology.advice import Advisor
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
 
@@ -74,7 +74,7 @@ def facts_of(statuses=None, rows=None, **more):
     return Facts(
         statuses={name: answer(name) for name in NAMES} | (statuses or {}),
         rows={name: row(name) for name in NAMES} | (rows or {}),
-        **{"advisor": Advisor("default", is_selected=True), "wall_ms": 1_000_000, **more},
+        **{"advisor": Advisor("default", is_default=True), "wall_ms": 1_000_000, **more},
     )
 
 

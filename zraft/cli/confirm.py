@@ -8,31 +8,32 @@ from __future__ import annotations
 
 import sys
 
+from zraft.advice import Advice
 from zraft.cli.options import CommandContext
 from zraft.errors import ControlError
 
 
-def confirm(run: CommandContext, what: str, *, flag: str, again: str) -> None:
+def confirm(run: CommandContext, what: str, *, flag: str, again: Advice) -> None:
     """Ask whether to do `what`: a question without its question mark.
 
     Raises:
         ControlError: the answer is no, or there is no terminal to ask at.
     """
-    _need_terminal(run, what, f"{again} {flag}{run.safe_suffix}")
+    _need_terminal(run, what, again.with_flags(flag))
     _ask(run, f"{what}? [y/N] ")
     if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
         raise ControlError("nothing was done", why="you answered no")
 
 
-def confirm_by_name(run: CommandContext, what: str, *, flag: str, again: str) -> None:
+def confirm_by_name(run: CommandContext, what: str, *, flag: str, again: Advice) -> None:
     """Like `confirm`, but the user has to type the name of the cluster."""
-    _need_terminal(run, what, f"{again} {flag}{run.safe_suffix}")
+    _need_terminal(run, what, again.with_flags(flag))
     _ask(run, f"{what}\nType the name of the cluster to continue: ")
     if sys.stdin.readline().strip() != run.cluster:
         raise ControlError("nothing was done", why=f'the cluster is called "{run.cluster}"')
 
 
-def _need_terminal(run: CommandContext, what: str, try_: str) -> None:
+def _need_terminal(run: CommandContext, what: str, try_: Advice) -> None:
     if run.no_input:
         raise ControlError(
             f"this needs your confirmation: {what[:1].lower()}{what[1:]}",

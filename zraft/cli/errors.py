@@ -18,6 +18,7 @@ from typing import Any
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.advice import Text
 from zraft.cli.held_warnings import why_with_warnings
 from zraft.cli.output import Output, printable, terminal_width, to_json, wrapped
 from zraft.errors import (
@@ -59,7 +60,7 @@ OTHER_EXIT_CODES = {
 class CasConflict(Conflict):
     """A cas found another value, which `details` holds for programs."""
 
-    def __init__(self, what: str, *, details: dict[str, Any], why: str, try_: str) -> None:
+    def __init__(self, what: str, *, details: dict[str, Any], why: str, try_: Text) -> None:
         super().__init__(what, why=why, try_=try_)
         self.details = details
 

@@ -19,6 +19,7 @@ import typer
 import typer.core
 from typer.main import get_command
 
+from zraft.advice import Advisor
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
 from zraft.cli.guesses import by_spelling, equivalent, for_flag
@@ -29,7 +30,6 @@ from zraft.cli.stdout import STDOUT_PATHS, make_file_private, reserved_stdout
 from zraft.cli.words import flags_behind_program, switch_before, with_lists_joined
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import printable
-from zraft.topology.advice import Advisor
 from zraft.topology.paths import (
     ACCESS_FILE_CLUSTER,
     DEFAULT_CLUSTER,
@@ -169,20 +169,11 @@ class CommandContext(typer.Context):
         return cluster_dir(self.cluster, self.environ)
 
     @property
-    def suffix(self) -> str:
-        """Return the ` -C NAME` that a suggested command needs to reach this cluster."""
-        usual = selected_cluster(self.environ)
-        return "" if self.cluster == usual else f" -C {self.cluster}"
-
-    @property
-    def safe_suffix(self) -> str:
-        """Return `suffix` for a harmful command: ZRAFT_CLUSTER may be set for one command only."""
-        return self.suffix if self.cluster == DEFAULT_CLUSTER else f" -C {self.cluster}"
-
-    @property
     def advisor(self) -> Advisor:
         """Return what makes suggested commands reach this cluster."""
-        return Advisor.of(self.directory, self.environ)
+        return Advisor(
+            self.cluster, self.cluster == DEFAULT_CLUSTER == selected_cluster(self.environ)
+        )
 
     def timeout_ms(self, default_ms: int) -> int:
         """Return `--timeout`, or the default of the command."""
@@ -210,6 +201,7 @@ class CommandContext(typer.Context):
             field=self.given.get("field"),
             quiet="quiet" in self.given,
             no_color="no_color" in self.given,
+            advisor=self.advisor,
         )
 
 
@@ -261,7 +253,7 @@ class ZraftCommand(typer.core.TyperCommand):
         try:
             rest = _parse(super().parse_args, self, ctx, args)
         except ControlError as error:
-            error.try_ = (advice, *error.try_)
+            error.advice = (advice, *error.advice)
             raise
         except typer.Exit:  # -h has shown zraft's help
             Output(stdout=sys.stdout, stderr=sys.stderr, environ=os.environ).warning(taken)
@@ -313,7 +305,7 @@ class ZraftCommand(typer.core.TyperCommand):
 
                 if (advice := diagnose(ctx.directory)) is not None:
                     advice.add_to(error)
-            ctx.advisor.complete_error(error)
+            error.render_advice(ctx.advisor)
             raise
         except Exception as error:
             ctx.out.held_warnings.attach_to(error)
@@ -386,11 +378,6 @@ class GroupWithDefault(ZraftGroup):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Add the verb first."""
         return super().parse_args(ctx, self.with_verb(args))
-
-
-def for_cluster(suggestion: str, suffix: str) -> str:
-    """Return a suggestion with the flag `suffix` in each command that names no cluster."""
-    return Advisor(suffix.removeprefix(" -C ")).complete(suggestion) if suffix else suggestion
 
 
 def _parse(

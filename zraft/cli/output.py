@@ -21,17 +21,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from itertools import islice
-from typing import Any, Literal, TextIO
+from typing import Any, Literal, TextIO, cast
 
 import msgspec.json
 
 from zraft import clock
+from zraft.advice import Advisor, Text
 from zraft.cli.held_warnings import HeldWarnings
 from zraft.errors import ControlError
 from zraft.inputs.text import escape_controls, escape_controls_in_json
 from zraft.inputs.text import join_and as join_and  # noqa: PLC0414
 from zraft.inputs.text import plural as plural  # noqa: PLC0414
 from zraft.inputs.text import printable as printable  # noqa: PLC0414  # commands take it from here
+from zraft.protocol.results import Result
 
 Mode = Literal["table", "wide", "json", "plain"]
 MODES: tuple[Mode, ...] = ("table", "wide", "json", "plain")
@@ -102,7 +104,9 @@ class Output:
         field: str | None = None,
         quiet: bool = False,
         no_color: bool = False,
+        advisor: Advisor = Advisor(),
     ) -> None:
+        self.render = advisor.render
         self.stdout = stdout
         self.stderr = stderr
         self.mode: Mode = mode
@@ -142,13 +146,15 @@ class Output:
         """Return `text` in `style`, if stderr has colour."""
         return _paint(text, style) if self.color_err and style else text
 
-    def result(self, document: Mapping[str, Any], human: Callable[[], None]) -> None:
+    def result(self, document: Result | Mapping[str, Any], human: Callable[[], None]) -> None:
         """Print a command's result: `--field`, `--json`, or what `human` prints unless `--quiet`.
 
         Raises:
             ControlError: `--field` names nothing in the document.
         """
         self.clear_progress()
+        if isinstance(document, Result):
+            document = cast("dict[str, Any]", msgspec.to_builtins(document, enc_hook=self.render))
         if self.field is not None:
             self.value(_scalar(_lookup(document, self.field)))
         elif self.mode == "json":
@@ -162,13 +168,13 @@ class Output:
         """Write a value or a document, which may have many lines. A pipe gets it unchanged."""
         self.stdout.write((displayed(text, keeps_lines=True) if self.is_terminal else text) + "\n")
 
-    def line(self, text: str = "") -> None:
+    def line(self, text: Text = "") -> None:
         """Write one line of data. A line break in the text is escaped too."""
-        self.stdout.write(displayed(text) + "\n")
+        self.stdout.write(displayed(self.render(text)) + "\n")
 
-    def paragraph(self, text: str, *, indent: int = 2) -> None:
+    def paragraph(self, text: Text, *, indent: int = 2) -> None:
         """Write one line, which a narrow terminal gets as several. `indent` is for the others."""
-        self.lines(wrapped(text, self.width, indent))
+        self.lines(wrapped(self.render(text), self.width, indent))
 
     def lines(self, texts: Iterable[str]) -> None:
         """Write many lines of data."""
@@ -194,36 +200,36 @@ class Output:
         self.stderr.write(displayed(text, keeps_lines=True))
         self.stderr.flush()
 
-    def message(self, text: str) -> None:
+    def message(self, text: Text) -> None:
         """Write a message to stderr, unless `--quiet`."""
         if not self.quiet:
             self.clear_progress()
-            self.write_err(text + "\n")
+            self.write_err(self.render(text) + "\n")
 
-    def warning(self, text: str) -> None:
+    def warning(self, text: Text) -> None:
         """Write to stderr that a result is incomplete or doubtful; `--quiet` does not hide that."""
         self.clear_progress()
         self.stdout.flush()
-        self._write_warning(text)
+        self._write_warning(self.render(text))
 
     def _write_warning(self, text: str) -> None:
         self.write_err(f"{self.paint_err('warning:', 'bold yellow')} {text}\n")
 
-    def early_warning(self, text: str) -> None:
+    def early_warning(self, text: Text) -> None:
         """Warn before it is known whether the command succeeds.
 
         A script with `--json` parses stderr after a failure. So there, the warning is held until
         that is known, and then joins the error's `why`, or is written.
         """
         if self.mode == "json" and not self.interactive:
-            self.held_warnings.add(text)
+            self.held_warnings.add(self.render(text))
         else:
             self.warning(text)
 
-    def hint(self, text: str) -> None:
+    def hint(self, text: Text) -> None:
         """Write a suggestion to stderr, if it is a terminal."""
         if self.interactive and not self.machine:
-            self.message(self.paint_err(text, "dim"))
+            self.message(self.paint_err(self.render(text), "dim"))
 
     @contextmanager
     def working(self, text: str) -> Iterator[None]:

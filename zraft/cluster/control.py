@@ -22,6 +22,7 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.advice import suggest
 from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform
 from zraft.cluster.connect.advising import advising
 from zraft.cluster.connect.supervisors.launch import (
@@ -95,11 +96,10 @@ from zraft.protocol.supervisor import (
     SupervisorRequest,
 )
 from zraft.storage.private import disk_errors
-from zraft.topology.advice import Advisor
 from zraft.topology.copies import StoppedCopy
 from zraft.topology.holders import NODE_PROGRAM
-from zraft.topology.paths import read_cluster, state_root
-from zraft.transport.control import SupervisorGone, error_of, failure_of
+from zraft.topology.paths import advisor_for, read_cluster, state_root
+from zraft.transport.control import SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, with_margin
 
 __all__ = [
@@ -246,7 +246,7 @@ class Cluster(ClusterView):
         try:
             return operation.run()
         except ZraftError as error:
-            Advisor.of(state_root(environ) / spec.name).complete_error(error)
+            error.render_advice(advisor_for(state_root(environ) / spec.name))
             raise
 
     @property
@@ -315,14 +315,10 @@ class Cluster(ClusterView):
         failure = result.failure
         if failure is None:
             return result
-        try_ = failure.try_
+        steps = failure.steps
         if failure.exit_code == EXIT_DATA:
-            try_ = [*lost_data_advice(result.name, self.statuses()), *try_]
-        failure = msgspec.structs.replace(
-            failure,
-            why=self.advisor.complete_quoted(failure.why),
-            try_=[*map(self.advisor.complete, try_)],
-        )
+            steps = [*lost_data_advice(result.name, self.statuses()), *steps]
+        failure = failure.with_advice(*steps, advisor=self.advisor)
         return msgspec.structs.replace(result, failure=failure)
 
     def power_cut(
@@ -707,7 +703,7 @@ class Cluster(ClusterView):
             except ZraftError as error:
                 if not others:
                     raise
-                own[None] = failure_of(error)
+                own[None] = ControlFailure.of(error)
         own.update(pending.finish(deadline.step_ms).items())
         return own
 
@@ -757,7 +753,7 @@ class Cluster(ClusterView):
                 raise SupervisorError(
                     f"the supervisor (pid {found.running.pid}) was not done in {timeout_ms} ms",
                     why="the request is still in progress",
-                    try_="zraft node list",
+                    try_=suggest("node list"),
                     exit_code=EXIT_LOCKED,
                 )
             if isinstance(reply, DownReply) and not reply.stays:

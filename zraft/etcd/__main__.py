@@ -15,6 +15,7 @@ import socket
 import sys
 from pathlib import Path
 
+from zraft.advice import suggest
 from zraft.cluster.checks.gateways import check_gateways
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.errors import EXIT_LOCKED, ConfigError, SupervisorError, ZraftError, say_last_words
@@ -52,7 +53,7 @@ def main() -> int:
         OpenDirectory(arguments.dir)  # it stays open, for `zraft.topology.holders`
         file = read_cluster(directory)
         if not file.etcd_listen:
-            raise ConfigError("this cluster has no etcd API", try_="zraft cluster up --etcd")
+            raise ConfigError("this cluster has no etcd API", try_=suggest("cluster up --etcd"))
         check_gateways(file, recorded_config(file))
         raise_limit()
         preload_structlog()
@@ -75,7 +76,7 @@ def _listen(host: str, port: int) -> socket.socket:
             why=str(error),
             try_=(
                 f"lsof -i :{port}    shows which process has the port",
-                "zraft cluster up --etcd [ADDR:]PORT    moves the API; its clients must follow",
+                suggest("cluster up --etcd PORT", note="moves the API; its clients must follow"),
             ),
             exit_code=EXIT_LOCKED,
         ) from error

@@ -11,6 +11,7 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from zraft.advice import suggest
 from zraft.errors import ControlError, StorageError
 from zraft.protocol.node import MAX_CLOCK_RATE, FaultKind, FaultRule, FaultSpec
 
@@ -95,9 +96,9 @@ def check_node_fault(fault: FaultSpec) -> None:
         ControlError: it names no node, would change nothing, or is beyond a limit (exit 2).
     """
     if not fault.nodes:
-        raise ControlError(f"{fault.kind} needs at least one node", try_="zraft node list")
+        raise ControlError(f"{fault.kind} needs at least one node", try_=suggest("node list"))
     if fault.kind == "disk-rot":
-        raise ControlError("rot cannot be put on a running node", try_="zraft fault disk-rot n1")
+        raise ControlError("rot cannot be put on a running node", try_=suggest("fault disk-rot n1"))
     if not 0 < fault.rate <= 1:
         raise ControlError(f"a rate of {fault.rate} is impossible", why="it is above 0, up to 1")
     if fault.kind == "clock":
@@ -125,7 +126,7 @@ def _check_clock(fault: FaultSpec) -> None:
         raise ControlError(
             "that changes no clock",
             why="a clock fault needs a rate other than 1, or a jump",
-            try_=("zraft fault clock n2 --rate 1.5", "zraft fault clock n2 --jump 10s"),
+            try_=(suggest("fault clock n2 --rate 1.5"), suggest("fault clock n2 --jump 10s")),
         )
     if fault.jump_ms < 0 and fault.only == "loop":
         raise ControlError(

@@ -1,13 +1,13 @@
-"""Text in messages and suggested commands: lists, counts, and escaping for terminals and shells."""
+"""Text in messages: lists, counts, and escaping for terminals."""
 
 from __future__ import annotations
 
 import codecs
-import os
 import re
-import shlex
 import sys
 from collections.abc import Sequence
+
+from zraft.advice import quoted
 
 _PLAIN_ASCII = bytes(byte for byte in range(128) if byte not in b"?\\")
 _SINGLE_BYTES = codecs.charmap_build(  # U+FFFE leaves a byte out
@@ -73,28 +73,6 @@ def printable_bytes(data: bytes) -> str:
     parts[::2] = template.split("?")
     parts[1::2] = [one if one.isprintable() else repr(one)[1:-1] for one in others]
     return "".join(parts)
-
-
-def quoted(word: str | bytes | os.PathLike[str]) -> str:
-    r"""Return a word as a shell reads it back, byte for byte, in printable characters.
-
-    Control characters and bytes that are not UTF-8 need the form `$'\n'`, which bash, zsh and
-    POSIX.1-2024 know.
-    """
-    text = word.decode(errors="surrogateescape") if isinstance(word, bytes) else os.fspath(word)
-    if text.isprintable():
-        return shlex.quote(text)
-    return f"$'{''.join(map(_escaped, text))}'"
-
-
-def _escaped(character: str) -> str:
-    if character in "\\'":
-        return "\\" + character
-    if character.isprintable():
-        return character
-    is_byte = "\udc80" <= character <= "\udcff"
-    data = character.encode(errors="surrogateescape" if is_byte else "surrogatepass")
-    return "".join(f"\\{byte:03o}" for byte in data)  # in hex, a digit that follows would join in
 
 
 def is_url(text: str) -> bool:

@@ -16,8 +16,9 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, cast
 
+from zraft.advice import Advice, quoted, suggest
 from zraft.errors import ConfigError, NotRunning, Unavailable, ZraftError
-from zraft.inputs.text import pip_install, quoted
+from zraft.inputs.text import pip_install
 from zraft.machine.base import StateMachine
 from zraft.machine.objects.calls import BECOMES_DICT
 from zraft.machine.objects.classes import Replicated
@@ -60,7 +61,9 @@ def find_class(name: str, directories: Sequence[str], flag: str = "--state-machi
     directories = [*dict.fromkeys(filter(None, directories))]
     for directory in directories:
         search_in(directory)
-    module = _import(module_name, " or ".join(directories), f"{flag} {name}")
+    module = _import(
+        module_name, " or ".join(directories), suggest("cluster up").with_flags(flag, name)
+    )
     return _find(module, module_name, class_name, flag)
 
 
@@ -79,7 +82,7 @@ def directory_above(module: ModuleType, module_name: str) -> str:
     return str(Path(file).resolve().parents[above])
 
 
-def _import(module_name: str, directory: str, option: str) -> object:
+def _import(module_name: str, directory: str, start: Advice) -> object:
     importing.append(module_name)
     try:
         with guard.importing():
@@ -104,7 +107,7 @@ def _import(module_name: str, directory: str, option: str) -> object:
             try_=(
                 "run this in the directory that holds the package",
                 f"or install it for zraft: {pip_install('PACKAGE')}",
-                f"if a cluster's project has moved, in its new place: zraft cluster up {option}",
+                "if a cluster's project has moved, in its new place: " + start,
             ),
         ) from error
     except ConfigError:  # from `zraft.start`, which explains it already

@@ -14,6 +14,8 @@ from __future__ import annotations
 
 import gc
 
+from zraft.advice import Advisor
+
 if __name__ == "__main__":
     gc.disable()  # the imports create no garbage worth collecting
 
@@ -62,13 +64,13 @@ def main() -> int:
 
 def _complete_advice(error: ZraftError, directory: Path) -> None:
     """Name the cluster and this host, because an error is also read in logs and on other hosts."""
-    from zraft.topology.advice import Advisor
     from zraft.topology.paths import DEFAULT_CLUSTER, read_cluster_file
 
     with suppress(ZraftError):  # then the error is about this very file
         cluster = read_cluster_file(directory.parent)
-        is_selected = cluster.name == DEFAULT_CLUSTER
-        Advisor(cluster.name, is_selected, cluster.host).complete_error(error)
+        error.render_advice(
+            Advisor(cluster.name, cluster.name == DEFAULT_CLUSTER, host=cluster.host)
+        )
 
 
 def _parse() -> argparse.Namespace:

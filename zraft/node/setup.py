@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.config import EXPLAIN, Config, Machine, to_jsonable
 from zraft.core.model import MemberId, Settings
 from zraft.errors import ConfigError, NotRunning, StorageError
@@ -109,7 +110,7 @@ def read_plan(directory: Path) -> NodePlan:
     try:
         cluster = read_cluster_file(directory.parent)
     except NotRunning as error:
-        raise ConfigError(f"{path} does not exist", why=error.why, try_=error.try_) from error
+        raise ConfigError(f"{path} does not exist", why=error.why, try_=error.advice) from error
     if directory.name not in cluster.names:
         raise ConfigError(
             f"{path} has no node {directory.name}",
@@ -152,7 +153,7 @@ def prepare_socket_directory(path: Path) -> None:
     if not os.path.lexists(path):
         with contextlib.suppress(StorageError):  # reported below
             make_socket_dir(path)
-    try_ = "zraft cluster up creates it again"
+    try_ = suggest("cluster up") + " creates it again"
     try:
         found = path.lstat()
     except OSError as error:

@@ -7,6 +7,7 @@ voters       the voters, as a leader tells them to clients
 follow_ups   a client's question about its late requests, and the answer
 node         requests and replies of a node's control socket
 supervisor   requests and replies of the supervisor's control socket
+results      the base of the JSON documents of the command line
 entries      the encoding of log entries and configurations, shared with the storage layer
 wire         the encoding of peer and client frames
 """

@@ -3,10 +3,12 @@
 They are tagged msgspec structs, encoded as JSON, because readability matters more than speed here.
 """
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, Self
 
 import msgspec
 
+from zraft.advice import NAME_THE_CLUSTER, Advice, Advisor, Command, Text, parts_of
+from zraft.errors import ZraftError
 from zraft.topology.addresses import KnownMembers
 
 CONTROL_VERSION = 1
@@ -404,6 +406,25 @@ class ControlFailure(msgspec.Struct, tag="error", frozen=True):
     try_: list[str] = msgspec.field(default_factory=list, name="try")
     exit_code: int = 2
     passes: bool = False  # the failure is transient: retry
+    advice: list[tuple[str | Command, ...]] | None = None  # `try_` as values; 0.14.0 sends none
+
+    @classmethod
+    def of(cls, error: ZraftError) -> Self:
+        """Return the reply for an exception."""
+        failure = cls(error.code, error.what, error.why, [], error.exit_code, error.passes)
+        return failure.with_advice(*error.advice)
+
+    def with_advice(self, *steps: Text, advisor: Advisor = Advisor()) -> Self:
+        """Return this failure with these things to try."""
+        try_ = [*filter(None, map(advisor.render, steps))]
+        return msgspec.structs.replace(self, try_=try_, advice=[*map(parts_of, steps)])
+
+    @property
+    def steps(self) -> list[Text]:
+        """What to try, for the `try_` of an error."""
+        if self.advice is not None:
+            return [Advice(*parts) for parts in self.advice]
+        return [*self.try_, NAME_THE_CLUSTER] if self.try_ else []
 
 
 class JoinReply(msgspec.Struct, tag="join-reply", frozen=True):

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import shlex
 import sqlite3
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, overload
 
+from zraft.advice import Advisor, suggest
 from zraft.client.net import redirection
 from zraft.client.net.threads import Process
 from zraft.client.sync.client import Client
@@ -20,7 +20,7 @@ from zraft.sqlite.dbapi.transactions import LEGACY_TRANSACTION_CONTROL
 from zraft.sqlite.store import errors, layout
 from zraft.sqlite.store.cluster import SharedCluster
 from zraft.sqlite.store.vfs import PREFIX, Vfs
-from zraft.topology.paths import cluster_dir, refuse_empty_choice, selected_cluster
+from zraft.topology.paths import DEFAULT_CLUSTER, cluster_dir, refuse_empty_choice, selected_cluster
 
 MEMORY = ":memory:"
 
@@ -110,7 +110,7 @@ def connect(
         options["autocommit"] = autocommit
     if database == MEMORY:
         return factory(Target(MEMORY, None), **options)
-    return open_in(shared_cluster(cluster), check_name(database), factory, **options)
+    return open_in(shared_cluster(cluster), check_name(database, cluster), factory, **options)
 
 
 def open_in(
@@ -124,7 +124,7 @@ def open_in(
     return factory(Target(PREFIX + name, vfs.name, vfs.query), **options)
 
 
-def check_name(name: object) -> str:
+def check_name(name: object, cluster: str | None = None) -> str:
     """Return the name of a database.
 
     A path is refused. It would name another, empty database on a host with other directories.
@@ -134,10 +134,9 @@ def check_name(name: object) -> str:
     shown = os.fsdecode(name) if isinstance(name, bytes | os.PathLike) else str(name)
     what = f'"{shown}" cannot name a database in the cluster'
     if isinstance(name, os.PathLike) or os.sep in shown:
-        file = shlex.quote(shown)
         raise sqlite3.ProgrammingError(
             f'{what}, because it is a path. Use a name such as "app", and move the file in with:'
-            f" zraft sqlite import app {file}"
+            f" {import_command('app', shown, cluster)}"
         )
     raise sqlite3.ProgrammingError(f"{what}. {layout.NAME_RULE}")
 
@@ -170,3 +169,10 @@ def _replace(key: Path | str, old: SharedCluster | None, new: SharedCluster) -> 
 def _close(key: Path | str) -> None:
     if cluster := _clusters.pop(key, None):
         cluster.client.close()
+
+
+def import_command(name: str, file: str, cluster: str | None) -> str:
+    """Return the command that moves a file into the cluster that `connect` would use."""
+    cluster = cluster or selected_cluster(os.environ)
+    advisor = Advisor(cluster, cluster == DEFAULT_CLUSTER == selected_cluster(os.environ))
+    return advisor.render(suggest("sqlite import", name, file))

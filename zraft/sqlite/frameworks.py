@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 import sqlite3
 from typing import Any
 
@@ -34,7 +33,7 @@ def connect(database: str, **options: Any) -> Connection:
                 f'"{database}" looks like a file, and the cluster has no database of that name.'
                 f' Use a name such as "{name}". Unless `zraft sqlite list` shows that already,'
                 " move the file in, from its directory (with Flask, instance/):"
-                f" zraft sqlite import {name} {shlex.quote(database)}"
+                f" {connecting.import_command(name, database, options.get('cluster'))}"
             )
     except BaseException:
         connection.close()

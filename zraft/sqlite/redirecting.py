@@ -66,7 +66,7 @@ def redirect(
             or a `-journal` is beside it.
         OperationalError: the text cannot be written or read.
     """
-    connecting.check_name(name)
+    connecting.check_name(name, cluster)
     file = parse_uri(path).file
     if file is None:
         raise sqlite3.ProgrammingError(f"cannot redirect {path!r}, because it names no file")

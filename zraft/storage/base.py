@@ -14,6 +14,7 @@ batch that was written but not known to be synced.
 
 from typing import NamedTuple, Protocol
 
+from zraft.advice import suggest
 from zraft.core.model import (
     Configuration,
     Entries,
@@ -24,7 +25,7 @@ from zraft.core.model import (
     SnapshotMeta,
 )
 
-ASK_DOCTOR = "zraft doctor    says whether the other nodes can replace this member"
+ASK_DOCTOR = suggest("doctor", note="says whether the other nodes can replace this member")
 """The advice for lost data. A replacement needs a quorum, of which a node's files know nothing."""
 
 

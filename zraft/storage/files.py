@@ -12,6 +12,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+from zraft.advice import Text, suggest
 from zraft.errors import StorageError
 from zraft.faults.files import InjectedError
 from zraft.system.filesystem import OS_FILES as OS_FILES
@@ -39,9 +40,9 @@ WHAT_TO_TRY = {
 
 def io_error(action: str, path: Path, error: OSError) -> StorageError:
     """Return the StorageError for a failed file operation."""
-    try_ = WHAT_TO_TRY.get(error.errno or 0, "check the disk")
+    try_: Text = WHAT_TO_TRY.get(error.errno or 0, "check the disk")
     if isinstance(error, InjectedError):
-        try_ = f"zraft fault heal {error.fault_id}"
+        try_ = suggest("fault heal", error.fault_id)
     return StorageError(f"cannot {action} {path}", why=error.strerror or str(error), try_=try_)
 
 

@@ -13,6 +13,7 @@ damage in a log that is in use counts only if a second read finds the same bytes
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.advice import suggest
 from zraft.core.model import Configuration, Entries, EntryId, HardState, Recovered, SnapshotMeta
 from zraft.errors import CorruptLogError, ForeignDataError, StorageError
 from zraft.protocol.entries import EntryCodec
@@ -150,7 +151,7 @@ def _read_consistent(directory: Path, files: Files) -> list[tuple[int, bytes]]:
     raise StorageError(
         f"{directory} changes too fast to read",
         why="segments were added and deleted while they were read",
-        try_="try again, or pause the node first: zraft node pause NAME",
+        try_="try again, or pause the node first: " + suggest("node pause NAME"),
     )
 
 

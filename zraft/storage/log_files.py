@@ -59,7 +59,7 @@ class WalFiles:
         found = io_error(action, path, error)
         self._failure = f"cannot {action} {path.name}: {found.why}"
         if not isinstance(error, InjectedError):  # a heal starts the node by itself
-            found.try_ = tuple(f"{line}, then start the node again" for line in found.try_)
+            found.advice = (line + ", then start the node again" for line in found.advice)
         return found
 
     def _step(self, action: str, path: Path) -> DiskStep:

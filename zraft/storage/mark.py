@@ -21,9 +21,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.core.model import EntryId
 from zraft.errors import CorruptLogError, ForeignDataError
-from zraft.inputs.text import quoted
 from zraft.storage.base import ASK_DOCTOR, Identity
 from zraft.storage.files import OS_FILES, DiskStep, Files, replace_file, write_all
 from zraft.storage.sectors import SECTOR_BYTES
@@ -63,11 +63,11 @@ class _Format(msgspec.Struct, frozen=True):
 
 def lost_data(what: str, directory: Path, path: Path, why: str, offset: int = 0) -> CorruptLogError:
     """Return the error for a file in a member's directory that is missing, shortened or older."""
-    rescue = f"zraft doctor {quoted(directory.parent)} --new-cluster NAME --accept-loss"
+    rescue = suggest("doctor", directory.parent, new_cluster="NAME", accept_loss=True, cluster="")
     try_ = (
         "if the directory was copied, copy all of it again while the node is stopped",
         ASK_DOCTOR,
-        f"if no majority is left: {rescue}",
+        "if no majority is left: " + rescue,
     )
     return CorruptLogError(what, path=str(path), offset=offset, why=why, try_=try_)
 

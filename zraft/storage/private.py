@@ -11,8 +11,8 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
+from zraft.advice import quoted
 from zraft.errors import ConfigError, StorageError
-from zraft.inputs.text import quoted
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, sync_directory
 
 

@@ -3,7 +3,6 @@
 paths      the state and run directories, and `cluster.toml`
 holders    the processes on this machine, and what has become of their directories
 copies     keeps the clients of a stopped copy away from its original
-advice     makes advised commands name their cluster and host
 addresses  tcp addresses and endpoints, and `known.json`
 hostnames  host names, and `names.json`, the cache of their IP addresses
 resolver   DNS lookups with a timeout

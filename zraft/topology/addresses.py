@@ -21,6 +21,7 @@ from typing import Annotated, Literal, NamedTuple, Self, get_args
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.errors import ControlError, MembershipRefused
 from zraft.system.interrupts import raise_if_read_interrupted
 from zraft.topology.hostnames import is_hostname
@@ -104,7 +105,7 @@ def address_taken(name: str, address: str) -> MembershipRefused:
     return MembershipRefused(
         f"{name} is at {address} already",
         why="if this machine has lost its data, its node must be replaced",
-        try_=f"echo CODE | zraft cluster join - --replace {name}",
+        try_="echo CODE | " + suggest("cluster join -", replace=name),
     )
 
 

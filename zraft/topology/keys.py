@@ -16,6 +16,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.advice import suggest
 from zraft.errors import ConfigError
 
 KEY_BYTES = 32
@@ -95,13 +96,19 @@ def read_key_pair(directory: Path) -> KeyPair:
         raise ConfigError(
             f"{path} cannot be read",
             why=str(error),
-            try_="zraft cluster up makes a host's key; zraft cluster use installs one",
+            try_=suggest("cluster up")
+            + " makes a host's key; "
+            + suggest("cluster use")
+            + " installs one",
         ) from error
     if mode & 0o077:
         raise ConfigError(
             f"{path} is open to others",
             why=f"its mode is {mode:04o}: any user who reads it can act as this host",
-            try_=(f"chmod 600 {path}", "zraft host rekey    if another user may have read it"),
+            try_=(
+                f"chmod 600 {path}",
+                suggest("host rekey", note="if another user may have read it"),
+            ),
         )
     try:
         secret = bytes.fromhex(text)

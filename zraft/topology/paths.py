@@ -33,10 +33,10 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from zraft.advice import Advisor, Text, quoted, suggest
 from zraft.errors import ConfigError, ControlError, ForeignDataError, NotRunning, StorageError
 from zraft.inputs.files import read_text
 from zraft.inputs.settings import FORMATS, format_of, joined_if_list
-from zraft.inputs.text import quoted
 from zraft.system import IS_LINUX
 from zraft.topology.addresses import (
     WEB_PORT,
@@ -213,7 +213,7 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         raise ControlError(
             f'no node "{name}"',
             why=f"cluster {self.name} has {', '.join(self.names)}",
-            try_="zraft node list",
+            try_=suggest("node list"),
         )
 
     def member_name(self, member_id: int) -> str | None:
@@ -350,7 +350,7 @@ def check_node_name(name: str) -> str:
         raise ControlError(
             f'"{name}" cannot name a node',
             why=f"a name is a letter and up to {MAX_NODE_NAME - 1} of a-z 0-9 _ -, and not a role",
-            try_="zraft node add    (takes the first free of n1, n2, …)",
+            try_=suggest("node add", note="(takes the first free of n1, n2, …)"),
         )
     return name
 
@@ -370,7 +370,7 @@ def check_cluster_name(name: str) -> str:
         raise ControlError(
             f'"{name}" cannot name a cluster',
             why="a name is 1 to 32 characters of a-z 0-9 . _ - and starts with a letter or digit",
-            try_="zraft cluster up -C my-cluster",
+            try_=suggest("cluster up", cluster="my-cluster"),
         )
     return name
 
@@ -399,6 +399,14 @@ def refuse_empty_choice(
         why="a variable of a script may be unset, and the default may be the wrong cluster",
         try_=way_out,
     )
+
+
+def advisor_for(directory: Path, environ: Mapping[str, str] = os.environ) -> Advisor:
+    """Return what renders advice about the cluster STATE/NAME, for a reader in this environment."""
+    name = directory.name
+    is_found = directory.parent == state_root(environ) or name == ACCESS_FILE_CLUSTER
+    is_default = name == DEFAULT_CLUSTER == selected_cluster(environ)
+    return Advisor(name, is_default, home="" if is_found else os.fspath(directory.parent))
 
 
 def cluster_dir(name: str, environ: Mapping[str, str]) -> Path:
@@ -508,8 +516,8 @@ def _no_cluster(path: Path) -> NotRunning:
     """Return the error for a missing cluster file. A user who named none may mean another one."""
     name = path.parent.name
     if lost := missing_target(path.parent):
-        return NotRunning(f'no cluster "{name}"', why=f"{lost.what}: {lost.why}", try_=lost.try_)
-    tries = [f"zraft cluster up -n 5 -C {name}", "zraft cluster list"]
+        return NotRunning(f'no cluster "{name}"', why=f"{lost.what}: {lost.why}", try_=lost.advice)
+    tries: list[Text] = [suggest("cluster up -n 5", cluster=name), suggest("cluster list")]
     if name == DEFAULT_CLUSTER:
         with contextlib.suppress(OSError):
             found = (file.parent.name for file in path.parent.parent.glob(f"*/{path.name}"))
@@ -593,14 +601,17 @@ def read_keys(directory: Path, cluster: ClusterFile) -> KeyPair | None:
         raise ConfigError(
             f'cluster "{cluster.name}" has no keys yet',
             why="a version before 0.3.0 started it; since then, tcp is always encrypted",
-            try_=f"zraft cluster down -C {cluster.name}, then up: it gets them when it starts",
+            try_=suggest("cluster down", cluster=cluster.name)
+            + ", then up: it gets them when it starts",
         )
     keys = read_key_pair(directory)
     if keys.public.hex() != cluster.key:
         raise ConfigError(
             f"{directory / KEY_FILE} is not the key of this host",
             why="cluster.toml names another one, which the other processes expect",
-            try_=f"zraft host rekey -C {directory.name}    finishes the interrupted change"
+            try_=suggest(
+                "host rekey", cluster=directory.name, note="finishes the interrupted change"
+            )
             if (directory / STAGING_DIRECTORY).exists()
             else "put the right file back, from a copy of the directory",
         )

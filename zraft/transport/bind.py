@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import zmq
 
 from zraft import clock
+from zraft.advice import Text, suggest
 from zraft.errors import EXIT_LOCKED, StorageError, SupervisorError
 from zraft.topology.addresses import split_endpoint, tcp_endpoint
 from zraft.topology.hostnames import is_ip_address
@@ -101,9 +102,13 @@ def _bind(router: zmq.Socket[bytes], endpoint: str, now_ms: Callable[[], int]) -
                 router.bind(endpoint)
         except zmq.ZMQError as error:
             if error.errno != zmq.EADDRINUSE:
-                try_ = "check that its directory exists and is yours, and that the path is short"
+                try_: Text = (
+                    "check that its directory exists and is yours, and that the path is short"
+                )
                 if is_tcp(endpoint):
-                    try_ = "zraft cluster up --host ADDRESS    with an address of this machine"
+                    try_ = suggest(
+                        "cluster up --host ADDRESS", note="with an address of this machine"
+                    )
                 raise StorageError(
                     f"{endpoint} cannot be bound", why=str(error), try_=try_
                 ) from error
@@ -131,7 +136,8 @@ def _in_use(endpoint: str) -> SupervisorError:
         why=f"{holder} listens there" if holder else "an unknown process listens there",
         try_=(
             "stop that process",
-            "zraft cluster up --transport ipc  (a cluster without ports, under another name)",
+            suggest("cluster up --transport ipc")
+            + "  (a cluster without ports, under another name)",
         ),
         exit_code=EXIT_LOCKED,
     )

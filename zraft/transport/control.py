@@ -22,6 +22,7 @@ import msgspec
 import zmq
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.errors import ControlError, RequestError, SupervisorError, ZraftError
 from zraft.protocol.node import ControlFailure, NodeReply, NodeRequest, NodeStatus
 from zraft.protocol.supervisor import HelloReply, Progress, SupervisorReply, SupervisorRequest
@@ -388,7 +389,7 @@ def _final(frame: bytes, on_progress: Callable[[Progress], None] | None) -> Supe
         raise SupervisorError(
             "the supervisor's answer is not understood",
             why=str(error),
-            try_="zraft version: is it of another version?",
+            try_=suggest("version") + ": is it of another version?",
         ) from error
     if not isinstance(reply, Progress):
         return reply
@@ -401,25 +402,20 @@ def _gone(running: RunningSupervisor) -> SupervisorGone:
     return SupervisorGone(
         f"the supervisor (pid {running.pid}) ended before it answered",
         why="what was asked for may have been done",
-        try_=("zraft cluster status", "then the same command again"),
+        try_=(suggest("cluster status"), "then the same command again"),
     )
 
 
 def error_of(failure: ControlFailure) -> ZraftError:
     """Rebuild the exception that a `ControlFailure` describes."""
     kind = _kinds().get(failure.code, ControlError)
-    error = kind(failure.message, why=failure.why, try_=tuple(failure.try_))
+    error = kind(failure.message, why=failure.why, try_=failure.steps)
     error.passes = failure.passes
     if error.code != failure.code:
         error.code = failure.code  # type: ignore[misc]  # a code that this version does not know
     if error.exit_code != failure.exit_code:
         error.exit_code = failure.exit_code  # type: ignore[misc]  # a process's own code, passed on
     return error
-
-
-def failure_of(error: ZraftError) -> ControlFailure:
-    """Convert an exception to a `ControlFailure`."""
-    return ControlFailure(error.code, error.what, error.why, [*error.try_], error.exit_code)
 
 
 def _kinds() -> dict[str, type[ZraftError]]:

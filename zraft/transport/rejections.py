@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
+from zraft.advice import suggest
 from zraft.core.model import MemberId
 from zraft.errors import CopiedDataError, OutdatedDataError
 from zraft.events.spec import EventReporter
@@ -18,7 +19,7 @@ from zraft.protocol.wire import REJECTED_COPY, REJECTED_REMOVED, REJECTED_ROLLED
 from zraft.transport.reports import REPORT_MS, RollbackRecord
 
 MAX_KEPT = 16
-_ADVICE = "zraft doctor    says whether the other nodes can replace this member"
+_ADVICE = suggest("doctor", note="says whether the other nodes can replace this member")
 
 
 class Rejections:

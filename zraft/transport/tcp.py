@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import zmq
 
+from zraft.advice import suggest
 from zraft.errors import ConfigError, Unavailable
 from zraft.topology.addresses import split_endpoint
 from zraft.topology.hostnames import is_ip_address
@@ -57,7 +58,8 @@ def connect(dealer: zmq.Socket[bytes], endpoint: str, keys: KeyPair | None) -> N
             raise ConfigError(
                 f"{address} cannot be reached without keys",
                 why="tcp is always encrypted, and both sides prove who they are",
-                try_="zraft key add NAME on a host of the cluster gives another machine access",
+                try_=suggest("key add NAME")
+                + " on a host of the cluster gives another machine access",
             )
         _prepare(dealer, endpoint)
         dealer.set(zmq.CONNECT_TIMEOUT, CONNECT_MS)

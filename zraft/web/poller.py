@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft import clock
+from zraft.advice import Advisor
 from zraft.cluster.backup.last_backup import backup_age_ms
 from zraft.cluster.connect.supervisors.record import rows_without_supervisor
 from zraft.cluster.connect.view import ASK_MS, ClusterView, survey
@@ -23,7 +24,6 @@ from zraft.config import Timing
 from zraft.errors import ZraftError
 from zraft.protocol.node import GetStatus, NodeStatus
 from zraft.protocol.supervisor import NodeRow
-from zraft.topology.advice import Advisor
 from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.web.recent import CachedCall
 

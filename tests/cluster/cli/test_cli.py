@@ -364,7 +364,7 @@ def test_down_keeps_the_data_and_nothing_starts_by_reading(zraft: Shell) -> None
     assert "3 nodes" in refused["message"]
     zraft.run("cluster", "down", "--purge", expect=2)
     (advice,) = zraft.error("cluster", "down", "--here", "--purge", expect=2)["try"]
-    purge = f"zraft cluster down --here --purge --yes -C {zraft.live.cluster.name}"
+    purge = f"zraft -C {zraft.live.cluster.name} cluster down --here --purge --yes"
     assert advice.startswith(purge), "it would reach all hosts"
     assert "down --here --purge" in zraft.run("cluster", "down", "--here").stdout.decode()
     assert zraft.live.cluster.supervisor() is None

@@ -201,14 +201,14 @@ def test_other_namespaces_connect_and_send_no_signal():
 
         place.up(1)
         pids = pids_of(place)
-        bind = f"mkdir bound; mount --bind {NAME} bound; zraft kv put a 1 -C bound --timeout 30s"
+        bind = f"mkdir bound; mount --bind {NAME} bound; zraft -C bound kv put a 1 --timeout 30s"
         assert elsewhere(bind, "--pid", "--fork", "--mount-proc").returncode == 0
         delete(place.directory)
-        assert elsewhere(f"zraft cluster down -C {NAME}").returncode != 0
+        assert elsewhere(f"zraft -C {NAME} cluster down").returncode != 0
         assert all(map(living, pids))
         cli(place, "cluster down")
 
-        assert elsewhere(f"zraft cluster up -n 1 -C {NAME}").returncode == 0
+        assert elsewhere(f"zraft -C {NAME} cluster up -n 1").returncode == 0
         pids = pids_of(place)
         delete(place.directory)
         assert f"kill -9 {pids[0]} {pids[1]}" in cli(place, "cluster down", 75)

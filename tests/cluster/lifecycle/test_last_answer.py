@@ -17,13 +17,12 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 ANSWERS = """
 import sys, msgspec, zmq
-from zraft.transport.control import failure_of
 from zraft.errors import StorageError
 with zmq.Context() as context, context.socket(zmq.ROUTER) as router:
     router.bind(sys.argv[1])
     assert router.poll(30_000)
     asker, _ = router.recv_multipart()
-    router.send_multipart([asker, msgspec.json.encode(failure_of(StorageError("no room")))])
+    router.send_multipart([asker, msgspec.json.encode(ControlFailure.of(StorageError("no room")))])
 """
 
 

@@ -15,6 +15,7 @@ from tests.cluster.supervised import home
 from tests.support.accounts import IN_MEMORY, Project
 from tests.support.advice import commands_in
 from zraft import Cluster, clock
+from zraft.advice import Advisor
 from zraft.cluster.connect.view import survey
 from zraft.cluster.health.problems.codes import CODES
 from zraft.cluster.health.problems.evaluate import judge
@@ -158,7 +159,11 @@ def test_a_restart_brings_a_class_that_waits_into_force():
 
 
 def test_every_advised_command_exists_and_those_that_only_look_succeed(live):
-    commands = {line for kind in CODES.values() for _, line in commands_in(kind.general_advice)}
+    commands = {
+        line
+        for kind in CODES.values()
+        for _, line in commands_in(Advisor().render(kind.advice_for()))
+    }
     assert len(commands) > 20
     for line in sorted(commands):
         only_looks = line.startswith(("logs", "cluster wait", "cluster status", "node list"))

@@ -180,7 +180,7 @@ def test_a_failure_shows_what_happened_and_keeps_the_data_if_told_to(
                 "*cluster kv-*: its last 30 events*",
                 "*n1 *LEAD*role.changed*candidate → leader*",
                 "*cluster kv-*: kept*",
-                "read its logs: *zraft logs tail -C kv-*",
+                "read its logs: *zraft -C kv-* logs tail",
             ]
         )
         (kept,) = place.state.iterdir()

@@ -9,7 +9,6 @@ import pytest
 
 from zraft import __version__
 from zraft.cli.main import NOUNS, VERBS, load_command, main
-from zraft.cli.options import for_cluster
 
 
 def test_the_package_runs_as_the_program():
@@ -56,20 +55,6 @@ def test_a_long_list_of_options_has_each_one_in_a_group(noun, capsys):
 def test_help_may_follow_a_noun(capsys):
     assert main(["kv", "help", "put"]) == 0
     assert "Usage: zraft kv put " in capsys.readouterr().out
-
-
-@pytest.mark.parametrize(
-    "meant",
-    [
-        "zraft@ kv watch x -- make -C dir",
-        "zraft@ kv delete 'a -C b, then zraft c'",
-        r"zraft@ kv get $'\' -C \001'",
-        "zraft@ cluster down, then zraft@ cluster up",
-        "zraft cluster down -C one, then: zraft@ cluster up",
-    ],
-)
-def test_every_suggested_command_goes_to_the_same_cluster(meant):
-    assert for_cluster(meant.replace("@", ""), " -C two") == meant.replace("@", " -C two")
 
 
 def test_flags_of_a_wrapped_command_do_not_shape_the_error(capsys):

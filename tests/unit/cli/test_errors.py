@@ -14,7 +14,6 @@ import pytest
 
 from zraft.cli.errors import render_bug, render_error
 from zraft.cli.main import NOUNS, main
-from zraft.cli.options import for_cluster
 from zraft.cli.output import Mode, Output, wants_color
 from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
 
@@ -379,17 +378,3 @@ def test_bug_in_the_program_ends_with_1_and_a_report(tmp_path: Path) -> None:
     assert "ZeroDivisionError" in report.read_text()
     done = subprocess.run([*command, "--debug"], capture_output=True, text=True, check=False)
     assert "Traceback" in done.stderr
-
-
-@pytest.mark.parametrize(
-    ("suggestion", "shown"),
-    [
-        ("zraft node replace n1", "zraft -C two node replace n1"),
-        ("zraft kv get x -C two    (safe)", "zraft kv get x -C two    (safe)"),
-        ("zraft.StateMachine says how", "zraft.StateMachine says how"),
-    ],
-)
-def test_a_suggested_command_is_for_the_same_cluster(suggestion: str, shown: str) -> None:
-    """Typed as it stands, it must not act on another cluster."""
-    assert for_cluster(suggestion, " -C two") == shown
-    assert for_cluster(suggestion, "") == suggestion

@@ -8,11 +8,11 @@ import pytest
 
 from tests.cluster.in_process import run_in_process
 from tests.cluster.supervised import home
+from zraft.advice import suggest
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output
 from zraft.errors import ControlError
-from zraft.topology.advice import Advisor
 
 
 @pytest.fixture
@@ -59,19 +59,12 @@ def test_an_empty_variable_is_refused_if_it_would_choose_the_cluster(place, vari
     assert named.returncode == (2 if variable == "ZRAFT_HOME" else 0)
 
 
-@pytest.mark.parametrize("line", ["queue purge mail", "sqlite drop shop", "kv rm --prefix a"])
-def test_advice_that_deletes_data_names_the_cluster_of_a_variable(line):
-    advisor = Advisor("prod", is_selected=True)
-    assert (
-        advisor.complete(f"if it is lost: zraft {line}") == f"if it is lost: zraft -C prod {line}"
-    )
-
-
 def test_the_command_that_confirms_names_the_cluster_of_a_variable(place):
     environ = {**place.environ, "ZRAFT_CLUSTER": "prod"}
     with pytest.raises(ControlError) as refusal:
-        confirm(run_of("prod", environ), "Go on", flag="--yes", again="zraft backup restore x")
-    assert refusal.value.try_ == ("zraft backup restore x --yes -C prod",)
+        confirm(run_of("prod", environ), "Go on", flag="--yes", again=suggest("backup restore x"))
+    refusal.value.render_advice(run_of("prod", environ).advisor)
+    assert refusal.value.try_ == ("zraft -C prod backup restore x --yes",)
 
 
 def run_of(cluster, environ):

@@ -87,11 +87,11 @@ def test_a_paused_voter_is_to_be_resumed_and_a_dead_one_started():
     cluster.away = {"n1": row("n1", state="paused")}
     with pytest.raises(MembershipRefused) as refusal:
         MembershipOperation(cluster, drop, 5_000).remove("n5", purge=False, force=False)
-    assert refusal.value.try_[0] == "zraft node resume n1 -C t"
+    assert refusal.value.try_[0] == "zraft -C t node resume n1"
     cluster.away["n2"] = row("n2", desired="down", state="down")
     with pytest.raises(Unavailable) as failure:
         cluster.wait_for_leader(Deadline(5_000))
-    assert failure.value.try_ == ("zraft node resume n1 -C t", "zraft node start n2 -C t")
+    assert failure.value.try_ == ("zraft -C t node resume n1", "zraft -C t node start n2")
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
-from pathlib import Path
 from types import SimpleNamespace
 
 import msgspec
@@ -18,7 +18,7 @@ from zraft.cluster.members.membership import MemberEvent, MembershipOperation
 from zraft.errors import MembershipRefused, Unavailable
 from zraft.protocol.node import ControlFailure, NodeReply, NodeRequest, NodeStatus, PeerStatus
 from zraft.protocol.supervisor import MemberReply, MemberRequest, NodeRow
-from zraft.topology.paths import ClusterFile, MemberRecord
+from zraft.topology.paths import ClusterFile, MemberRecord, state_root
 from zraft.transport.deadlines import Deadline
 
 VOTERS = ["n1", "n2", "n3", "n4", "n5"]
@@ -32,7 +32,7 @@ class Answers(Cluster):
         """`away`: the nodes that do not answer the first `looks` questions, as `table` has them."""
         members = [MemberRecord(name=name, member_id=ID_OF[name]) for name in VOTERS]
         file = ClusterFile(1, "t", "0" * 16, "ipc", "/", 0, False, members, {})
-        super().__init__(Path("/t"), file, {})
+        super().__init__(state_root(os.environ) / "t", file, {})
         self.away = away
         self.looks = looks
         self.voters = VOTERS
@@ -110,7 +110,7 @@ def test_voters_that_need_help_are_not_waited_for(why: dict[str, object]) -> Non
     cluster = Answers({name: row(name, **why) for name in ("n3", "n4")}, looks=1_000)
     with pytest.raises(MembershipRefused) as refused:
         MembershipOperation(cluster, drop, 10_000).remove("n5", purge=False, force=False)
-    assert refused.value.try_[0] == "zraft node start n3,n4 -C t"
+    assert refused.value.try_[0] == "zraft -C t node start n3,n4"
     assert cluster.looks > 990, "it waited for nothing"
     assert cluster.voters == VOTERS
 
@@ -146,7 +146,7 @@ def test_waiting_tells_why_and_ends_with_the_last_reason() -> None:
     with pytest.raises(Unavailable, match="n2 was away within 0 ms") as refused:
         cluster.watch(n2_answers, Deadline(0), "n2 was away")
     assert (refused.value.why, refused.value.exit_code) == ("4 looks are left", 6)
-    assert refused.value.try_ == ("zraft cluster status -C t",)
+    assert refused.value.try_ == ("zraft -C t cluster status",)
 
 
 def test_a_distant_node_that_misses_the_last_poll_does_not_become_the_reason() -> None:
@@ -170,7 +170,7 @@ def test_a_leader_that_cannot_be_is_not_waited_for() -> None:
     with pytest.raises(Unavailable) as refused:
         Answers(away, looks=1_000).wait_for_leader(Deadline(60_000))
     assert "2 of 5 voters answer" in refused.value.why
-    assert refused.value.try_ == ("zraft node start n2,n3,n4 -C t",)
+    assert refused.value.try_ == ("zraft -C t node start n2,n3,n4",)
     away["n2"] = row("n2", desired="up", state="starting")
     assert Answers(away, looks=3).wait_for_leader(Deadline(60_000)).name == "n1"
 
@@ -191,5 +191,5 @@ def test_a_start_is_not_advised_for_unusable_data() -> None:
     with pytest.raises(Unavailable) as refused:
         Answers({**away, "n4": row("n4")}, looks=1_000).wait_for_leader(Deadline(60_000))
     start, doctor = refused.value.try_
-    assert start == "zraft node start n4 -C t"
+    assert start == "zraft -C t node start n4"
     assert doctor.startswith("zraft doctor DIR")

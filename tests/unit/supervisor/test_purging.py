@@ -45,13 +45,13 @@ def purge(link: Path):
 @pytest.mark.parametrize(
     ("entry", "started", "advice"),
     [
-        ("state/kv-1", [], "it: zraft cluster down --purge -C t"),
-        ("other/kv-1", ["owner"], "/state zraft cluster down --purge -C t"),
-        ("other/t", ["owner"], "/state zraft cluster down --purge -C t"),
-        ("other/t", ["owner", "alias"], "/state zraft cluster down --purge -C t"),
+        ("state/kv-1", [], "it: zraft -C t cluster down --purge"),
+        ("other/kv-1", ["owner"], "/state zraft -C t cluster down --purge"),
+        ("other/t", ["owner"], "/state zraft -C t cluster down --purge"),
+        ("other/t", ["owner", "alias"], "/state zraft -C t cluster down --purge"),
         # Releases before 0.6.0 recorded no owner, and a start under the alias makes it none.
-        ("other/kv-1", [], "zraft cluster up -C t --dir /"),
-        ("other/kv-1", ["alias", "alias"], "zraft cluster up -C t --dir /"),
+        ("other/kv-1", [], "zraft -C t cluster up --dir /"),
+        ("other/kv-1", ["alias", "alias"], "zraft -C t cluster up --dir /"),
     ],
 )
 def test_of_an_alias_only_the_name_is_removed(tmp_path, entry, started, advice):

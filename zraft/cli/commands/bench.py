@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, cast
 import msgspec
 import typer
 
+from zraft.advice import suggest
 from zraft.bench.plot import Chart, bars, figure, svg
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms, parse_duration_ms
@@ -143,7 +144,7 @@ def _own_keys(run: CommandContext, load: Load) -> Iterator[None]:
         raise ControlError(
             f'cluster "{run.cluster}" has no key-value store',
             why=f"it replicates {machine}",
-            try_="zraft bench failover",
+            try_=suggest("bench failover"),
         )
     with connected(run, None) as (client, _):
         client.kv.get(load.key(0), consistency=cast("ReadConsistency", load.consistency))
@@ -295,7 +296,7 @@ def failover(
     cluster, timeout_ms = Cluster.open(run.cluster, run.environ), run.timeout_ms(ROUND_TIMEOUT_MS)
     if not yes:
         what = f'Kill the leader of cluster "{run.cluster}" {plural(rounds, "time")}'
-        confirm(run, what, flag="--yes", again=f"zraft bench failover --rounds {rounds}")
+        confirm(run, what, flag="--yes", again=suggest("bench failover", rounds=rounds))
     times, rounds_ms = Histogram(), list[float]()
     with exit_on_signals(), run.out.working("waiting until all nodes agree"):
         for number in range(1, rounds + 1):
@@ -324,7 +325,7 @@ def _fail_over(cluster: Cluster, timeout_ms: int) -> int:
         raise ControlError(
             f'cluster "{cluster.name}" cannot replace its leader',
             why=f"that takes three voters, and it has {len(leader.voters)}",
-            try_="zraft node add",
+            try_=suggest("node add"),
         )
     with WriteProbe(cluster, [name for name in names if name != leader.name]) as probe:
         try:
@@ -336,7 +337,7 @@ def _fail_over(cluster: Cluster, timeout_ms: int) -> int:
         raise Unavailable(
             f"the failover from {leader.name} could not be measured",
             why="it was down already" if killed_ns is None else "no node accepted a write in time",
-            try_="zraft cluster status",
+            try_=suggest("cluster status"),
         )
     return max(0, accepted.mono_ns - killed_ns)
 

@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING, Annotated
 import tomli_w
 import typer
 
+from zraft.advice import Text, suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.settings import Settings, with_absolute_paths
-from zraft.inputs.text import escape_controls_in_json, quoted
+from zraft.inputs.text import escape_controls_in_json
 from zraft.system.files import fsync
 
 if TYPE_CHECKING:
@@ -108,7 +109,9 @@ def temporary_settings(
     return resolved.settings
 
 
-def warn_of_unused_settings(run: CommandContext, warn: Callable[[str], None] | None = None) -> None:
+def warn_of_unused_settings(
+    run: CommandContext, warn: Callable[[Text], None] | None = None
+) -> None:
     """Name the variables and keys of ./zraft.toml that the cluster's recorded settings contradict.
 
     For the commands that start nodes without changing settings.
@@ -131,8 +134,10 @@ def warn_of_unused_settings(run: CommandContext, warn: Callable[[str], None] | N
         if key in given:
             warn(
                 f"{key} stays {value_text(old)} in spite of {origins[key]}; to change it:"
-                f" zraft cluster down --here{run.safe_suffix} (stops this host's nodes),"
-                f" then zraft cluster up{run.safe_suffix}"
+                " "
+                + suggest("cluster down --here")
+                + " (stops this host's nodes), then "
+                + suggest("cluster up")
             )
 
 
@@ -151,8 +156,8 @@ def _other_machine(run: CommandContext, error: OtherMachine) -> ControlError:
         f'cluster "{run.cluster}" replicates {error.recorded}, not {error.wanted}',
         why=error.why,
         try_=(
-            f"zraft cluster up -C NEW --state-machine {quoted(error.wanted)}",
-            f"zraft cluster down{run.suffix} --purge  (deletes its data), then repeat the command",
+            suggest("cluster up", state_machine=error.wanted, cluster="NEW"),
+            suggest("cluster down --purge") + "  (deletes its data), then repeat the command",
         ),
     )
 
@@ -284,7 +289,7 @@ def init(
             try_="replace it with --force",
         ) from error
     document = {"schema": "zraft.config.init/1", "ok": True, "file": str(path), "from": source}
-    text = f"wrote {path}; edit it, then run: zraft config validate {quoted(path)}"
+    text = run.out.render(f"wrote {path}; edit it, then run: " + suggest("config validate", path))
     run.out.result(document, lambda: run.out.line(text))
     return EXIT_OK
 

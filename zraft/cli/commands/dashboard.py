@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.commands.sim.options import COUNTEREXAMPLE
 from zraft.cli.commands.sim.verbs import DEFAULT_TIME, Break, Nodes, Time, simulate
 from zraft.cli.durations import parse_duration_ms
@@ -22,7 +23,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, GroupWithDefault, command, noun
 from zraft.cli.stdout import STDOUT_PATHS, make_file_private
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
-from zraft.inputs.text import install_hint, printable, quoted
+from zraft.inputs.text import install_hint, printable
 from zraft.web.tokens import Permission, read_tokens
 
 if TYPE_CHECKING:
@@ -95,8 +96,8 @@ def page_url(run: CommandContext, right: Permission) -> str:
         f"the web process did not answer at {address} within {timeout_ms} ms",
         why=why,
         try_=(
-            "zraft cluster up --dashboard --http PORT",
-            "zraft logs tail supervisor -e 'helper.*'",
+            suggest("cluster up --dashboard --http PORT"),
+            suggest("logs tail supervisor -e helper.*"),
         ),
     )
 
@@ -129,13 +130,13 @@ def open_(
         raise NotRunning(
             f'cluster "{run.cluster}" is stopped',
             why="there is nothing to see live",
-            try_=(f"zraft cluster up --dashboard{run.suffix}", "zraft dashboard export run.html"),
+            try_=(suggest("cluster up --dashboard"), suggest("dashboard export run.html")),
         )
     if not cluster.file.members:
         raise ControlError(
             f'this machine has no node of cluster "{run.cluster}"',
             why="only hosts with nodes serve the page",
-            try_="zraft dashboard    on one of its hosts",
+            try_=suggest("dashboard", note="on one of its hosts"),
         )
     cluster.serve(dashboard_address(run, None) or cluster.file.http_address)
     with run.out.working("starting the web process"):
@@ -207,7 +208,7 @@ def export(
         raise ControlError(
             "--time, --nodes and --break are for a seed",
             why="only a simulated run can be repeated",
-            try_=f"zraft dashboard export {quoted(file)} --from 42",
+            try_=suggest("dashboard export", file, from_="42"),
         )
     if values is False:
         recording.drop_values()
@@ -328,6 +329,9 @@ def _record_logs(run: CommandContext, from_: str | None, last_ms: int | None) ->
         raise ControlError(
             f"--from: {printable(from_)} is neither a directory nor a seed",
             why="a recording is made from the logs in a directory, a whole number, or a .txt file",
-            try_=("--from runs/NAME    a run of zraft check run", "--from 42    a simulated one"),
+            try_=(
+                "--from runs/NAME    a run of " + suggest("check run"),
+                "--from 42    a simulated one",
+            ),
         )
     return (of_check if (directory / LOGS).is_dir() else of_logs)(directory, last_ms)

@@ -21,6 +21,7 @@ import msgspec
 import typer
 
 from zraft import errors
+from zraft.advice import Advisor
 from zraft.cli.errors import EXIT_INTERNAL, EXIT_OK, OTHER_EXIT_CODES
 from zraft.cli.options import CommandContext, command
 from zraft.cli.render.prose import WIDTH, wrap
@@ -243,7 +244,7 @@ def _problems() -> Iterator[Topic]:
             name=code,
             kind="problem",
             title=f"{code} ({kind.severity})",
-            text=[_plain(kind.meaning), f"Try: {kind.general_advice}"],
+            text=[_plain(kind.meaning), f"Try: {Advisor().render(kind.advice_for())}"],
             see=["zraft cluster status", f"docs/operate/problems.md#{code}"],
         )
 

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING, Annotated, NoReturn
 
 import typer
 
+from zraft.advice import Text, quoted, suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
 from zraft.errors import ControlError, NotRunning, Unavailable, ZraftError
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 
 if TYPE_CHECKING:
     from zraft.cluster.logs.service import ServiceLog
@@ -151,11 +152,11 @@ def _serve(
     from zraft.cluster.provision.hosts_file import read_hosts_file
     from zraft.topology.paths import runtime_root
 
-    def waiting(text: str) -> None:
-        log.emit("host.waiting", text=text)
+    def waiting(text: Text) -> None:
+        log.emit("host.waiting", text=run.out.render(text))
 
-    def warn(text: str) -> None:
-        log.emit("host.warned", text=text)
+    def warn(text: Text) -> None:
+        log.emit("host.warned", text=run.out.render(text))
 
     address, port = ("", 0) if host is None else parse_host(host, "--host")
     listen = parse_http(http)
@@ -166,7 +167,7 @@ def _serve(
     if path is not None and is_first_start:
         file = read_hosts_file(path)
         if not file.access_keys:
-            waiting(f"no cluster yet: zraft cluster up{run.suffix} on {file.hosts[0].name}")
+            waiting("no cluster yet: " + suggest("cluster up") + f" on {file.hosts[0].name}")
         Forming(
             link=run.directory,
             hosts=replace(file, create_until=0) if no_create else file,
@@ -186,7 +187,10 @@ def _serve(
         )
     if first_port is None:
         waiting(
-            f"no cluster yet: zraft cluster up --host ADDRESS{run.suffix}, or zraft cluster join"
+            "no cluster yet: "
+            + suggest("cluster up --host ADDRESS")
+            + ", or "
+            + suggest("cluster join")
         )
     check_versions_at(run.directory, run.environ)
     warn_of_unused_settings(run, warn)
@@ -258,9 +262,11 @@ def find_(
             f'no other machine of cluster "{run.cluster}" answers there',
             why="the machine must have the key of a member",
             try_=(
-                f"zraft host run{run.suffix}    there first; then the same command again",
-                "zraft host find ADDRESS:PORT    if its first port has changed too",
-                "zraft cluster renew CODE    if its key has; CODE is from: zraft host code",
+                suggest("host run", note="there first; then the same command again"),
+                suggest("host find ADDRESS:PORT", note="if its first port has changed too"),
+                suggest("cluster renew CODE")
+                + "    if its key has; CODE is from: "
+                + suggest("host code"),
             ),
         )
     document = {
@@ -278,7 +284,7 @@ def find_(
             last = member.address.partition("/")[0]
             run.out.line(f"  {mark} {member.name} was not found, and does not answer at {last}")
         if missing:
-            run.out.line(f"If it has moved too: zraft host find ADDRESS{run.suffix}")
+            run.out.line("If it has moved too: " + suggest("host find ADDRESS"))
 
     run.out.result(document, human)
     return EXIT_OK
@@ -298,7 +304,7 @@ def code(run: CommandContext) -> int:
 
     def human() -> None:
         run.out.message("On each outdated machine, with the -C NAME that the cluster has there:")
-        run.out.line(f"  zraft cluster renew {quoted(text)}")
+        run.out.line("  " + suggest("cluster renew", text))
 
     run.out.result(document, human)
     return EXIT_OK
@@ -346,7 +352,7 @@ def keys(
         raise ControlError(
             "--add and --into exclude each other",
             why="--into makes the keys of a new cluster, and --add extends those of an old one",
-            try_=f"zraft host keys --add {quoted(add)} NAME > more.toml",
+            try_=suggest("host keys", "NAME", add=add) + " > more.toml",
         )
     file = new_entries(names, None if add is None else read_hosts_file(add), LAST_FIRST_PORT)
     if into is not None:
@@ -420,8 +426,8 @@ def rekey(run: CommandContext) -> int:
             f"{join_and(names)} restarted with the key {key[:16]}…; the old one is refused"
         )
         run.out.message("delete older images and copies of this host: they hold the old key")
-        invite = f"zraft cluster invite{run.suffix}"
-        run.out.hint(f"invitations of this machine name the old key: {invite}")
+        invite = suggest("cluster invite")
+        run.out.hint("invitations of this machine name the old key: " + invite)
 
     run.out.result(document, human)
     return EXIT_OK

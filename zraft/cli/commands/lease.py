@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 import typer
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Limit, RequestId, parse_ttl_ms
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
@@ -25,7 +26,6 @@ from zraft.cli.shared.connect import (
     writing,
 )
 from zraft.cli.shared.values import (
-    command_line,
     format_lease,
     format_left,
     key_fields,
@@ -66,9 +66,9 @@ def grant(
     try:
         ttl_ms = parse_ttl_ms(ttl, "TTL")
     except ControlError as error:  # etcdctl takes seconds without a unit
-        error.try_ = (command_line("lease grant", f"{ttl}s" if ttl.isdecimal() else "30s"),)
+        error.advice = (suggest("lease grant", f"{ttl}s" if ttl.isdecimal() else "30s"),)
         raise
-    with writing(run, at, request_id, command_line("lease grant", ttl)) as (kv, target):
+    with writing(run, at, request_id, suggest("lease grant", ttl)) as (kv, target):
         result = kv.grant(ttl_ms / 1000, at=target)
     lease = format_lease(result.lease)
     document = {
@@ -138,7 +138,7 @@ def revoke(run: CommandContext, lease: LeaseId, at: At = None) -> int:
         return f"deleted {deleted:,} keys of the lease; more may be left" if deleted else ""
 
     with (
-        repeatable(progress, command_line("lease revoke", format_lease(lease_id))),
+        repeatable(progress, suggest("lease revoke", format_lease(lease_id))),
         connected(run, at) as (client, target),
         client.session() as session,
         needing_lease(lease_id),

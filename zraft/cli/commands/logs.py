@@ -17,6 +17,7 @@ from typing import Annotated
 import typer
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.guesses import equivalent
@@ -401,7 +402,7 @@ def wait(
         raise NotSeen(
             f"{event} did not happen within {timeout_ms / 1000:g}s",
             why=f"no line of {', '.join(targets or ['any process'])} matches since {_start(since)}",
-            try_="zraft logs tail -l info, or --since 1m if the event was earlier",
+            try_=suggest("logs tail -l info") + ", or --since 1m if the event was earlier",
         )
     LogPrinter(run.out, filters, heartbeats=True, width=name_width(names)).show([line], fold=False)
     return EXIT_OK

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
@@ -79,7 +80,7 @@ def take(
 def _resolve(cluster: Cluster, target: str) -> list[str]:
     names = resolve([target], views(cluster.statuses(), cluster.table()), random.Random(0))
     if not names:
-        raise Unavailable(f'"{target}" matches no node right now', try_="zraft cluster status")
+        raise Unavailable(f'"{target}" matches no node right now', try_=suggest("cluster status"))
     return names
 
 
@@ -111,7 +112,7 @@ def list_(
 
     def human() -> None:
         if not found:
-            run.out.message(f"no snapshots yet; take one: zraft snapshot take leader{run.suffix}")
+            run.out.message("no snapshots yet; take one: " + suggest("snapshot take leader"))
             return
         rows = []
         for one in found:

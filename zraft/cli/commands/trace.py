@@ -15,6 +15,7 @@ import msgspec
 import typer
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.commands.logs import open_files, report_gaps
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
@@ -35,7 +36,7 @@ app = typer.Typer(add_completion=False, rich_markup_mode=None)
 IS_ID = re.compile(r"[0-9a-f]{1,15}-[0-9]{1,19}")
 TRACE_MS = 10_000
 """How long the nodes trace everything for one request; the last steps come after its answer."""
-LATEST = "zraft logs tail -e request.taken     (shows the latest requests)"
+LATEST = suggest("logs tail -e request.taken") + "     (shows the latest requests)"
 
 LineTime = tuple[bool, int]
 """A line's sort key: whether it is from this boot (each boot has its own clock), and its time."""
@@ -196,14 +197,15 @@ def _unknown(request: str, found: _Search) -> NotFound:
         return NotFound(
             f"no log names the request {request}",
             why='the nodes have written no traces: logging.trace is "off"',
-            try_="zraft kv put KEY VALUE --explain     (traces this write, whatever the setting)",
+            try_=suggest("kv put KEY VALUE --explain")
+            + "     (traces this write, whatever the setting)",
         )
     times = sorted((*found.oldest.values(), *found.newest), key=_when)
     return NotFound(
         f"no log names the request {request}",
         why=f"the traces reach from {time_of(times[0])} to {time_of(times[-1])}; older ones "
         "are deleted, and under load a node traces only some requests",
-        try_=(LATEST, "zraft kv put KEY VALUE --explain     (traces a new write)"),
+        try_=(LATEST, suggest("kv put KEY VALUE --explain") + "     (traces a new write)"),
     )
 
 

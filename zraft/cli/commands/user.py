@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.shared.users import RoleName, UserName, ask, change, print_rights, right_fields
@@ -34,7 +35,7 @@ def add(
 ) -> int:
     """Add a user without roles. Only etcd's clients use a password."""
     if ":" in user:  # etcdctl's way to give a password, which must not become a public name
-        raise ControlError("a user's name has no colon", try_="zraft user add USER --password")
+        raise ControlError("a user's name has no colon", try_=suggest("user add USER --password"))
     if user != user.strip():  # lists would show it like another user
         run.out.warning(f'"{printable(user)}" begins or ends with a space, which is part of it')
     request = messages.AddUser(user, _new_hash(run) if password else b"")

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from zraft.advice import Text, suggest
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, plural
 
@@ -90,10 +91,10 @@ def _settings_text(settings: Sections | None) -> str:
     return f"the defaults, except {', '.join(changed)}" if changed else "the defaults"
 
 
-def settings_lines(changes: Sequence[Difference] | None, suffix: str) -> list[str]:
+def settings_lines(changes: Sequence[Difference] | None) -> list[Text]:
     """Return how a restored cluster's settings differ from the backup's; None: it has none."""
     if changes is None:
-        return [f"The backup has no settings to compare. Check yours: zraft config show{suffix}"]
+        return ["The backup has no settings to compare. Check yours: " + suggest("config show")]
     if not changes:
         return ["The settings are those of the backup."]
     lines = [f"  {change}" for change in changes]
@@ -141,7 +142,7 @@ def print_revived_keys(
     """
     from zraft.cluster.provision.keyring import has_key_table
 
-    out, suffix = run.out, run.suffix
+    out = run.out
     if not keys:
         return
     out.line(f"{plural(len(keys), 'access key')} valid again, even if revoked after the backup:")
@@ -153,7 +154,7 @@ def print_revived_keys(
     if not has_key_table(cluster):
         out.line("Nothing checks them until the cluster has --host, or an etcd API with --etcd-ca.")
         return
-    out.line(f"To revoke one, by its label or digits: zraft key revoke LABEL{run.safe_suffix}")
+    out.line("To revoke one, by its label or digits: " + suggest("key revoke LABEL"))
     if cluster.transport == "ipc" or all(key.role == "join" for key in keys):
         return
     clients = "If clients have access files"
@@ -161,5 +162,5 @@ def print_revived_keys(
     if any(key.key in made_with_hosts for key in keys):  # so the hosts have their old keys too
         out.line("Clients with ZRAFT_ACCESS_FILE connect with the file that they have.")
         clients = "Only if others have run zraft cluster use"
-    out.line(f"{clients}, get a code here: zraft host code{suffix}")
-    out.line("  and renew each file: zraft cluster renew CODE --restored -C NAME")
+    out.line(f"{clients}, get a code here: " + suggest("host code"))
+    out.line("  and renew each file: " + suggest("cluster renew CODE --restored", cluster="NAME"))

@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
+from zraft.advice import Text, suggest
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.output import join_and
 from zraft.cluster.faults.views import FaultView
@@ -43,7 +44,7 @@ def parse_jump_ms(text: str) -> int:
     return -jump_ms if sign == "-" else jump_ms
 
 
-def explain_node_fault(fault: FaultView, leader: str | None, settings: Settings) -> list[str]:
+def explain_node_fault(fault: FaultView, leader: str | None, settings: Settings) -> Sequence[Text]:
     """Return what to expect of the cluster under a fault of disks or clocks."""
     match fault.kind:
         case "disk-slow":
@@ -53,7 +54,7 @@ def explain_node_fault(fault: FaultView, leader: str | None, settings: Settings)
         case "track-writes":
             return [
                 "each sync takes 10ms longer, and a crash point cuts the power",
-                f"cut it yourself: zraft node kill {','.join(fault.nodes)} --power-cut",
+                "cut it yourself: " + suggest("node kill", ",".join(fault.nodes), power_cut=True),
             ]
         case _ if fault.on == ["read"]:
             return ["a node reads its disk only to start, and to send or load a snapshot"]

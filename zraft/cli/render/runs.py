@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
+from zraft.advice import quoted
 from zraft.cli.output import Output, plural, to_json
-from zraft.inputs.text import quoted
 from zraft.testing.live.run.findings import Narrator, Weight, ranked
 
 if TYPE_CHECKING:

@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from zraft.advice import quoted
 from zraft.call_faults.injection_points import Place
 from zraft.call_faults.kinds import key_text
 from zraft.cli.output import Output, plural, to_json
 from zraft.cli.render.runs import FENCING, Result, name_of, replay_words, run_document, shortened
-from zraft.inputs.text import quoted
 from zraft.testing.live.run.findings import Narrator, ranked
 from zraft.testing.live.run.places import describe
 

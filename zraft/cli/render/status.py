@@ -7,7 +7,6 @@ that a node did not report is null, never a guess.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zraft import clock
+from zraft.advice import Advisor
 from zraft.cli.durations import format_ms
 from zraft.cli.output import Cell, Output, join_and, plural
 from zraft.cli.render.faults import cut_off, fault_document, one_line
@@ -59,8 +59,6 @@ from zraft.cluster.health.timeouts import timeout_warnings
 from zraft.cluster.health.voters import ALONE, spare_text, weak_spot
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
-from zraft.topology.advice import Advisor
-from zraft.topology.paths import state_root
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster
@@ -316,9 +314,9 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
     for state in document["objects"]:
         say(f"object  {ObjectState(**state).text}")
     print_problems(document["problems"], out)
-    advisor = Advisor.of(state_root(os.environ) / document["cluster"])
+
     for node in document["nodes"]:
-        _print_stderr(node, out, advisor)
+        _print_stderr(node, out)
 
 
 def gateway_text(name: str, gateway: Mapping[str, Any]) -> str:
@@ -427,10 +425,10 @@ def out_of_memory(document: Mapping[str, Any]) -> list[str]:
     return [name for name, last in exits.items() if last and last["out_of_memory"]]
 
 
-def _print_stderr(node: Mapping[str, Any], out: Output, advisor: Advisor) -> None:
+def _print_stderr(node: Mapping[str, Any], out: Output) -> None:
     """Print what a crashed node's stderr ends with: an exception, or an error and its advice."""
     last = node["last_exit"]
     if last is None or last["expected"] or last["is_superseded"]:
         return
-    for line in last_words(advisor.complete_quoted(last["stderr_tail"])):
+    for line in last_words(last["stderr_tail"]):
         out.line(f"{node['name']:<7} {out.paint(line, 'dim')}")

@@ -6,6 +6,7 @@ import heapq
 from collections.abc import Iterable, Iterator
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.output import Output, join_and
 from zraft.cli.render.log_texts import entries, event_and_text
 from zraft.cli.render.logs import RowWriter, aside, print_for_program, short_name, time_of
@@ -15,7 +16,9 @@ from zraft.cluster.logs.merge import Line, Merger, When
 from zraft.cluster.logs.story import COMMIT, STORY, TAKEN, Folder, Row, StoryFilters
 from zraft.cluster.logs.story_tail import find_story, is_beside_story, last_rows, lines_beside_story
 
-ENTRY_KINDS = "sessions, barriers and no-ops are entries too; list: zraft node inspect leader wal"
+ENTRY_KINDS = "sessions, barriers and no-ops are entries too; list: " + suggest(
+    "node inspect leader wal"
+)
 NEW_ROW_WAITS_NS = 300_000_000  # for the equal lines of the other nodes
 SEQUEL_WAITS_NS = 5_000_000_000
 
@@ -82,7 +85,7 @@ class StoryPrinter:
                 what = "commits" if event == COMMIT else f"lines of {event}"
                 aside(self._out, f"{what} before {time_of(edge)} are left out: -e {event}")
         if merger is not None or any(row.first.fields.get("event") == COMMIT for row in rows):
-            aside(self._out, ENTRY_KINDS)
+            aside(self._out, self._out.render(ENTRY_KINDS))
         aside(self._out, "the main events; all decisions: -l info; single messages too: -l debug")
         return merger
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from zraft._version import __version__
+from zraft.advice import Text, quoted, suggest
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, join_and, plural
-from zraft.inputs.text import quoted
 from zraft.topology.addresses import host_and_port
 from zraft.topology.paths import ACCESS_FILE_CLUSTER, ClusterFile
 
@@ -93,7 +93,7 @@ def print_up(run: CommandContext, result: UpResult, invitation: str) -> None:
     print_etcd_api(run, file, has_auth=False if result.created else None)
     if result.left_paused:
         paused = " ".join(result.left_paused)
-        out.line(f"  {paused} still paused; continue: zraft node resume {paused}{run.suffix}")
+        out.line(f"  {paused} still paused; continue: " + suggest("node resume", paused))
     for warning in result.warnings:
         out.message(out.paint_err(f"warning: {warning}", "yellow"))
     if invitation:
@@ -107,11 +107,11 @@ def print_etcd_api(
 ) -> None:
     """Print the line on this host's etcd API, if it serves one. `has_auth` None: unknown."""
     if file.etcd_listen and file.members:
-        text = run.advisor.complete(_etcd_text(file, has_auth=has_auth))
-        run.out.line(f"  {run.out.paint('✓', 'green')} {text}")
+        text = _etcd_text(file, has_auth=has_auth)
+        run.out.line(f"  {run.out.paint('✓', 'green')} " + text)
 
 
-def _etcd_text(file: ClusterFile, *, has_auth: bool | None = False) -> str:
+def _etcd_text(file: ClusterFile, *, has_auth: bool | None = False) -> Text:
     """Return where this host serves the etcd API, and who can use it."""
     from zraft.cluster.checks.gateways import INSECURE, needs_credentials
     from zraft.cluster.connect.supervisors.record import recorded_config
@@ -119,19 +119,19 @@ def _etcd_text(file: ClusterFile, *, has_auth: bool | None = False) -> str:
     first, *others = sorted(file.etcd_address(member.name) for member in file.members)
     where = host_and_port(*first) + (f"-{others[-1][1]}" if others else "")
     settings = recorded_config(file).etcd
-    who = "only this user and root can read and write there"
+    who: Text = "only this user and root can read and write there"
     if has_auth:
         who = "authentication is enabled, so each user has the rights of its roles"
     elif settings.insecure:
         who = INSECURE
     elif needs_credentials(file, settings):
         reach = "this machine" if file.etcd_is_local else "other machines"
-        who = f"{reach} can connect, with credentials: zraft key add NAME --etcd-password"
+        who = f"{reach} can connect, with credentials: " + suggest("key add NAME --etcd-password")
         if file.transport == "ipc":
             who += "; if the cluster never had one, every certificate of the CA has all rights"
     if has_auth is None and (file.transport == "ipc" or not needs_credentials(file, settings)):
         who += ", unless authentication is enabled"
-    return f"etcd API at {where}{' (TLS)' if settings.cert else ''}; {who}"
+    return f"etcd API at {where}{' (TLS)' if settings.cert else ''}; " + who
 
 
 def _layout(result: UpResult, file: ClusterFile, *, is_joinable: bool) -> str:
@@ -183,26 +183,26 @@ def _print_invitation(run: CommandContext, result: UpResult, invitation: str) ->
 
 def join_command(run: CommandContext, code: str) -> str:
     """Return the command for another machine. `echo` is built in, so `ps` shows no code."""
-    suffix = "" if run.cluster == ACCESS_FILE_CLUSTER else run.safe_suffix
-    return f"echo {quoted(code)} | zraft cluster join -{suffix}"
+    cluster = "" if run.cluster == ACCESS_FILE_CLUSTER else None
+    return run.out.render(f"echo {quoted(code)} | " + suggest("cluster join -", cluster=cluster))
 
 
 def _print_next(run: CommandContext, result: UpResult, file: ClusterFile) -> None:
     from zraft.config import BUILT_IN_MACHINE
 
-    out, s = run.out, run.suffix
+    out = run.out
     out.paragraph(
-        f"Data   {home_short(result.directory)}      Logs   zraft logs tail -f{s}", indent=7
+        f"Data   {home_short(result.directory)}      Logs   " + suggest("logs tail -f"), indent=7
     )
     machine = file.settings.get("machine", {})
     has_store = machine.get("name", BUILT_IN_MACHINE) == BUILT_IN_MACHINE
-    first = f"zraft kv put hello world{s}   ·   " if has_store else ""
+    first = suggest("kv put hello world") + "   ·   " if has_store else ""
     if classes := re.findall(r":([\w.]+)", str(machine.get("objects", ""))):
-        deploy = f"zraft cluster deploy{run.safe_suffix}"
-        out.line(f"Class  {', '.join(classes)}      After an edit   {deploy}")
-        first = f"zraft call {classes[0]}{s}   ·   "
-    kill = f"zraft node kill leader --wait{run.safe_suffix}"
-    out.paragraph(f"Next   {first}{kill}   ·   zraft cluster status{s}", indent=7)
+        deploy = suggest("cluster deploy")
+        out.line(f"Class  {', '.join(classes)}      After an edit   " + deploy)
+        first = suggest("call", classes[0]) + "   ·   "
+    kill = suggest("node kill leader --wait")
+    out.paragraph("Next   " + first + kill + "   ·   " + suggest("cluster status"), indent=7)
 
 
 def home_short(path: str) -> str:

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from zraft.advice import Advice, suggest
 from zraft.cli.options import CommandContext
 from zraft.cli.output import plural
 from zraft.cli.shared.values import format_lease
@@ -36,7 +37,7 @@ MAX_IN_FLIGHT = 128
 
 @contextmanager
 def writing(
-    run: CommandContext, at: str | None, request_id: str | None, repeat: str
+    run: CommandContext, at: str | None, request_id: str | None, repeat: Advice
 ) -> Iterator[tuple[KvClient, str | None]]:
     """Yield the store for one write, and the node that `--at` selects.
 
@@ -53,10 +54,11 @@ def writing(
                 with client.session() as session:
                     yield session.kv, target
         except OutcomeUnknown as error:
-            # Directly after the verb: the command may end with `--` and its arguments.
-            program, noun, verb, *rest = repeat.split(" ", 3)
-            again = [program, noun, verb, f"--request-id {error.request_id}{run.suffix}", *rest]
-            error.try_ = (f"{' '.join(again)}    # safe: it is applied at most once", *error.try_)
+            again = repeat.with_flags("--request-id", str(error.request_id))
+            error.advice = (
+                again + "    # safe: it is applied at most once",
+                *error.advice,
+            )
             raise
 
 
@@ -83,7 +85,7 @@ def no_such_lease(lease: int) -> NotFound:
     return NotFound(
         f"no lease {format_lease(lease)}",
         why="it has expired, was revoked, or never existed; lease ids are hexadecimal",
-        try_="zraft lease list",
+        try_=suggest("lease list"),
     )
 
 
@@ -112,7 +114,7 @@ def call_each(
 
 
 @contextmanager
-def repeatable(progress: Callable[[], str], again: str) -> Iterator[None]:
+def repeatable(progress: Callable[[], str], again: Advice) -> Iterator[None]:
     """Add the progress, and the command that resumes it, to the error of a multi-write job.
 
     Args:
@@ -121,11 +123,11 @@ def repeatable(progress: Callable[[], str], again: str) -> Iterator[None]:
     try:
         yield
     except (RequestError, NotRunning) as error:
-        repeat = f"{again}    # safe to repeat"
+        repeat = again + "    # safe to repeat"
         if isinstance(error, RequestError) and error.maybe_applied:
-            error.try_ = (repeat,)  # instead of advice about the id of one request
+            error.advice = (repeat,)  # instead of advice about the id of one request
         elif progress():
-            error.try_ = (*error.try_, repeat)
+            error.advice = (*error.advice, repeat)
         if progress():
             error.why = "; ".join(filter(None, (f"the last request: {error.what}", error.why)))
             error.what = progress()
@@ -175,7 +177,7 @@ def _stopped(run: CommandContext) -> NotRunning:
     return NotRunning(
         f'cluster "{run.cluster}" is stopped; nothing was sent',
         why=why_stopped(isolate_copy(run.directory, run.cluster_file())),
-        try_=f"zraft cluster up{run.suffix}",
+        try_=suggest("cluster up"),
     )
 
 
@@ -223,5 +225,5 @@ def explain(run: CommandContext, error: Unavailable | OutcomeUnknown) -> None:
     if document["faults"]:
         faults = ", ".join(one_line(fault) for fault in document["faults"])
         facts.append(f"active faults: {faults}")
-        error.try_ = (*error.try_, f"zraft fault heal --all{run.suffix}")
+        error.advice = (*error.advice, suggest("fault heal --all"))
     error.why = "; ".join(facts)

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, connected
-from zraft.cli.shared.values import command_line, encode_text, excerpt, key_fields, shown
+from zraft.cli.shared.values import encode_text, excerpt, key_fields, shown
 from zraft.client.engine.reasons import (
     Reason,
     reason_of,
@@ -91,14 +92,14 @@ def _await_level(run: CommandContext) -> None:
 
 def _explained(refusal: InvalidCommand, user: str, role: str) -> ZraftError:
     """Return a refusal in etcd's words as an error with advice."""
-    show_user, show_role = command_line("user show", user), command_line("role show", role)
+    show_user, show_role = suggest("user show", user), suggest("role show", role)
     user, role = excerpt(user), excerpt(role)
     match reason_of(refusal):
         case Reason.USER_NOT_FOUND:
             what = f'no user "{user}"' if user else "you are an admin, so name a user"
-            return NotFound(what, try_="zraft user list")
+            return NotFound(what, try_=suggest("user list"))
         case Reason.ROLE_NOT_FOUND:
-            return NotFound(f'no role "{role}"', try_="zraft role list")
+            return NotFound(f'no role "{role}"', try_=suggest("role list"))
         case Reason.USER_EXISTS:
             return Conflict(f'there is a user "{user}" already', try_=show_user)
         case Reason.ROLE_EXISTS:
@@ -109,10 +110,10 @@ def _explained(refusal: InvalidCommand, user: str, role: str) -> ZraftError:
             why = "only the very range that was granted can be revoked"
             return NotFound(f'"{role}" has no such right', why=why, try_=show_role)
         case Reason.NO_ROOT_USER | Reason.NO_ROOT_ROLE:
-            refusal.try_ = "zraft user add root --password", "zraft user grant root root"
+            refusal.advice = suggest("user add root --password"), suggest("user grant root root")
         case Reason.LOCKS_OUT:
             refusal.why = "while authentication is enabled, the user root keeps the role root"
-            refusal.try_ = ("zraft user disable-auth",)
+            refusal.advice = (suggest("user disable-auth"),)
         case _:
             pass
     return refusal

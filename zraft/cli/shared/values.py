@@ -8,10 +8,11 @@ import os
 import re
 from typing import TYPE_CHECKING, Any
 
+from zraft.advice import suggest
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import usage_error
 from zraft.errors import ControlError, TooLargeError
-from zraft.inputs.text import escape_controls, printable, printable_bytes, quoted
+from zraft.inputs.text import escape_controls, printable, printable_bytes
 
 if TYPE_CHECKING:
     from zraft.cli.output import Output
@@ -77,7 +78,7 @@ def parse_lease(argument: str) -> int:
         raise ControlError(
             f'"{excerpt(argument)}" is not a lease id',
             why="a lease id has up to 16 hexadecimal digits",
-            try_="zraft lease list",
+            try_=suggest("lease list"),
         )
     return lease
 
@@ -147,20 +148,6 @@ def write_bytes(out: Output, data: bytes) -> None:
     else:
         binary.write(data)
         binary.flush()
-
-
-def command_line(verb: str, *arguments: str, **flags: object) -> str:
-    """Return a `zraft` command that can be pasted. A flag that is None or False is left out."""
-    options = []
-    for name, value in flags.items():
-        if value is not None and value is not False:
-            flag = "--" + name.replace("_", "-")
-            options += [flag] if value is True else [flag, str(value)]
-    if any(argument.startswith("-") and argument != "-" for argument in arguments):
-        words = [*options, "--", *arguments]
-    else:
-        words = [*arguments, *options]
-    return " ".join(["zraft", verb, *map(quoted, words)])
 
 
 def served_fields(answer: Answer) -> dict[str, Any]:

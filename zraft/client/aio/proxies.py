@@ -7,6 +7,7 @@ from functools import cache, partial, wraps
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.client.engine.outcomes import too_large
 from zraft.client.engine.reasons import (
     Reason,
@@ -85,7 +86,8 @@ async def request_for(
         raise Unsupported(
             "this cluster cannot fence a command; nothing was sent",
             why="it has no key-value store, so the lock is in another cluster",
-            try_=f"one cluster for both: zraft cluster up -C NEW --object MODULE:{kind.__name__}",
+            try_="one cluster for both: "
+            + suggest("cluster up", object=f"MODULE:{kind.__name__}", cluster="NEW"),
         )
     if len(call) > MAX_REQUEST_BYTES:
         raise too_large(len(call))

@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from typing import Any, TypeVar
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.client.net import alarms
 from zraft.client.values.arguments import rest_of, to_timeout_ms
 from zraft.errors import Unavailable
@@ -58,6 +59,6 @@ async def wait_for_starts(timeout: float) -> float:
             raise Unavailable(
                 "a watch that this task has made could not begin in time; nothing was sent",
                 why="no node has answered that watch, and it must not miss what this call does",
-                try_="zraft cluster status",
+                try_=suggest("cluster status"),
             ) from None
     return rest_of(timeout, began_ms)

@@ -283,7 +283,7 @@ class AsyncWaitQueueEntry(ABC):
             error.what = f"could not stay in the wait queue of {self._title}"
             error.args = (error.what,)
         error.why = f"a ttl of {self.ttl:g} s expires before the cluster has answered"
-        error.try_ = ("use a ttl of several seconds",)
+        error.advice = ("use a ttl of several seconds",)
         return error
 
     async def _read_waiters(self, timeout: float | None = None) -> tuple[int, list[Participant]]:

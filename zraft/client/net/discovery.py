@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from zraft.advice import suggest
 from zraft.client.engine.core import ANY_CLUSTER
 from zraft.client.engine.nodes import Member
 from zraft.client.net.redirection import follows_environment, selecting_environ
@@ -23,13 +24,13 @@ from zraft.client.net.threads import green_library, start_thread
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable, ZraftError
 from zraft.system.interrupts import raise_if_read_interrupted
 from zraft.topology.addresses import KNOWN_FILE
-from zraft.topology.advice import Advisor
 from zraft.topology.copies import StoppedCopy, isolate_copy, why_stopped
 from zraft.topology.hostnames import NAMES_FILE
 from zraft.topology.keys import KeyPair
 from zraft.topology.paths import (
     ACCESS_FILE_CLUSTER,
     ClusterFile,
+    advisor_for,
     cluster_dir,
     read_cluster,
     read_keys,
@@ -59,9 +60,9 @@ class DiscoveredCluster(NamedTuple):
     def complete_advice(self, error: ZraftError) -> None:
         """Make the commands that an error advises act on this cluster, if it has a name."""
         if isinstance(self.file, StoppedCopy) and isinstance(error, Unavailable):
-            error.why, error.try_ = why_stopped(self.file), ("zraft cluster up",)
+            error.why, error.advice = why_stopped(self.file), (suggest("cluster up"),)
         if self.directory is not None:
-            Advisor.of(self.directory).complete_error(error)
+            error.render_advice(advisor_for(self.directory))
 
 
 class Discovery:
@@ -226,7 +227,7 @@ def finder(
             return find()
         except NotRunning as missing:
             what = f"{missing.what} yet; nothing was sent"
-            raise Unavailable(what, why=missing.why, try_=missing.try_) from None
+            raise Unavailable(what, why=missing.why, try_=missing.advice) from None
 
     return find_or_report_outage
 
@@ -247,8 +248,9 @@ def _members_at(endpoints: str | Sequence[str]) -> list[Member]:
             "a client needs keys to reach a cluster over tcp",
             why="since 0.3.0 there is no tcp without keys, and an endpoint alone has none",
             try_=(
-                'where the nodes run: zraft.Client("NAME"), zraft kv get KEY -C NAME',
-                "elsewhere, get access first: zraft key add, on a host of the cluster",
+                'where the nodes run: zraft.Client("NAME"), '
+                + suggest("kv get KEY", cluster="NAME"),
+                "elsewhere, get access first: " + suggest("key add") + ", on a host of the cluster",
             ),
         )
     return [Member(-number, endpoint, endpoint) for number, endpoint in enumerate(found, 1)]

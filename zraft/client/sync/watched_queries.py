@@ -12,6 +12,7 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.client.sync.proxies import request_for
 from zraft.client.sync.stopping import stoppable
 from zraft.client.sync.watching import GRACE_MS, RETRY_MS
@@ -152,14 +153,17 @@ def _explained(refusal: InvalidCommand) -> RequestError:
         return Unsupported(
             "the cluster does not replicate this class",
             why=refusal.why,
-            try_=("on each host: zraft cluster up --object MODULE:CLASS", "zraft cluster status"),
+            try_=(
+                suggest("cluster up --object MODULE:CLASS", on="each host"),
+                suggest("cluster status"),
+            ),
             request_id=refusal.request_id,
         )
     if reason in {Reason.NO_CHANGES, Reason.NOT_A_COMMAND}:
         return Unsupported(
             "this query cannot be watched",
             why=f"{node} has only the key-value store",
-            try_="zraft cluster up --object MODULE:CLASS",
+            try_=suggest("cluster up --object MODULE:CLASS"),
             request_id=refusal.request_id,
         )
     return refusal

@@ -21,6 +21,7 @@ from itertools import chain, repeat
 from pathlib import Path
 from typing import Any, cast
 
+from zraft.advice import quoted, suggest
 from zraft.cluster.backup.fold import Changes, Fold
 from zraft.cluster.backup.migrations import (
     Migration,
@@ -41,7 +42,6 @@ from zraft.errors import (
     StorageError,
     UnusableStateError,
 )
-from zraft.inputs.text import quoted
 from zraft.machine.authorized_keys import KeyTable
 from zraft.machine.base import CommandError, Ctx, StateMachine
 from zraft.machine.durable.directories import Directories
@@ -501,7 +501,7 @@ def _outrun(member: Member) -> StorageError:
     return StorageError(
         f"{member.directory} cannot be read consistently",
         why="snapshots came faster than they could be read",
-        try_=f"pause the node for it: zraft node pause {member.name}",
+        try_="pause the node for it: " + suggest("node pause", member.name),
     )
 
 
@@ -591,5 +591,5 @@ def _too_short(member: Member, log: LogSummary, index: int) -> StorageError:
     return StorageError(
         f"{member.directory} does not hold entry {index}",
         why=f"its log ends at {log.entries.last_index}",
-        try_="zraft backup save again; it uses the current leader",
+        try_=suggest("backup save") + " again; it uses the current leader",
     )

@@ -15,12 +15,13 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from zraft.advice import suggest
 from zraft.cluster.backup.revisions import SavedStore
 from zraft.cluster.backup.scratch import ANY_MEMBERS, scratch_directory
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
 from zraft.errors import ConfigError, ForeignDataError, StorageError
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.inputs.units import format_size
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import MAX_KEY_BYTES, MAX_REVISION, MAX_TTL_MS
@@ -133,8 +134,8 @@ class EtcdBackup:
             raise ConfigError(
                 f"the keys of {self.snapshot.path} do not fit into the store; nothing was restored",
                 why=f"they take {self.store_bytes:,} bytes, and store.max_bytes is {max_bytes:,}",
-                try_=f"ZRAFT_STORE_MAX_BYTES={enough_mib}MiB"
-                f" zraft backup restore {quoted(self.snapshot.path)}",
+                try_=f"ZRAFT_STORE_MAX_BYTES={enough_mib}MiB "
+                + suggest("backup restore", self.snapshot.path),
             )
 
     def _add_users(self, secret: bytes) -> None:

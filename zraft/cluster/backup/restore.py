@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import asdict, replace
 
 from zraft import clock
+from zraft.advice import Advisor, suggest
 from zraft.cluster.backup.backups import keys_in, machine_of
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.backup.restoring import (
@@ -41,8 +42,7 @@ from zraft.storage.backups import Settings
 from zraft.storage.scratch import remove_abandoned_near
 from zraft.system.interrupts import exit_on_signals
 from zraft.topology.addresses import KnownKey
-from zraft.topology.advice import Advisor
-from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
+from zraft.topology.paths import ClusterFile, advisor_for, cluster_dir, read_cluster
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
@@ -139,7 +139,7 @@ def restore(
                 up = _with_converted(up, source.etcd, plan.link, stack)
         with report.working("starting"):
             started = Cluster.up(up, plan.environ, on_event)
-    advisor = Advisor.of(plan.link, plan.environ)
+    advisor = advisor_for(plan.link, plan.environ)
     return _result(source, started, read_cluster(plan.link), first, advisor)
 
 
@@ -167,7 +167,7 @@ def _claim_first_host(plan: RestorePlan, hosts: HostsFile, report: Reporter) -> 
     from zraft.cluster.provision.first_host import claim_address
 
     address, absent = plan.spec.cluster.host, plan.spec.absent
-    advisor = Advisor.of(plan.link, plan.environ)
+    advisor = advisor_for(plan.link, plan.environ)
     place = claim_address(plan.link, hosts, address, absent, advisor, report.warning)
     if place is None:
         raise Conflict(
@@ -175,7 +175,9 @@ def _claim_first_host(plan: RestorePlan, hosts: HostsFile, report: Reporter) -> 
             why="a backup becomes a new cluster, and each host's key belongs to one cluster",
             try_=(
                 *purge_advice(hosts, hosts.find(address), absent),
-                "zraft host keys NAME:PORT…    makes a file for another cluster beside it",
+                suggest(
+                    "host keys NAME:PORT...", note="makes a file for another cluster beside it"
+                ),
             ),
         )
     return place
@@ -206,7 +208,9 @@ def _result(
     warnings = []
     if not has_auth:
         warnings += insecure_warnings(cluster, advisor)
-        warnings += open_port_warnings(backup, cluster, had_credentials=had_credentials)
+        warnings += map(
+            advisor.render, open_port_warnings(backup, cluster, had_credentials=had_credentials)
+        )
     elif any(url.startswith("http:") for url in cluster.etcd_urls):
         warnings.append(PLAIN_PASSWORDS)
     return RestoreResult(

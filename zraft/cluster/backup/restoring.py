@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from zraft.advice import Text, quoted, suggest
 from zraft.cluster.backup.backups import key_table_of
 from zraft.cluster.checks.gateways import listen_for_host, needs_credentials
 from zraft.cluster.checks.refusals import check_nodes, check_same
@@ -20,7 +21,7 @@ from zraft.cluster.provision.hosts_file import HostsFile
 from zraft.config import KEYS, Config, to_jsonable
 from zraft.errors import ConfigError, Conflict, CorruptLogError, NotRunning, StorageError
 from zraft.inputs.files import packing_of
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.machine.rights.table import UserTable
 from zraft.machine.sections import MACHINE, USERS
 from zraft.protocol.supervisor import Up
@@ -47,10 +48,14 @@ def check_kind(path: Path) -> None:
             try_=(
                 "etcdctl snapshot save snapshot.db    makes one from a running etcd",
                 (
-                    f"zraft backup restore {quoted(_etcd_database(path))} --skip-hash-check"
-                    "    reads the data of a stopped etcd, perhaps without its last writes"
+                    suggest(
+                        "backup restore",
+                        _etcd_database(path),
+                        skip_hash_check=True,
+                        note="reads the data of a stopped etcd, perhaps without its last writes",
+                    )
                 ),
-                "zraft backup save FILE    makes one from a cluster of zraft",
+                suggest("backup save FILE", note="makes one from a cluster of zraft"),
             ),
         )
     if _is_stream(path):
@@ -61,15 +66,15 @@ def check_kind(path: Path) -> None:
         )
     if (packing := packing_of(path)) is not None:
         why, unpacker = packing
-        try_ = [f"{unpacker} {quoted(path)} > FILE    unpacks it"]
+        try_: list[Text] = [f"{unpacker} {quoted(path)} > FILE    unpacks it"]
     elif _is_etcdctl_json(path):
         why = "it is JSON, as etcdctl get -w json prints it"
-        try_ = [f"zraft kv import {quoted(path)}    adds its keys to a running cluster"]
+        try_ = [suggest("kv import", path, note="adds its keys to a running cluster")]
     elif is_sqlite(path):
         why = "it is an SQLite database"
         try_ = [
-            f"zraft backup restore {quoted(path)} --object MODULE:CLASS    imports its rows",
-            f"zraft sqlite import NAME {quoted(path)}    imports it for zraft.sqlite",
+            suggest("backup restore", path, object="MODULE:CLASS", note="imports its rows"),
+            suggest("sqlite import NAME", path, note="imports it for zraft.sqlite"),
         ]
     else:
         return
@@ -136,7 +141,7 @@ def resumed_revision(link: Path, above: int, *, with_users: bool) -> int | None:
         raise Conflict(
             f'the interrupted restore of "{cluster.name}" had other flags',
             why="some of its members may have their state already",
-            try_=f"zraft cluster down --purge -C {cluster.name}    then restore again",
+            try_=suggest("cluster down --purge", cluster=cluster.name, note="then restore again"),
         )
     return cluster.restored_revision
 
@@ -148,7 +153,8 @@ def check_hosts(backup: Backup, hosts: HostsFile) -> None:
         raise Conflict(
             f"the backup has revoked the key that the hosts file has for {', '.join(revoked)}",
             why="host rekey or key revoke did that, and it cannot be undone",
-            try_="zraft host keys NAME NAME NAME > hosts.toml    makes a new file for all hosts",
+            try_=suggest("host keys NAME NAME NAME")
+            + " > hosts.toml    makes a new file for all hosts",
         )
 
 
@@ -186,7 +192,9 @@ def enables_auth(backup: Backup) -> bool:
     return UserTable.thaw(chunk for name, chunk in tables if name == USERS).is_enabled
 
 
-def open_port_warnings(backup: Backup, cluster: ClusterFile, *, had_credentials: bool) -> list[str]:
+def open_port_warnings(
+    backup: Backup, cluster: ClusterFile, *, had_credentials: bool
+) -> list[Text]:
     """Return a warning if the restored etcd API lacks the backup's credentials or TLS."""
     if not cluster.etcd_listen or cluster.settings["etcd"].get("insecure"):  # that has its own
         return []
@@ -196,10 +204,11 @@ def open_port_warnings(backup: Backup, cluster: ClusterFile, *, had_credentials:
     if needs_credentials(cluster, now) or not (had_credentials or lost_tls):
         return []
     warning = (
-        f"the backup had {'credentials' if had_credentials else 'TLS'}, but this etcd API"
-        " serves only this user and root, without credentials; to admit its clients:"
-        f" zraft cluster up -C {cluster.name}"
-        " --etcd-cert FILE --etcd-key FILE --etcd-ca FILE"
+        f"the backup had {('credentials' if had_credentials else 'TLS')}, but this etcd"
+        " API serves only this user and root, without credentials; to admit its clients: "
+        + suggest(
+            "cluster up --etcd-cert FILE --etcd-key FILE --etcd-ca FILE", cluster=cluster.name
+        )
     )
     return [warning]
 

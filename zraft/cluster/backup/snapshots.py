@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.advice import suggest
 from zraft.cluster.backup.snapshot_files import SnapshotListing, find_snapshots
 from zraft.cluster.connect.disks import disk_of
 from zraft.cluster.connect.view import ClusterView, NotYet
@@ -134,13 +135,13 @@ def _wait(
             cluster.whoami(name)  # raises with the reason why it does not answer
         elif status.incarnation != incarnation:
             raise Unavailable(
-                f"{name} was restarted while it took a snapshot", try_=f"zraft logs tail {name}"
+                f"{name} was restarted while it took a snapshot", try_=suggest("logs tail", name)
             )
         elif status.snapshot_failure and not status.snapshot_taking:
             raise ZraftError(
                 f"{name} has no snapshot at index {index}",
                 why=status.snapshot_failure,
-                try_=f"zraft logs tail {name} -e 'snapshot.*'",
+                try_=suggest("logs tail", name, e="snapshot.*"),
             )
         elif settled_index(status) < index and leader_status(statuses) is None:
             return NotYet("a majority must confirm its results; start the nodes that are down")
@@ -150,7 +151,7 @@ def _wait(
         there,
         deadline,
         f"{name} did not finish its snapshot at index {index}",
-        try_=("zraft snapshot list", f"zraft logs tail {name} -e 'snapshot.*'"),
+        try_=(suggest("snapshot list"), suggest("logs tail", name, e="snapshot.*")),
     )
 
 
@@ -195,6 +196,6 @@ def _chosen(directory: Path, index: int | None) -> SnapshotListing:
         found = [one for one in found if one.path.name.startswith(f"{index:020d}-")]
     if not found:
         which = "no snapshot" if index is None else f"no snapshot that ends at index {index}"
-        try_ = f"zraft snapshot take {node}" if index is None else f"zraft snapshot list {node}"
+        try_ = suggest("snapshot take", node) if index is None else suggest("snapshot list", node)
         raise NotFound(f"{node} has {which}", try_=try_)
     return found[-1]

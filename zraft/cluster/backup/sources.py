@@ -6,11 +6,11 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from zraft.advice import quoted
 from zraft.cluster.backup.backups import verify_backup
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.backup.restoring import check_kind, is_sqlite
 from zraft.errors import ControlError, ForeignDataError
-from zraft.inputs.text import quoted
 from zraft.machine.rights.messages import SECRET_BYTES
 from zraft.storage.backups import Backup
 from zraft.storage.etcd_snapshots.database import is_database

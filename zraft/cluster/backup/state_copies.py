@@ -7,6 +7,7 @@ import shutil
 import stat
 from pathlib import Path
 
+from zraft.advice import suggest
 from zraft.cluster.backup.scratch import ScratchDirectories
 from zraft.errors import LockedError
 from zraft.storage.directory import Member
@@ -34,7 +35,7 @@ def copy_state(member: Member) -> ScratchDirectories:
     if before is None or _stamps(source) != before:
         raise LockedError(
             f"{member.name} changed its state's files while they were read",
-            try_=f"zraft node stop {member.name} -C {member.cluster}",
+            try_=suggest("node stop", member.name, cluster=member.cluster),
         )
     return copy
 

@@ -26,7 +26,6 @@ from zraft.machine.sections import held_for_restore
 from zraft.protocol.node import ControlFailure
 from zraft.storage.backups import Backup, read_sections
 from zraft.system.signals import end_with_parent
-from zraft.transport.control import failure_of
 from zraft.transport.deadlines import Deadline
 
 
@@ -84,7 +83,7 @@ def _main(job: TrialJob) -> None:
     try:
         reply = _try(job, reply_path.with_name("trial.zbak"))
     except ZraftError as error:
-        reply = failure_of(error)
+        reply = ControlFailure.of(error)
     reply_path.write_bytes(msgspec.json.encode(reply))
     os._exit(0)  # A thread that an import has started must not keep this process alive.
 

@@ -15,18 +15,18 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from zraft import clock
+from zraft.advice import Advisor, Text, quoted, suggest
 from zraft.cluster.checks.gateway_texts import GatewayCause, gateway_cause
 from zraft.config import BUILT_IN_MACHINE, Config, Etcd
 from zraft.errors import EXIT_CONFIG, ConfigError
 from zraft.inputs.settings import TLS_FILES
-from zraft.inputs.text import install_hint, quoted
+from zraft.inputs.text import install_hint
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import GatewayRow, ProcessState, Validity
 from zraft.system import processes
 from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.system.procfs import ProcessStat
 from zraft.topology.addresses import host_and_port
-from zraft.topology.advice import Advisor
 from zraft.topology.hostnames import is_hostname
 from zraft.topology.paths import ALL_INTERFACES, LOOPBACK, ClusterFile, is_loopback
 
@@ -72,19 +72,23 @@ def gateway_failure(name: str, row: GatewayRow | None) -> ControlFailure | None:
     """Return the error for a node whose gateway has failed; None if it has not."""
     if row is None or row.state not in {"backoff", "fatal"}:
         return None
-    try_ = [
-        f"zraft node start {name}    tries again",
-        "zraft cluster up --etcd off    closes the ports, and forgets their TLS files and CA",
+    try_: list[Text] = [
+        suggest("node start", name, note="tries again"),
+        suggest(
+            "cluster up --etcd off", note="closes the ports, and forgets their TLS files and CA"
+        ),
     ]
     if gateway_cause(row.message) is GatewayCause.TLS_FILE:
-        try_ = ["repair that file, or put the earlier one back", f"then zraft node start {name}"]
+        try_ = [
+            "repair that file, or put the earlier one back",
+            "then " + suggest("node start", name),
+        ]
     return ControlFailure(
         "supervisor",
         f"{name} runs, but its etcd gateway did not start",
         why=row.message,
-        try_=try_,
         exit_code=EXIT_CONFIG if row.state == "fatal" else 1,
-    )
+    ).with_advice(*try_)
 
 
 def settings_for_host(offered: Mapping[str, object], cluster: ClusterFile) -> dict[str, object]:
@@ -123,7 +127,7 @@ def needs_credentials(cluster: ClusterFile, settings: Etcd) -> bool:
 def insecure_warnings(cluster: ClusterFile, advisor: Advisor) -> list[str]:
     """Return a warning for commands that take `etcd.insecure` over without being given it."""
     is_insecure = cluster.etcd_listen and cluster.settings["etcd"].get("insecure")
-    advice = advisor.complete("zraft cluster up --etcd off")
+    advice = advisor.render(suggest("cluster up --etcd off"))
     return [f"{INSECURE}; {advice} closes it"] if is_insecure else []
 
 
@@ -148,7 +152,9 @@ def check_gateways(cluster: ClusterFile, config: Config) -> None:
         raise ConfigError(
             "the etcd API needs the key-value store",
             why=f'cluster "{cluster.name}" replicates {config.machine.name}',
-            try_="zraft cluster up -C NAME --etcd    makes another cluster, with the store",
+            try_=suggest(
+                "cluster up --etcd", cluster="NAME", note="makes another cluster, with the store"
+            ),
         )
     if not all(map(_is_installed, ("hpack", "h11", "google.protobuf"))):
         raise ConfigError(
@@ -160,7 +166,7 @@ def check_gateways(cluster: ClusterFile, config: Config) -> None:
         raise ConfigError(
             "the etcd API cannot be insecure and use TLS",
             why="etcd.insecure means a plain port, but etcd.cert, etcd.key or etcd.ca is set",
-            try_="zraft cluster up --etcd off    forgets both; then give only one of them",
+            try_=suggest("cluster up --etcd off", note="forgets both; then give only one of them"),
         )
     if not (cluster.etcd_is_local or settings.cert or settings.insecure):
         raise ConfigError(

@@ -10,8 +10,8 @@ import platform
 import sys
 from pathlib import Path
 
+from zraft.advice import suggest
 from zraft.errors import ControlError
-from zraft.inputs.text import quoted
 from zraft.protocol.supervisor import Down, Up
 from zraft.system import check_system
 from zraft.topology.paths import MAX_NODES, ClusterFile, missing_target
@@ -30,7 +30,7 @@ def check_nodes(nodes: int) -> None:
         raise ControlError(
             f"a cluster cannot have {nodes} nodes",
             why=f"the rule is: 1 to {MAX_NODES}; an odd number is best",
-            try_="zraft cluster up -n 5",
+            try_=suggest("cluster up -n 5"),
         )
 
 
@@ -58,13 +58,13 @@ def check_data_dir(link: Path, data: Path | None, *, ephemeral: bool) -> None:
         )
     if os.path.lexists(link) and os.path.realpath(link) != os.path.realpath(data):
         if lost := missing_target(link):
-            raise ControlError(lost.what, why=lost.why, try_=lost.try_)
+            raise ControlError(lost.what, why=lost.why, try_=lost.advice)
         raise ControlError(
             f'cluster "{link.name}" is in {os.path.realpath(link)}',
             why=f"it cannot be in {data} as well",
             try_=(
-                f"zraft cluster up -C {link.name}    without --dir",
-                f"zraft cluster up -C NAME --dir {quoted(data)}    makes another one",
+                suggest("cluster up", cluster=link.name, note="without --dir"),
+                suggest("cluster up", dir=data, cluster="NAME", note="makes another one"),
             ),
         )
 
@@ -76,8 +76,9 @@ def check_host(cluster: ClusterFile) -> None:
             f'cluster "{cluster.name}" has no node on this machine',
             why="it runs on other machines, and this one has a key to reach it",
             try_=(
-                f"zraft cluster status -C {cluster.name}",
-                "echo CODE | zraft cluster join - -C NAME    makes this machine a host of it",
+                suggest("cluster status", cluster=cluster.name),
+                "echo CODE | "
+                + suggest("cluster join -", cluster="NAME", note="makes this machine a host of it"),
             ),
         )
 
@@ -91,32 +92,41 @@ def check_same(up: Up, cluster: ClusterFile) -> None:
             f'cluster "{name}" has {have} nodes, not {up.nodes}',
             why="-n is for a new cluster; this one keeps its data and its members",
             try_=(
-                f"zraft cluster up -C {name}    starts the {have}",
-                f"zraft node add -C {name}, zraft node remove -C {name} NAME    change them",
-                f"zraft cluster down -C {name} --purge    deletes it and its data",
-                f"zraft cluster up -C NAME -n {up.nodes}    makes another one beside it",
+                suggest("cluster up", cluster=name, note=f"starts the {have}"),
+                suggest("node add", cluster=name)
+                + ", "
+                + suggest("node remove NAME", cluster=name, note="change them"),
+                suggest("cluster down --purge", cluster=name, note="deletes it and its data"),
+                suggest(
+                    "cluster up", n=up.nodes, cluster="NAME", note="makes another one beside it"
+                ),
             ),
         )
     if up.transport is not None and up.transport != cluster.transport:
         raise ControlError(
             f'cluster "{name}" uses {cluster.transport}, not {up.transport}',
             why="the transport is fixed when a cluster is made",
-            try_=f"zraft cluster up -C NAME --transport {up.transport}",
+            try_=suggest("cluster up", transport=up.transport, cluster="NAME"),
         )
     if up.restore is not None and up.restore != cluster.restored_from:
         raise ControlError(
             f'cluster "{name}" exists',
             why="a backup becomes a new cluster; the state of one that exists is never replaced",
             try_=(
-                f"zraft backup restore {quoted(up.restore)} -C NAME    makes another one beside it",
-                f"zraft cluster down -C {name} --purge    deletes this one and its data",
+                suggest(
+                    "backup restore", up.restore, cluster="NAME", note="makes another one beside it"
+                ),
+                suggest("cluster down --purge", cluster=name, note="deletes this one and its data"),
             ),
         )
     if up.ephemeral and not cluster.ephemeral:
         raise ControlError(
             f'cluster "{name}" keeps its data',
             why="whether a cluster is ephemeral is fixed when it is made",
-            try_=(f"zraft cluster up -C {name}", "zraft cluster up -C NAME --ephemeral"),
+            try_=(
+                suggest("cluster up", cluster=name),
+                suggest("cluster up --ephemeral", cluster="NAME"),
+            ),
         )
 
 
@@ -130,5 +140,6 @@ def check_same_id(down: Down, cluster: ClusterFile) -> None:
         raise ControlError(
             f'"{cluster.name}" on {where} is another cluster; nothing was deleted there',
             why=f"its id is {cluster.cluster_id}, and the purge is for {down.cluster_id}",
-            try_=f"to delete it too, run there: zraft cluster down --purge -C {cluster.name}",
+            try_="to delete it too, run there: "
+            + suggest("cluster down --purge", cluster=cluster.name),
         )

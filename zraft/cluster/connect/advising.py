@@ -27,7 +27,7 @@ def _with_advice(method: Callable[..., Any]) -> Callable[..., Any]:
         try:
             return method(self, *args, **kwargs)
         except ZraftError as error:
-            self.advisor.complete_error(error)
+            error.render_advice(self.advisor)
             raise
 
     return advised

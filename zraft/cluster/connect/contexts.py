@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cluster.connect.credentials import AccessFile
 from zraft.errors import ControlError, NotRunning
 from zraft.protocol.node import KnownReply
@@ -136,7 +137,9 @@ def _check_same(cluster: ClusterFile, access: AccessFile, name: str, *, restored
     raise ControlError(
         f'there is a cluster "{name}" here already; it was left alone',
         why=why,
-        try_=f"zraft cluster use FILE -C NAME    gives this one another name than {name}",
+        try_=suggest(
+            "cluster use FILE", cluster="NAME", note=f"gives this one another name than {name}"
+        ),
     )
 
 
@@ -151,5 +154,5 @@ def _check_unused(directory: Path) -> None:
         raise ControlError(
             f"{directory} is in use",
             why=f"it holds {', '.join(sorted(others)[:3])}",
-            try_="zraft cluster use FILE -C NAME    takes another name",
+            try_=suggest("cluster use FILE", cluster="NAME", note="takes another name"),
         )

@@ -14,10 +14,11 @@ from typing import NamedTuple, Self
 
 import msgspec
 
+from zraft.advice import Advisor, suggest
 from zraft.cluster.connect.pasted import load_toml, unquoted
 from zraft.cluster.connect.ports import HIGHEST_STORED_PORT, split_host
 from zraft.errors import ControlError, ForeignDataError
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.topology.addresses import KnownMember, NodeAddress, tcp_endpoint
 from zraft.topology.keys import KEY_BYTES, KeyPair, Role, pair_of
 from zraft.topology.paths import HexId, render_toml
@@ -64,7 +65,7 @@ class JoinCode(NamedTuple):
         if flag := _JOIN_FLAG.search(_CODE.sub("", words)):
             raise ControlError(
                 f"the text with the join code also has {flag[0]}, which would have no effect there",
-                try_=f"echo CODE | zraft cluster join - {flag[0]} …",
+                try_="echo CODE | " + suggest("cluster join -").with_flags(flag[0]) + " …",
             )
         address, _, keys = found.pop().rpartition(":")
         try:
@@ -96,7 +97,7 @@ def _no_code(why: str) -> ControlError:
     return ControlError(
         "this is not a join code, or not all of it",
         why=why,
-        try_="on a host of the cluster: zraft cluster invite",
+        try_=suggest("cluster invite", on="a host of the cluster"),
     )
 
 
@@ -128,13 +129,6 @@ class AccessFile(msgspec.Struct, frozen=True, kw_only=True):
         return self.format == ADVANCE_FORMAT and self.cluster_id == NO_ID
 
 
-def revoke_command(label: str, suffix: str = "") -> str:
-    """Return the command that revokes the keys with a label; `suffix` names the cluster."""
-    if label.startswith("-"):
-        return f"zraft key revoke{suffix} -- {quoted(label)}"
-    return f"zraft key revoke {quoted(label)}{suffix}"
-
-
 def render_access_file(access: AccessFile) -> str:
     """Return the text that `parse_access_file` reads back."""
     plain = msgspec.to_builtins(access)
@@ -146,7 +140,7 @@ def render_access_file(access: AccessFile) -> str:
     name = access.key_pair.public.hex()[:16] if access.format == ADVANCE_FORMAT else access.label
     heading = (
         f'# Access to the zraft cluster "{access.cluster}". Keep this file secret.\n'
-        f"# To revoke it: {revoke_command(name)}\n"
+        f"# To revoke it: {Advisor().render(suggest('key revoke', name))}\n"
     )
     return heading + render_toml(plain, members=members)
 
@@ -157,7 +151,7 @@ def parse_access_file(text: str, source: str) -> AccessFile:
     Raises:
         ForeignDataError: `source` is not an access file, or has a newer format (exit 65).
     """
-    again = "on a host of the cluster: zraft key add LABEL > prod.zraft"
+    again = suggest("key add LABEL", on="a host of the cluster") + " > prod.zraft"
     if not text.strip():
         raise ForeignDataError(
             f"{source} is empty", why="the command that was to write it failed", try_=again

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.cluster.connect.contexts import is_context
 from zraft.cluster.connect.supervisors.remote import host_of, other_hosts
 from zraft.cluster.connect.view import ClusterView
@@ -38,7 +39,7 @@ def with_host_settings(view: ClusterView, node: str) -> ClusterFile:
         raise ControlError(
             f"{host.name} does not say which state machine it runs; nothing was saved",
             why="it is not the key-value store, and the supervisor is silent",
-            try_="on a host of the cluster: zraft backup save FILE",
+            try_=suggest("backup save FILE", on="a host of the cluster"),
         )
     return view.file
 

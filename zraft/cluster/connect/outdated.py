@@ -9,6 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.advice import Text, joined, suggest
 from zraft.cluster.connect.contexts import is_context
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.errors import ZraftError
@@ -20,26 +21,32 @@ from zraft.transport.tcp import is_unresolved
 
 ASK_MS = 1_000
 GREET_MS = 200  # a node that needs longer may just be too distant for a handshake in `ASK_MS`
-GET_CODE = "on a host that is in the cluster: zraft host code"
-RENEW = "then zraft cluster renew CODE"
-NEW_FILE = "on a host of the cluster: zraft key add LABEL > FILE    # for ZRAFT_ACCESS_FILE"
-IF_MOVED = "zraft host find ADDRESS...    # if the hosts have new addresses"
-IF_REPLACED = "zraft cluster renew CODE    # if they were replaced; CODE is from: zraft host code"
+GET_CODE = suggest("host code", on="a host that is in the cluster")
+RENEW = "then " + suggest("cluster renew CODE")
+NEW_FILE = (
+    suggest("key add LABEL", on="a host of the cluster") + " > FILE    # for ZRAFT_ACCESS_FILE"
+)
+IF_MOVED = suggest("host find ADDRESS...", note="# if the hosts have new addresses")
+IF_REPLACED = (
+    suggest("cluster renew CODE")
+    + "    # if they were replaced; CODE is from: "
+    + suggest("host code")
+)
 
 
-class Advice(NamedTuple):
+class Cause(NamedTuple):
     """What is wrong, if that is known, and what to try."""
 
     why: str
-    try_: tuple[str, ...]
+    try_: tuple[Text, ...]
     is_cause: bool = True  # False: `why` is only what was observed
 
     def add_to(self, error: ZraftError) -> None:
         """Reword an error. A known reason replaces the symptoms; its class stays."""
         if self.why:
-            error.why, error.try_ = self.why, self.try_
+            error.why, error.advice = self.why, self.try_
         else:
-            error.try_ = (*error.try_, *self.try_)
+            error.advice = (*error.advice, *self.try_)
 
 
 def find_refusal(directory: Path, timeout_ms: int) -> Diagnosis | None:
@@ -47,10 +54,10 @@ def find_refusal(directory: Path, timeout_ms: int) -> Diagnosis | None:
     advice = diagnose(directory, timeout_ms)
     if advice is None or not advice.is_cause:
         return None
-    return Diagnosis(advice.why, "; ".join(advice.try_))
+    return Diagnosis(advice.why, joined("; ", advice.try_))
 
 
-def diagnose(directory: Path, timeout_ms: int = ASK_MS) -> Advice | None:
+def diagnose(directory: Path, timeout_ms: int = ASK_MS) -> Cause | None:
     """Return advice if this machine reaches no node of its cluster on another host.
 
     It takes about a second if hosts are silent, and a round of handshakes otherwise.
@@ -61,7 +68,7 @@ def diagnose(directory: Path, timeout_ms: int = ASK_MS) -> Advice | None:
     return advice._replace(try_=(NEW_FILE,) if advice.why else ())  # the others mend a context
 
 
-def _diagnose(directory: Path, timeout_ms: int) -> Advice | None:
+def _diagnose(directory: Path, timeout_ms: int) -> Cause | None:
     try:
         file = read_cluster(directory)
         keys = read_keys(directory, file) if file.elsewhere else None
@@ -90,27 +97,31 @@ def _diagnose(directory: Path, timeout_ms: int) -> Advice | None:
         resolved = (endpoint for endpoint in names if not is_unresolved(endpoint))
         if running := [names[endpoint] for endpoint in resolved if greets(endpoint, GREET_MS)]:
             return _silent(", ".join(running))
-    return Advice("", (IF_MOVED, IF_REPLACED), is_cause=False)
+    return Cause("", (IF_MOVED, IF_REPLACED), is_cause=False)
 
 
-def _outdated(file: ClusterFile, sign: str) -> Advice:
+def _outdated(file: ClusterFile, sign: str) -> Cause:
     what = f'the access file of "{file.name}"' if is_context(file) else "this host's member list"
-    return Advice(f"{what} is outdated: {sign}", (GET_CODE, RENEW))
+    return Cause(f"{what} is outdated: {sign}", (GET_CODE, RENEW))
 
 
-def _silent(names: str) -> Advice:
+def _silent(names: str) -> Cause:
     """A node that hangs looks just like one that does not know our key."""
-    return Advice(
+    return Cause(
         f"the nodes on other hosts ({names}) take connections, but do not answer",
         try_=(
-            "zraft cluster status    shows whether they hang",
-            "on another host: zraft cluster status    shows whether this host is still a member",
+            suggest("cluster status", note="shows whether they hang"),
+            suggest(
+                "cluster status",
+                on="another host",
+                note="shows whether this host is still a member",
+            ),
         ),
         is_cause=False,
     )
 
 
-def _revoked(names: str) -> Advice:
+def _revoked(names: str) -> Cause:
     why = f"the key in the access file was revoked, and is refused by {names}"
-    add = "on a host of the cluster: zraft key add LABEL > FILE"
-    return Advice(why, (add, "then zraft cluster use FILE"))
+    add = suggest("key add LABEL", on="a host of the cluster") + " > FILE"
+    return Cause(why, (add, "then " + suggest("cluster use FILE")))

@@ -7,6 +7,7 @@ import ipaddress
 import re
 import socket
 
+from zraft.advice import suggest
 from zraft.errors import ControlError, SupervisorError, Unavailable
 from zraft.inputs.text import printable
 from zraft.topology.addresses import (
@@ -234,7 +235,7 @@ def free_block(host: str, slots: int, first: int = 0) -> int:
     raise SupervisorError(
         "no free tcp ports",
         why=f"every block of {PORTS_PER_CLUSTER} ports from {FIRST_PORT} on is in use",
-        try_="zraft cluster up --transport ipc",
+        try_=suggest("cluster up --transport ipc"),
         exit_code=75,
     )
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from zraft import clock
+from zraft.advice import Advisor
 from zraft.cluster.checks.gateways import TlsFacts
 from zraft.cluster.connect.contexts import may_ask_supervisors
 from zraft.cluster.connect.supervisors.record import find_supervisor, rows_without_supervisor
@@ -22,7 +23,6 @@ from zraft.cluster.health.silence import NOT_ASKED, Silence
 from zraft.protocol.node import ControlFailure, GetStatus, NodeReply, NodeStatus
 from zraft.protocol.supervisor import GetTable, NodeRow, SupervisorReply, TableReply
 from zraft.topology.addresses import EndpointKind, split_endpoint
-from zraft.topology.advice import Advisor
 from zraft.topology.paths import ClusterFile
 from zraft.transport.control import ControlSockets, error_of
 from zraft.transport.tcp import is_tcp, is_unresolved

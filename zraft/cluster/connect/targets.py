@@ -16,6 +16,7 @@ import random
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from zraft.advice import suggest
 from zraft.cluster.health.quorum import Electorate, count_text, majority, minority
 from zraft.errors import Conflict, ControlError, Unavailable, did_you_mean
 from zraft.protocol.node import NodeStatus
@@ -111,7 +112,7 @@ def check_term(expected: int | None, nodes: Sequence[NodeView]) -> None:
         raise Conflict(
             f"the current term is {term}, not {expected}; nothing was done",
             why="there was another election since you looked",
-            try_=("zraft cluster status", f"repeat the command with --expect-term {term}"),
+            try_=(suggest("cluster status"), f"repeat the command with --expect-term {term}"),
         )
 
 
@@ -145,7 +146,9 @@ def _resolve_word(word: str, nodes: Sequence[NodeView], rng: random.Random) -> s
         case "candidate":
             found = {n.name for n in nodes if n.role in {"candidate", "pre-candidate"}}
             if not found:
-                raise Unavailable("no node is a candidate right now", try_="zraft cluster status")
+                raise Unavailable(
+                    "no node is a candidate right now", try_=suggest("cluster status")
+                )
             return found
         case "minority":
             return _minority(electorate_of(nodes), names, rng)
@@ -189,7 +192,7 @@ def _need_leader(nodes: Sequence[NodeView]) -> str:
         raise Unavailable(
             "there is no leader right now",
             why=f"{count} answer; a quorum needs {tally.need}",
-            try_=("zraft cluster wait --for leader", "zraft cluster status"),
+            try_=(suggest("cluster wait --for leader"), suggest("cluster status")),
         )
     return leader
 
@@ -205,7 +208,7 @@ def _sample(names: Sequence[str], count: int, rng: random.Random, word: str) -> 
         raise Unavailable(
             f'"{word}" needs {count} nodes, but {len(names)} can be chosen',
             why=f"only {', '.join(names)} match right now" if names else "no node is up",
-            try_="zraft cluster status",
+            try_=suggest("cluster status"),
         )
     return rng.sample(list(names), count)
 
@@ -216,5 +219,5 @@ def _unknown(word: str, nodes: Sequence[NodeView]) -> ControlError:
     return ControlError(
         f'no node "{word}" (the nodes are {" ".join(names)})',
         why=f"a target is one of {GRAMMAR}",
-        try_=f"did you mean {meant}?" if meant else "zraft node list",
+        try_=f"did you mean {meant}?" if meant else suggest("node list"),
     )

@@ -16,6 +16,7 @@ from typing import NamedTuple, Self, TypeVar
 import msgspec
 
 from zraft import clock
+from zraft.advice import Advisor, Text, suggest
 from zraft.cluster.connect.contexts import (
     is_context,
     is_old,
@@ -68,9 +69,14 @@ from zraft.protocol.supervisor import (
     SupervisorReply,
     TableReply,
 )
-from zraft.topology.advice import Advisor
 from zraft.topology.copies import StoppedCopy, isolate_copy
-from zraft.topology.paths import ACCESS_FILE_CLUSTER, ClusterFile, cluster_dir, read_cluster
+from zraft.topology.paths import (
+    ACCESS_FILE_CLUSTER,
+    ClusterFile,
+    advisor_for,
+    cluster_dir,
+    read_cluster,
+)
 from zraft.transport.control import ControlSockets, PendingRequests, SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
 
@@ -132,7 +138,7 @@ class ClusterView:
     @property
     def advisor(self) -> Advisor:
         """What makes the commands in advice reach this cluster from this program's environment."""
-        return Advisor.of(self.link)
+        return advisor_for(self.link)
 
     def close(self) -> None:
         """Close all connections. The next query opens new ones."""
@@ -215,16 +221,16 @@ class ClusterView:
             return Unavailable(
                 f"{name} did not answer within {timeout_ms} ms",
                 why=row.message + (f"; {others}" if others else ""),
-                try_="zraft cluster status",
+                try_=suggest("cluster status"),
             )
         if alive:
             return Unavailable(
                 f"{name} (pid {pid}) did not answer within {timeout_ms} ms",
                 why="it is paused" if stopped else "it is busy, starting or stopping",
-                try_=f"zraft node resume {name}" if stopped else "again in a moment",
+                try_=suggest("node resume", name) if stopped else "again in a moment",
             )
         return NotRunning(
-            f"{name} is not running", why=row.message, try_=f"zraft node start {name}"
+            f"{name} is not running", why=row.message, try_=suggest("node start", name)
         )
 
     def ask_all(
@@ -376,7 +382,7 @@ class ClusterView:
         deadline: Deadline,
         failure: str,
         *,
-        try_: Sequence[str] = (),
+        try_: Sequence[Text] = (),
         waiting: Callable[[str], None] | None = None,
     ) -> T:
         """Poll all nodes until `until` returns something other than `NotYet`; return that.
@@ -410,7 +416,7 @@ class ClusterView:
                 raise Unavailable(
                     f"{failure} within {deadline.timeout_ms} ms",
                     why=with_reason(why, own_rows.values()),
-                    try_=(*try_,) or f"zraft cluster status -C {self.name}",
+                    try_=(*try_,) or suggest("cluster status", cluster=self.name),
                 )
             if waiting is not None:
                 waiting(why)

@@ -7,6 +7,7 @@ from typing import Literal, TypeVar
 
 import msgspec
 
+from zraft.advice import joined, suggest
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
     Statuses,
@@ -21,7 +22,7 @@ from zraft.cluster.health.objects import awaited_text, is_migrating, long_entry_
 from zraft.cluster.lifecycle.restarts import RestartEvent
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.members.membership import has_member
-from zraft.errors import EXIT_DATA, StorageError, Unavailable
+from zraft.errors import EXIT_DATA, Steps, StorageError, Unavailable
 from zraft.machine.build import Build
 from zraft.machine.snapshot_checks import Finding, finding_of
 from zraft.protocol.node import (
@@ -227,7 +228,7 @@ class HoldingOperation:
                 self._cluster.check_leader_is_possible(statuses, deadline)
             for status in filter(None, statuses.values()):
                 if status.awaited_voters:
-                    why = ". ".join(awaited_text(status, self._cluster.advisor))
+                    why = self._cluster.advisor.render(joined(". ", awaited_text(status)))
                     raise Unavailable("the nodes wait for a voter", why=why)
             return until(statuses)
 
@@ -263,13 +264,15 @@ def check_snapshots(statuses: Statuses, names: Collection[str]) -> None:
         status = statuses.get(name)
         failure = "" if status is None else status.snapshot_failure
         if failure and finding_of(failure) is not Finding.DOUBTFUL:
-            try_: str | tuple[str, ...] = f"once that is mended: zraft snapshot take {name}"
+            try_: Steps = "once that is mended: " + suggest("snapshot take", name)
             if finding_of(failure) is Finding.LOSSY:  # only the log has the state
                 # The log is replayed, so other results or another digest() would stop every node.
                 try_ = (
                     "go back to the running code, and mend only snapshot() and restore()",
                     "if they leave out only a cache, let snapshot() return at least one byte",
-                    "then zraft cluster down, and up again; then deploy your other edits",
+                    "then "
+                    + suggest("cluster down")
+                    + ", and up again; then deploy your other edits",
                 )
             raise StorageError(
                 f"{name} cannot take the snapshot that a deploy needs",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping
 
+from zraft.advice import suggest
 from zraft.errors import ConfigError
 
 REPLICAS_VARIABLE = "ZRAFT_REPLICAS"
@@ -21,7 +22,7 @@ def check_same_classes(by_host: Mapping[str, list[str]], preferred: Collection[s
         raise ConfigError(
             "the hosts name different classes",
             why="; ".join(f"{host} lacks {name}" for host, name in missing),
-            try_=tuple(f"on {host}: zraft cluster up --object {name}" for host, name in missing),
+            try_=tuple(suggest("cluster up", object=name, on=host) for host, name in missing),
         )
 
 
@@ -39,6 +40,8 @@ def check_replicas(text: str, host_by_voter: Mapping[str, str]) -> None:
             why="\n".join(f"{name} votes on {host}" for name, host in host_by_voter.items()),
             try_=(
                 f"set replicas to {needed}; in place of a rollback, release the old image",
-                "on a host: zraft node remove NODE    for each of the last pods, to scale down",
+                suggest(
+                    "node remove NODE", on="a host", note="for each of the last pods, to scale down"
+                ),
             ),
         )

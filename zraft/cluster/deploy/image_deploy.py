@@ -15,6 +15,7 @@ from typing import TypeVar
 import msgspec
 
 from zraft import clock
+from zraft.advice import joined, suggest
 from zraft.cluster.connect.contexts import may_ask_supervisors
 from zraft.cluster.connect.host_settings import classes_by_host, with_host_settings
 from zraft.cluster.connect.supervisors.record import recorded_config
@@ -92,7 +93,7 @@ class ImageDeploy(HoldingOperation):
         if not may_ask_supervisors(cluster.directory, cluster.file):
             raise ControlError(
                 "this key may not deploy",
-                try_="on a host of the cluster: zraft key add LABEL --role admin",
+                try_=suggest("key add LABEL --role admin", on="a host of the cluster"),
             )
         self._environ = environ
         self._named = split_names(environ.get("ZRAFT_MACHINE_OBJECTS", ""))
@@ -123,7 +124,7 @@ class ImageDeploy(HoldingOperation):
             if self._has_asked_for_hold:
                 is_free = self._give_up_untouched_hold()
             if not is_free and isinstance(error, ZraftError):
-                error.try_ += _STILL_HELD
+                error.advice += _STILL_HELD
             raise
 
     def finish(self, deploy: Callable[[], list[str]]) -> StepResult:
@@ -135,8 +136,8 @@ class ImageDeploy(HoldingOperation):
         try:
             self._compare_hosts()
         except ConfigError as error:  # --prepare has missed a host that was down
-            try_ = *error.try_, "then on any host: zraft cluster deploy"
-            self.warn("; ".join([error.what, *map(self._cluster.advisor.complete, try_)]))
+            try_ = *error.advice, "then " + suggest("cluster deploy", on="any host")
+            self.warn(self._cluster.advisor.render(joined("; ", [error.what, *try_])))
         self._load(settings, against="")
         self._follow(self._all_run_image, self._deadline)
         with contextlib.suppress(Unavailable):
@@ -172,7 +173,7 @@ class ImageDeploy(HoldingOperation):
             voters = (one for one in self._cluster.file.elsewhere if one.name in leader.voters)
             check_replicas(replicas, {one.name: one.host for one in voters})
         self._load(settings, against=leader.name)
-        for warning in compare_working_copy(Build(self._image.build)):
+        for warning in compare_working_copy(Build(self._image.build), self._cluster.advisor):
             self.warn(warning)
         self._tell_checked([self._image])
         return leader
@@ -199,7 +200,7 @@ class ImageDeploy(HoldingOperation):
                 why=f"they keep the classes that they have: {settings.objects or 'none'}",
                 try_=(
                     "release the image with the variable as it was",
-                    f"then on each host: zraft cluster up --object {added[0]}",
+                    "then " + suggest("cluster up", object=added[0], on="each host"),
                 ),
             )
         request = CheckClasses(against=against, held=True)
@@ -284,7 +285,7 @@ class ImageDeploy(HoldingOperation):
             with self._deadline.paused():
                 self._restarted = repair()
         except ZraftError as error:  # its host may have a third image, which the platform replaces
-            advice = self._cluster.advisor.complete("on a host: zraft cluster deploy --hold")
+            advice = self._cluster.advisor.render(suggest("cluster deploy --hold", on="a host"))
             self.warn(f"a node was not repaired ({error.what}); if the rollout halts, {advice}")
         # After `repair`, the hold names no build, so that it can end without a further restart of
         # those nodes. If they lack this image, the platform restarts them anyway.
@@ -326,7 +327,7 @@ class ImageDeploy(HoldingOperation):
             self._cluster.refresh(now=True)
 
         advice = (
-            "zraft cluster status    says how to bring back a member that is down",
+            suggest("cluster status", note="says how to bring back a member that is down"),
             "give every host this image, then repeat this command",
             (
                 "if they have it, remove the cause of the difference, such as a thread that imports"
@@ -385,7 +386,7 @@ class ImageDeploy(HoldingOperation):
                 try_=(
                     "correct the script, and release again with --prepare",
                     # A platform restarts no node for the same image, so none would try again.
-                    "or correct the rows, then: zraft cluster deploy",
+                    "or correct the rows, then: " + suggest("cluster deploy"),
                 ),
             )
 

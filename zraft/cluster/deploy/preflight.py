@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
+from zraft.advice import Advisor, suggest
 from zraft.cluster.connect.supervisors.remote import Host, host_of
 from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
@@ -13,7 +14,7 @@ from zraft.errors import ConfigError, ZraftError
 from zraft.machine.build import Build
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import CheckClasses, ClassesReply, SupervisorReply, SupervisorRequest
-from zraft.transport.control import error_of, failure_of
+from zraft.transport.control import error_of
 
 MARGIN_MS = 5_000  # for a supervisor to report that its child took too long
 
@@ -35,7 +36,7 @@ def check_hosts(
     try:
         replies = ask(dict.fromkeys(hosts, request), request.timeout_ms + MARGIN_MS)
     except ZraftError as error:  # this host's failure is raised if no other was asked
-        replies = {None: failure_of(error)}
+        replies = {None: ControlFailure.of(error)}
     for host, reply in replies.items():
         if isinstance(reply, ControlFailure) and reply.exit_code == ConfigError.exit_code:
             raise _refusal(cluster, host, reply)
@@ -82,18 +83,25 @@ def check_deploy(
     if not compares:
         return [], []
     found = [*installed.values()]
-    return found, [*compare_hosts(installed), *compare_working_copy(Build(found[0].build))]
+    return found, [
+        *compare_hosts(installed),
+        *compare_working_copy(Build(found[0].build), cluster.advisor),
+    ]
 
 
-def compare_working_copy(installed: Build) -> list[str]:
+def compare_working_copy(installed: Build, advisor: Advisor) -> list[str]:
     """Return a warning if the working directory has edits that a deploy would leave out."""
     files = [*installed.differing_files(Path()), *installed.differing_files(Path("src"))]
     if not files:
         return []
     more = f" and {len(files) - 1} more" if len(files) > 1 else ""
     what = f"this deploy leaves out ./{files[0]}{more}: the nodes load another copy, which differs"
-    advice = "Install this copy, or name the class here with `zraft cluster up`; then deploy again"
-    return [f"{what}. {advice}"]
+    advice = (
+        "Install this copy, or name the class here with `"
+        + suggest("cluster up")
+        + "`; then deploy again"
+    )
+    return [advisor.render(f"{what}. " + advice)]
 
 
 def compare_hosts(installed: Mapping[str, ClassesReply]) -> list[str]:
@@ -109,7 +117,9 @@ def compare_hosts(installed: Mapping[str, ClassesReply]) -> list[str]:
                 why=difference,
                 try_=(
                     "install the same code on every host",
-                    "for a new environment, on each host: zraft cluster up, or reload its service",
+                    "for a new environment, "
+                    + suggest("cluster up", on="each host")
+                    + ", or reload its service",
                 ),
             )
         if changes:

@@ -21,6 +21,7 @@ from collections.abc import Callable, Collection
 
 import msgspec
 
+from zraft.advice import Advice, Text, suggest
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.deploy.holding import (
     UNDO_MS,
@@ -133,9 +134,9 @@ class Deploy(HoldingOperation):
         except (ZraftError, KeyboardInterrupt) as error:
             is_released = not was_held and self._undo_hold()
             if isinstance(error, ZraftError) and not is_released:
-                error.try_ += (f"commands may still be held; to finish: {self._command}",)
+                error.advice += ("commands may still be held; to finish: " + self._command,)
             if isinstance(error, ZraftError):
-                error.try_ += self._repair_advice()
+                error.advice += self._repair_advice()
             raise
         held_ms = self._deadline.elapsed_ms - held_since_ms
         if not hold_only and not leader.failed_migrations:
@@ -191,10 +192,13 @@ class Deploy(HoldingOperation):
             "no code has changed; the nodes restart, and read files such as .env again",
             "a variable that their supervisor has wins over such a file; while that process runs,",
             "neither this command's environment variables nor a switched symlink reach them",
-            advisor.complete("for a shell's variable: zraft cluster down, and up with it"),
+            advisor.render(
+                "for a shell's variable: " + suggest("cluster down") + ", and up with it"
+            ),
             "under systemd: set it in the service, reload that on each host, and deploy",
-            advisor.complete(
-                "for another directory, there: zraft cluster up --object MODULE:CLASS"
+            advisor.render(
+                "for another directory, "
+                + suggest("cluster up --object MODULE:CLASS", on="that host")
             ),
         ]
 
@@ -214,7 +218,7 @@ class Deploy(HoldingOperation):
             if leader is None and self._deadline.over:
                 raise Unavailable(
                     "the leader keeps changing; nothing was changed",
-                    try_=f"zraft cluster status -C {self._cluster.name}",
+                    try_=suggest("cluster status", cluster=self._cluster.name),
                 )
             with self._deadline.paused():  # one that was cut off just now takes the whole grace
                 self._wait_for_late_members()  # after a new election, they would seem absent
@@ -271,14 +275,19 @@ class Deploy(HoldingOperation):
         hosts = self._cluster.file.hosts
         silent = [row.name for row in down if row.state == "unknown" and row.name in hosts]
         supervised = {row.name: row for row in down if row.name not in silent}
-        spare = [f"on {host}: zraft cluster up" for host in sorted({hosts[n] for n in silent})]
+        spare: list[Text] = [
+            suggest("cluster up", on=host) for host in sorted({hosts[n] for n in silent})
+        ]
         spare += start_commands(supervised, supervised)
         raise Unavailable(
             "restarting a node would lose the quorum; nothing was changed",
             why="\n".join([why, *map(why_not_serving, down)]),
             try_=(
-                *(spare or ["zraft node add    a third voter"]),
-                f"or let keys and locks pause too: {self._command} --hold && {self._command}",
+                *(spare or [suggest("node add", note="a third voter")]),
+                "or let keys and locks pause too: "
+                + self._command.with_flags("--hold")
+                + " && "
+                + self._command,
             ),
         )
 
@@ -298,8 +307,12 @@ class Deploy(HoldingOperation):
 
     def _leave_out(self, name: str) -> None:
         self._absent.append(name)
-        start = f"zraft node start {name} -C {self._cluster.name}"
-        self.warn(f"{name} is down or cut off; install the new code there, then: {start}")
+        start = suggest("node start", name, cluster=self._cluster.name)
+        self.warn(
+            self._cluster.advisor.render(
+                f"{name} is down or cut off; install the new code there, then: " + start
+            )
+        )
 
     def _all_have_started(self, statuses: Statuses) -> NotYet | None:
         leader = leader_status(statuses)
@@ -417,7 +430,7 @@ class Deploy(HoldingOperation):
                 why=why,
                 try_=(
                     "remove the cause, such as a thread that imports, or a conditional import",
-                    f"to deploy what is installed now: {self._command}",
+                    "to deploy what is installed now: " + self._command,
                 ),
             )
 
@@ -430,18 +443,18 @@ class Deploy(HoldingOperation):
                 return True
         return False
 
-    def _repair_advice(self) -> tuple[str, ...]:
+    def _repair_advice(self) -> tuple[Text, ...]:
         """A node may learn only at its restart that it has diverged. The next deploy repairs it."""
         with contextlib.suppress(ZraftError):
             statuses, rows = self._cluster.overview()
             names = [name for name, row in rows.items() if has_diverged(row)]
             if names and not needs_rescue(statuses, rows):
-                return (f"to replace {', '.join(names)} and go on: {self._command}",)
+                return (f"to replace {', '.join(names)} and go on: " + self._command,)
         return ()
 
     @property
-    def _command(self) -> str:
-        return f"zraft cluster deploy -C {self._cluster.name}"
+    def _command(self) -> Advice:
+        return suggest("cluster deploy", cluster=self._cluster.name)
 
 
 def _has_no_hold(statuses: Statuses) -> NodeStatus | NotYet:
@@ -454,5 +467,5 @@ def _check_has_code(leader: NodeStatus) -> None:
         raise ControlError(
             "there is nothing to deploy",
             why="the nodes run no class and no state machine of yours",
-            try_="zraft cluster restart    also loads classes that you have added",
+            try_=suggest("cluster restart", note="also loads classes that you have added"),
         )

@@ -10,6 +10,7 @@ from typing import Literal
 
 import msgspec
 
+from zraft.advice import Advisor, Text, suggest
 from zraft.cluster.connect.view import ClusterView, survey
 from zraft.cluster.health.failures import (
     can_replace,
@@ -19,8 +20,6 @@ from zraft.cluster.health.problems.evaluate import judge
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.health.quorum import Electorate, Statuses
 from zraft.errors import ZraftError
-from zraft.inputs.text import quoted
-from zraft.topology.advice import Advisor
 from zraft.topology.paths import read_cluster
 
 Verdict = Literal["ok", "warn", "error"]
@@ -32,7 +31,7 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     verdict: Verdict
     says: str
-    try_: str = msgspec.field(default="", name="try")
+    try_: Text = msgspec.field(default="", name="try")
     problem: Problem | None = None
 
 
@@ -67,23 +66,23 @@ def cluster_checks(facts: Facts) -> Iterator[Check]:
 
 
 def _warning(cluster: str, says: str) -> Check:
-    try_ = f"zraft cluster status -C {cluster}"
+    try_ = suggest("cluster status", cluster=cluster)
     return Check(name=f"cluster {cluster}", verdict="warn", says=says, try_=try_)
 
 
 def refusal_advice(
     link: Path, environ: Mapping[str, str], node: str, whole: Collection[str]
-) -> str:
+) -> Text:
     """Return what to do about a node that will not start. This host's nodes in `whole` would."""
     statuses: Statuses = {}
     with contextlib.suppress(ZraftError):  # then no quorum is known
         statuses = _ask(link, environ)
-    replace = f"zraft node replace {node} -C {link.name}"
+    replace = suggest("node replace", node, cluster=link.name)
     if can_replace(node, statuses):
         return replace
     if Electorate.newest(statuses).is_quorum(whole):
-        return f"zraft cluster up -C {link.name}, then {replace}"
-    return f"start the other nodes; if no majority is left: zraft doctor {quoted(link)}"
+        return suggest("cluster up", cluster=link.name) + ", then " + replace
+    return "start the other nodes; if no majority is left: " + suggest("doctor", link, cluster="")
 
 
 def _ask(link: Path, environ: Mapping[str, str]) -> Statuses:

@@ -21,6 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
+from zraft.advice import Text, joined, quoted, suggest
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.checks.refusals import check_platform
 from zraft.cluster.connect.supervisors.ownership import find_owner, was_contradicted
@@ -41,7 +42,7 @@ from zraft.cluster.health.memory import (
 )
 from zraft.config import Timing
 from zraft.errors import ControlError, NotRunning, ZraftError
-from zraft.inputs.text import pip_install, quoted
+from zraft.inputs.text import pip_install
 from zraft.protocol.supervisor import FULL_DISK_BYTES
 from zraft.storage.audit import audit_member
 from zraft.storage.directory import open_member
@@ -110,7 +111,9 @@ def _kernel() -> Check:
     try:
         check_platform()
     except ZraftError as error:
-        return Check(name="kernel", verdict="error", says=error.what, try_=", ".join(error.try_))
+        return Check(
+            name="kernel", verdict="error", says=error.what, try_=joined(", ", error.advice)
+        )
     says = f"{sys.platform} {platform.release()}"
     for need, attempt in _NEEDS.items():
         try:
@@ -171,16 +174,16 @@ def _state(environ: Mapping[str, str]) -> Iterator[Check]:
     free = free_bytes(existing)
     says = f"{root}: free space unknown" if free is None else f"{root}: {free >> 20} MiB free"
     verdict: Verdict = "ok"
-    advice = ""
+    advice: Text = ""
     if free is None:
         verdict = "warn"
     elif free < SPACE_WARN_BYTES:
-        advice = "free some space, or use another disk: zraft cluster up --dir DIR"
+        advice = "free some space, or use another disk: " + suggest("cluster up --dir DIR")
         verdict = "error" if free < SPACE_ERROR_BYTES else "warn"
     elif kind := volatile_kind(existing):
         verdict = "warn"
         says += f", on {kind}: writes survive a crash of processes, not of the machine"
-        advice = "keep the data on a disk: zraft cluster up --dir DIR"
+        advice = "keep the data on a disk: " + suggest("cluster up --dir DIR")
     yield Check(name="state", verdict=verdict, says=says, try_=advice)
     yield _sync_latency(existing, _timing(root.glob("*/")))
 
@@ -250,7 +253,9 @@ def _run_directory(environ: Mapping[str, str]) -> Iterator[Check]:
     try:
         longest = socket_dir(state_root(environ) / "default", environ) / "n99.client"
     except ZraftError as error:
-        yield Check(name="sockets", verdict="error", says=error.why, try_=", ".join(error.try_))
+        yield Check(
+            name="sockets", verdict="error", says=error.why, try_=joined(", ", error.advice)
+        )
         return
     length = len(os.fsencode(longest))
     says = f"socket path {length}/{MAX_SOCKET_PATH_BYTES} bytes"
@@ -353,7 +358,7 @@ def _leftovers(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> 
     if files:
         reported = True
         says = f"left behind: {', '.join(map(str, files[:4]))}{' …' if len(files) > 4 else ''}"
-        try_ = f"zraft cluster up -C {name} clears them away"
+        try_ = suggest("cluster up", cluster=name) + " clears them away"
         yield Check(name=title, verdict="warn", says=says, try_=try_)
     if reported:
         return
@@ -378,11 +383,14 @@ def _given_up(directory: Path, cluster: ClusterFile, title: str) -> Iterator[Che
     for node in cluster.names:
         if was_contradicted(directory / node):
             verdict: Verdict = "error" if fatal.get(node) else "warn"
-            try_ = f"zraft doctor {quoted(directory)}, with the directories of any other hosts"
+            try_: Text = (
+                suggest("doctor", directory, cluster="")
+                + ", with the directories of any other hosts"
+            )
             yield Check(name=title, verdict=verdict, says=last_copy_text(node), try_=try_)
         elif state is not None and fatal.get(node) and cannot_replay(state.nodes[node].last_exit):
             says = f"{node} was given up: the installed code does not fit its log"
-            try_ = f"zraft logs tail {node} -C {cluster.name}"
+            try_ = suggest("logs tail", node, cluster=cluster.name)
             yield Check(name=title, verdict="error", says=says, try_=try_)
         elif fatal.get(node):
             says = f"{node} was given up: {fatal[node]}"
@@ -390,7 +398,7 @@ def _given_up(directory: Path, cluster: ClusterFile, title: str) -> Iterator[Che
             try_ = (
                 more_memory_advice(cluster.name)
                 if lacks_memory
-                else f"zraft node inspect {node} -C {cluster.name}"
+                else suggest("node inspect", node, cluster=cluster.name)
             )
             yield Check(name=title, verdict="error", says=says, try_=try_)
 

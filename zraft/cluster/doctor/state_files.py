@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
+from zraft.advice import joined, suggest
 from zraft.cluster.backup.backups import has_state_files, origin_of, verify_state_files
 from zraft.cluster.doctor.checkup import Check
 from zraft.errors import UnusableStateError, ZraftError
-from zraft.inputs.text import quoted
 from zraft.storage.directory import MEMBER_FILE, open_member
 from zraft.topology.paths import read_cluster_file, state_root
 
@@ -40,13 +40,14 @@ def check_state_files(directories: Iterable[Path]) -> Iterator[Check]:
         except UnusableStateError as error:
             says = f"{files} cannot be used: {error.why or error.what}"
             try_ = (
-                f"zraft node replace {member.name} -C {member.cluster}; if the others are no"
-                " majority, restore a backup, or rescue what is left:"
-                f" zraft doctor {quoted(directory)} --new-cluster NEW --accept-loss"
+                suggest("node replace", member.name, cluster=member.cluster)
+                + "; if the others are no majority, restore a backup, or rescue what is"
+                " left: "
+                + suggest("doctor", directory, new_cluster="NEW", accept_loss=True, cluster="")
             )
             yield Check(name=title, verdict="error", says=says, try_=try_)
         except ZraftError as error:
             says = f"{files} were not checked: {error.what}"
-            yield Check(name=title, verdict="warn", says=says, try_="".join(error.try_[:1]))
+            yield Check(name=title, verdict="warn", says=says, try_=joined("", error.advice[:1]))
         else:
             yield Check(name=title, verdict="ok", says=f"{files} are whole")

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import zmq
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.call_faults.armed import calls_dir
 from zraft.call_faults.call import LeasedKey
 from zraft.call_faults.counters import Counters
@@ -44,7 +45,7 @@ def find_lease(cluster: Cluster, target: object, *, is_prefix: bool) -> tuple[by
     if not isinstance(target, bytes):
         lease = _id_of(target)
         if not (lease and _run(store.has_lease(lease))):
-            raise NotFound(f"there is no lease {lease}", try_="zraft lease list")
+            raise NotFound(f"there is no lease {lease}", try_=suggest("lease list"))
         return b"", lease
     places = [(target, is_prefix)]
     places += [] if is_prefix else [(prefix, True) for prefix in lock_prefixes(target)]
@@ -131,7 +132,9 @@ class _Asker:
                 self._names.rotate(-1)
                 clock.pause(RETRY_MS)
         raise Unavailable(
-            "the lease may still exist", why="no leader has answered", try_="zraft cluster status"
+            "the lease may still exist",
+            why="no leader has answered",
+            try_=suggest("cluster status"),
         )
 
     def _attempt(

@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, Unpack
 import msgspec
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.call_faults.armed import calls_dir
 from zraft.call_faults.kinds import check_call_fault
 from zraft.cluster.connect.advising import advising
@@ -560,7 +561,7 @@ class Faults(CallFaults):
                 raise ControlError(
                     f'no node "{name}"',
                     why=f"the nodes are {', '.join(self._names)}",
-                    try_="zraft node list",
+                    try_=suggest("node list"),
                 )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.errors import ControlError
 from zraft.protocol.node import FaultSpec
@@ -32,5 +33,5 @@ def check_allowed(cluster: ClusterFile) -> None:
         raise ControlError(
             f'the nodes of "{cluster.name}" refuse faults',
             why='they were started with testing.faults = "refused" (--no-faults)',
-            try_="zraft cluster down, then zraft cluster up --faults",
+            try_=suggest("cluster down") + ", then " + suggest("cluster up --faults"),
         )

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.cluster.health.quorum import Electorate, Statuses, assess_quorum, electorates, majority
 from zraft.core.model import LEAP
 from zraft.errors import ControlError
@@ -200,7 +201,7 @@ def check_conditions(conditions: Sequence[str], nodes: int) -> None:
             raise ControlError(
                 f'"{condition}" is not a condition',
                 why=f"the conditions are {WORDS}",
-                try_="zraft cluster wait --for leader --for up=3",
+                try_=suggest("cluster wait --for leader --for up=3"),
             )
 
 

@@ -2,13 +2,16 @@
 
 from typing import NamedTuple
 
+from zraft.advice import Text
+
 
 class Diagnosis(NamedTuple):
     """A sentence, and its advice."""
 
     text: str
-    advice: str
+    advice: Text
 
-    def __str__(self) -> str:
-        """Return both in one line."""
-        return f"{self.text}; {self.advice}"
+    @property
+    def line(self) -> Text:
+        """Both in one line."""
+        return f"{self.text}; " + self.advice

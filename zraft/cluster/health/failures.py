@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from zraft.advice import Text, joined, suggest
 from zraft.cluster.health.conditions import lost_quorum
 from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.quorum import Statuses, assess_quorum, can_start_again, has_lost_state
@@ -11,15 +12,24 @@ from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, DivergedErr
 from zraft.protocol.node import DIVERGENCE_CAUSES, NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
 
-_WHAT_IS_LEFT = "zraft doctor DIR...    with the directories of all nodes: what is left"
+_WHAT_IS_LEFT = suggest(
+    "doctor DIR...", cluster="", note="with the directories of all nodes: what is left"
+)
 COMPARE_LOGS = (
-    f"if a disk was restored: zraft doctor DIR...; else look for {DIVERGENCE_CAUSES},"
-    " and see: zraft logs tail -e 'digest.*'"
+    "if a disk was restored: "
+    + suggest("doctor DIR...", cluster="")
+    + f"; else look for {DIVERGENCE_CAUSES}, and see: "
+    + suggest("logs tail -e digest.*")
 )
 """The advice for states that differ: two histories, other settings, or a faulty state machine."""
 RESCUE = (
-    "zraft cluster down, which prints DIR; on a host whose node has not diverged:"
-    " zraft doctor DIR --new-cluster rescued -n 1 --accept-loss"
+    suggest("cluster down")
+    + ", which prints DIR; "
+    + suggest(
+        "doctor DIR --new-cluster rescued -n 1 --accept-loss",
+        cluster="",
+        on="a host whose node has not diverged",
+    )
 )
 
 
@@ -61,22 +71,23 @@ def _lacks_sound_quorum(statuses: Statuses, rows: Mapping[str, NodeRow]) -> bool
     return bool(diverged and lost_quorum(statuses, {*statuses} - diverged))
 
 
-def divergence_advice(names: list[str], statuses: Statuses, rows: Mapping[str, NodeRow]) -> str:
+def divergence_advice(names: list[str], statuses: Statuses, rows: Mapping[str, NodeRow]) -> Text:
     """Return the way out after these nodes have stopped over a difference."""
     if needs_rescue(statuses, rows):
-        return f"neither a start nor a deploy can help, so make a new cluster: {RESCUE}"
+        return "neither a start nor a deploy can help, so make a new cluster: " + RESCUE
     if _lacks_sound_quorum(statuses, rows):  # a start rebuilds a state that is in memory
-        start = f"zraft node start {','.join(names)}"
+        start = suggest("node start", ",".join(names))
         if _has_database(statuses):
             return (
-                f"if that entry calls a class in memory, remove the cause, then {start};"
-                " if it calls a database, neither start nor deploy, but make a new cluster:"
-                f" {RESCUE}"
+                "if that entry calls a class in memory, remove the cause, then "
+                + start
+                + "; if it calls a database, neither start nor deploy, but make a new cluster: "
+                + RESCUE
             )
-        return f"remove the cause, then {start}; only if that does not help: {RESCUE}"
+        return "remove the cause, then " + start + "; only if that does not help: " + RESCUE
     if any(status.build for status in statuses.values() if status):
-        return "remove the cause, then zraft cluster deploy"  # which replaces those nodes
-    return "; ".join(f"zraft node replace {name}" for name in names)
+        return "remove the cause, then " + suggest("cluster deploy")  # which replaces those nodes
+    return joined("; ", (suggest("node replace", name) for name in names))
 
 
 def cannot_replay(last: LastExit | None) -> bool:
@@ -89,15 +100,19 @@ def has_changed_results(last: LastExit | None) -> bool:
     return last is not None and last.reason == ChangedResultError.code
 
 
-def edit_advice(cluster: str, *, has_leader: bool) -> str:
+def edit_advice(cluster: str, *, has_leader: bool) -> Text:
     """Return how to keep an edit for which nodes have stopped. A deploy needs a leader."""
-    deploy = f"zraft cluster deploy -C {cluster}"
+    deploy = suggest("cluster deploy", cluster=cluster)
     if has_leader:
         return deploy
-    up = f"zraft cluster up -C {cluster}"
+    up = suggest("cluster up", cluster=cluster)
     return (
-        f"undo the edit, run `{up}`, edit again, then: {deploy}"
-        f"; if the old code is lost, and earlier results may change: {up} --accept-replay"
+        "undo the edit, run `"
+        + up
+        + "`, edit again, then: "
+        + deploy
+        + "; if the old code is lost, and earlier results may change: "
+        + up.with_flags("--accept-replay")
     )
 
 
@@ -125,24 +140,24 @@ def why_not_serving(row: NodeRow) -> str:
     return why
 
 
-def start_commands(names: Iterable[str], rows: Mapping[str, NodeRow]) -> list[str]:
+def start_commands(names: Iterable[str], rows: Mapping[str, NodeRow]) -> list[Text]:
     """Return the commands that bring these nodes back. A start does nothing to a paused one."""
     by_verb: dict[str, list[str]] = {}
     for name in names:
         is_paused = name in rows and rows[name].state == "paused"
         by_verb.setdefault("resume" if is_paused else "start", []).append(name)
-    return [f"zraft node {verb} {','.join(nodes)}" for verb, nodes in by_verb.items()]
+    return [suggest(f"node {verb}", ",".join(nodes)) for verb, nodes in by_verb.items()]
 
 
 def revival_advice(
     cluster: str, down: Iterable[str], rows: Mapping[str, NodeRow]
-) -> tuple[str, ...]:
+) -> tuple[Text, ...]:
     """Return what may restore a quorum. A start does not help against lost data or an edit."""
     exits = {name: rows[name].current_exit if name in rows else None for name in sorted(down)}
     edited = {name for name, last in exits.items() if has_changed_results(last)}
     lost = {name for name, last in exits.items() if last is not None and last.code == EXIT_DATA}
     startable = [name for name in exits if name not in edited | lost]
-    advice = [f"{command} -C {cluster}" for command in start_commands(startable, rows)]
+    advice = start_commands(startable, rows)
     if any(last is not None and last.out_of_memory for last in exits.values()):
         advice.insert(0, more_memory_advice(cluster))
     if edited:
@@ -157,10 +172,10 @@ def can_replace(name: str, statuses: Statuses) -> bool:
     return assess_quorum({**statuses, name: None}, None).verdict != "lost"
 
 
-def lost_data_advice(name: str, statuses: Statuses) -> list[str]:
+def lost_data_advice(name: str, statuses: Statuses) -> list[Text]:
     """Return what to do about a node whose data is unusable."""
     if can_replace(name, statuses):
-        return [f"zraft node replace {name}"]
+        return [suggest("node replace", name)]
     return [
         "the others have no quorum: start those that are down, each with its own directory",
         _WHAT_IS_LEFT,

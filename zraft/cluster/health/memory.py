@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from zraft.advice import Text, suggest
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.quorum import Statuses
 from zraft.config import BUILT_IN_MACHINE, Config
@@ -104,11 +105,13 @@ def find_shortage(memory: NodeMemory, quota_bytes: int, store_bytes: int) -> Dia
     return None
 
 
-def more_memory_advice(cluster: str) -> str:
+def more_memory_advice(cluster: str) -> Text:
     """Return the way out for a node that has died. It inherits its supervisor's limits."""
     return (
-        "raise the memory limit, and restart the container or service;"
-        f" without one: zraft cluster down --here -C {cluster}, then zraft cluster up -C {cluster}"
+        "raise the memory limit, and restart the container or service; without one: "
+        + suggest("cluster down --here", cluster=cluster)
+        + ", then "
+        + suggest("cluster up", cluster=cluster)
     )
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from zraft.advice import Advisor, joined, suggest
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.protocol.node import NodeStatus
-from zraft.topology.advice import Advisor
 
 LONG_ENTRY_MS = 1_000
 """A node that has been in one entry for this long counts as unable to serve."""
@@ -95,16 +95,22 @@ def held_ms(answers: Sequence[NodeStatus]) -> int | None:
     return max(hold.elapsed_ms for hold in holds)  # a node that has restarted knows only a part
 
 
-def awaited_text(status: NodeStatus, advisor: Advisor) -> Diagnosis:
+def awaited_text(status: NodeStatus) -> Diagnosis:
     """Return why a node with `awaited_voters` answers nothing, and what ends that."""
     names = ",".join(status.awaited_voters)
     return Diagnosis(
         f"{status.name} {status.dispute or 'has edited code'}, so requests wait for {names}",
-        advisor.complete(
-            f"Run `zraft node start {names}`. If that is not possible, or stops the nodes, undo the"
-            " edit or the setting that differs, and restart each node that had it."
-            f" If the voter is lost for good: `zraft node remove {names}`."
-            " If the old code is lost too: zraft cluster down && zraft cluster up --accept-replay"
+        (
+            "Run `"
+            + suggest("node start", names)
+            + "`. If that is not possible, or stops the nodes, undo the edit or the setting"
+            " that differs, and restart each node that had it. If the voter is lost"
+            " permanently: `"
+            + suggest("node remove", names)
+            + "`. If the old code is lost too: "
+            + suggest("cluster down")
+            + " && "
+            + suggest("cluster up --accept-replay")
         ),
     )
 
@@ -112,7 +118,9 @@ def awaited_text(status: NodeStatus, advisor: Advisor) -> Diagnosis:
 def code_warnings(answers: Sequence[NodeStatus], advisor: Advisor) -> list[str]:
     """Return sentences about results that nodes wait for, or could not check or reproduce."""
     waits = [
-        ". ".join(awaited_text(status, advisor)) for status in answers if status.awaited_voters
+        advisor.render(joined(". ", awaited_text(status)))
+        for status in answers
+        if status.awaited_voters
     ]
     doubts = [
         f"{one.name} {text}"
@@ -120,7 +128,7 @@ def code_warnings(answers: Sequence[NodeStatus], advisor: Advisor) -> list[str]:
         for text in (one.odd_result, *one.code_warnings)
         if text
     ]
-    return [*waits, *map(advisor.complete, doubts)]
+    return [*waits, *doubts]
 
 
 def object_states(statuses: Mapping[str, NodeStatus | None]) -> list[ObjectState]:

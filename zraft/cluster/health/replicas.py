@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from zraft.advice import Text, suggest
 from zraft.cluster.checks.settings import by_key
 from zraft.cluster.health.quorum import Statuses
 from zraft.inputs.text import join_and
@@ -132,7 +133,7 @@ def store_usage(answers: Sequence[NodeStatus]) -> StoreUsage:
     )
 
 
-def store_text(store: StoreUsage, level: int) -> str | None:
+def store_text(store: StoreUsage, level: int) -> Text | None:
     """Return a warning if the store is nearly full, or None."""
     if not store.nearly_full:
         return None
@@ -141,7 +142,9 @@ def store_text(store: StoreUsage, level: int) -> str | None:
 
     if level >= WITH_KEY_TTL:  # space is reclaimed without a compaction
         return f"the store is {used} % full"
-    return f"the store is {used} % full, with deleted keys until: zraft kv compact {store.revision}"
+    return f"the store is {used} % full, with deleted keys until: " + suggest(
+        "kv compact", store.revision
+    )
 
 
 def class_versions(answers: Sequence[NodeStatus]) -> ClassVersions | None:

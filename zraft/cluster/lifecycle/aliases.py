@@ -13,11 +13,11 @@ import os
 from pathlib import Path
 
 from zraft._version import __version__
+from zraft.advice import Advisor, quoted, suggest
 from zraft.cluster.connect.supervisors.launch import greet
 from zraft.cluster.connect.supervisors.record import find_supervisor, recorded_owner, supervisor_dir
 from zraft.cluster.connect.supervisors.remote import GREETING_MS
 from zraft.errors import ControlError, ZraftError
-from zraft.inputs.text import quoted
 from zraft.protocol.supervisor import Hello, HelloReply
 from zraft.system import processes
 from zraft.system.directories import is_same_file
@@ -66,15 +66,15 @@ def claim(link: Path, cluster: ClusterFile | None) -> Path | None:
 
 def how_to_purge(alias: Path, owner: Path | None, cluster: ClusterFile) -> str:
     """Return why the purge of an alias keeps the data, and the commands that delete it."""
-    purge = f"zraft cluster down --purge -C {cluster.name if owner is None else owner.name}"
+    purge = suggest("cluster down --purge")
     if owner is None:
-        directory = quoted(os.path.realpath(alias))
-        return (
-            f'the data belongs to cluster "{cluster.name}", which another ZRAFT_HOME may list.'
-            f" To delete it: zraft cluster up -C {cluster.name} --dir {directory}; {purge}"
-        )
-    home = "" if is_same_file(owner.parent, alias.parent) else f"ZRAFT_HOME={quoted(owner.parent)} "
-    return f"the data belongs to {owner}. To delete it: {home}{purge}"
+        why = f'the data belongs to cluster "{cluster.name}", which another ZRAFT_HOME may list'
+        up = suggest("cluster up", dir=os.path.realpath(alias))
+        return Advisor(cluster.name).render(f"{why}. To delete it: " + up + "; " + purge)
+    advisor = Advisor(
+        owner.name, home="" if is_same_file(owner.parent, alias.parent) else str(owner.parent)
+    )
+    return advisor.render(f"the data belongs to {owner}. To delete it: " + purge)
 
 
 def started_as(directory: Path) -> Path | None:
@@ -90,7 +90,7 @@ def check_is_link(alias: Path, owner: Path) -> None:
         raise ControlError(
             f'{alias} holds the data of cluster "{owner.name}"; nothing was deleted',
             why=f"{owner} leads there",
-            try_=f"zraft cluster down -C {owner.name} --purge    deletes that cluster",
+            try_=suggest("cluster down --purge", cluster=owner.name, note="deletes that cluster"),
         )
 
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cluster.health.failures import lost_data_advice, why_not_serving
 from zraft.cluster.health.quorum import quorum_answers
 from zraft.errors import EXIT_DATA, EXIT_LOCKED, Unavailable
@@ -164,9 +165,8 @@ def late_failure(cluster: ClusterView, row: NodeRow) -> ControlFailure:
         "supervisor",
         f"{row.name} started, and then ended",
         why=why_not_serving(row),
-        try_=[*advice, f"zraft logs tail {row.name}"],
         exit_code=code,
-    )
+    ).with_advice(*advice, suggest("logs tail", row.name))
 
 
 def _caught_up(

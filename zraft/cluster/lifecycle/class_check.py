@@ -29,7 +29,6 @@ from zraft.protocol.supervisor import CheckClasses, ClassesReply
 from zraft.storage.private import disk_errors
 from zraft.system.signals import end_with_parent
 from zraft.topology.paths import ClusterFile
-from zraft.transport.control import failure_of
 
 PROGRAM = "zraft.cluster.lifecycle.class_check"
 OUTPUT_TAIL_BYTES = 1000
@@ -100,7 +99,7 @@ class ClassCheck:
         self._output.seek(max(0, size_bytes - OUTPUT_TAIL_BYTES))
         why = self._output.read().decode(errors="replace").strip()
         advice = 'put what a module does when it runs below: if __name__ == "__main__":'
-        return failure_of(ConfigError(what, why=why, try_=advice))
+        return ControlFailure.of(ConfigError(what, why=why, try_=advice))
 
     def close(self) -> None:
         """End the child if it still runs. This is idempotent."""
@@ -144,11 +143,11 @@ def _run_child(job: _Job) -> None:
     try:
         reply = check_installed(Path(os.fsdecode(job.directory)), job.request, job.settings)
     except ZraftError as error:
-        reply = failure_of(_unless_in_use(error))
+        reply = ControlFailure.of(_unless_in_use(error))
     except Exception:  # noqa: BLE001  # an exception of the user's import is a ConfigError
         what = "zraft itself has failed while it checked the classes"
         why = traceback.format_exc()[-OUTPUT_TAIL_BYTES:]
-        reply = failure_of(ConfigError(what, why=why, try_="report this as a bug in zraft"))
+        reply = ControlFailure.of(ConfigError(what, why=why, try_="report this as a bug in zraft"))
     with open(job.reply_fd, "wb") as file:
         file.write(msgspec.json.encode(reply))
     os._exit(0)  # A thread that an import has started must not keep this process alive.

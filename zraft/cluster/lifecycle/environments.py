@@ -33,9 +33,9 @@ from zraft.topology.paths import ClusterFile
 from zraft.transport.control import ControlSockets
 
 _TEMPORARY = (
-    "uv deletes this temporary environment when the command ends, and nodes that run in it then"
-    " cannot restart. Install zraft and your packages into a lasting one, as with `uv add`, and"
-    " run `zraft cluster up` from there"
+    "uv deletes this temporary environment when the command ends, and nodes that run in"
+    " it then cannot restart. Install zraft and your packages into a lasting one, as with"
+    " `uv add`, and start the cluster from there"
 )
 _NEW_SUPERVISOR = (
     "this host has no supervisor, so this command starts one. From their next start on, the host's"

@@ -12,6 +12,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
+from zraft.advice import suggest
 from zraft.cluster.checks.import_watch import ImportWatch
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.connect.view import ClusterView, load_access_file
@@ -124,7 +125,7 @@ def check_all_fit(
         raise LevelError(
             f"{len(errors)} classes do not fit the cluster",
             why="\n".join(f"{error.what}: {error.why}" for error in errors),
-            try_=tuple(dict.fromkeys(step for error in errors for step in error.try_)),
+            try_=tuple(dict.fromkeys(step for error in errors for step in error.advice)),
         )
 
 
@@ -135,7 +136,7 @@ def check_fit(classes: Mapping[str, ObjectMachine], logged: ClassVersion, *, hel
         raise LevelError(
             f"the class {logged.name} is missing",
             why="the cluster holds its data, so it cannot be removed or renamed",
-            try_=f"on that host: zraft cluster up --object MODULE:{logged.name}",
+            try_=suggest("cluster up", object=f"MODULE:{logged.name}", on="that host"),
         )
     name = machine.kind.__name__
     try:
@@ -154,5 +155,5 @@ def check_fit(classes: Mapping[str, ObjectMachine], logged: ClassVersion, *, hel
         machine.check(logged, held=held)
     except LevelError as error:
         raise LevelError(
-            f"the commands of {name} have changed", why=error.why, try_="zraft cluster deploy"
+            f"the commands of {name} have changed", why=error.why, try_=suggest("cluster deploy")
         ) from error

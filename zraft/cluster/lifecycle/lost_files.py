@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from zraft import clock
+from zraft.advice import Text, suggest
 from zraft.cluster.connect.supervisors.ownership import find_owner
 from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.health.conditions import settled_index
@@ -118,8 +119,8 @@ def _await_known_losses(
                 why=f"{LEFT_RUNNING}. It may be busy with a new snapshot",
                 try_=(
                     "the same command again, when it answers",
-                    f"if it hangs and a majority is healthy: zraft node stop {name}",
-                    f"then: zraft node replace {name}",
+                    "if it hangs and a majority is healthy: " + suggest("node stop", name),
+                    "then: " + suggest("node replace", name),
                 ),
             )
     return statuses
@@ -152,20 +153,20 @@ def _repair_failure(node: NodeStatus) -> str:
     return node.snapshot_failure if _is_repairable(node) else ""
 
 
-def _cure(cluster: ClusterView, node: NodeStatus) -> tuple[str, ...]:
+def _cure(cluster: ClusterView, node: NodeStatus) -> tuple[Text, ...]:
     if node.snapshot_taking:
         again = "the same command again, when it has written its new snapshot"
         return (START_OTHERS, f"then {again}") if settled_index(node) < node.applied else (again,)
-    take, failure = f"zraft snapshot take {node.name}", _repair_failure(node)
+    take, failure = suggest("snapshot take", node.name), _repair_failure(node)
     if failure and finding_of(failure) is None:
-        return (f"remove that cause, then: {take}",)
+        return ("remove that cause, then: " + take,)
     statuses = cluster.statuses()
     whole = {name: one if one and can_start_again(one) else None for name, one in statuses.items()}
     if any(whole.values()) and can_replace(node.name, whole):
-        return (f"zraft node stop {node.name}", f"then: zraft node replace {node.name}")
+        return (suggest("node stop", node.name), "then: " + suggest("node replace", node.name))
     return (
         START_OTHERS,
-        "or stop the programs that write, then: zraft backup save FILE",
-        "then: zraft backup restore FILE -C NEW",
-        "if too little is left for a backup: zraft kv export > FILE    saves the keys",
+        "or stop the programs that write, then: " + suggest("backup save FILE"),
+        "then: " + suggest("backup restore FILE", cluster="NEW"),
+        "if too little is left for a backup: " + suggest("kv export") + " > FILE    saves the keys",
     )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection
 
+from zraft.advice import joined, suggest
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
     Statuses,
@@ -61,7 +62,7 @@ def wait_for_replay(
                     text = f"busy: it {running}"
                 progress(status, text)
                 if status.awaited_voters:
-                    why = ". ".join(awaited_text(status, view.advisor))
+                    why = view.advisor.render(joined(". ", awaited_text(status)))
                     raise Unavailable("the log was not applied", why=why)
                 return NotYet(f"{status.name} is still {text}")
         silent = [name for name in started if name in statuses and statuses[name] is None]
@@ -97,7 +98,7 @@ def wait_for_restarted(view: ClusterView, names: Collection[str], deadline: Dead
                     raise Unavailable(
                         f"{name} stopped before it had applied its log",
                         why=why_not_serving(row),
-                        try_=f"zraft logs tail {name} -C {view.name}",
+                        try_=suggest("logs tail", name, cluster=view.name),
                     )
             elif _is_replaying(status, has_majority=has_majority):
                 return NotYet(f"{name} is still replaying its log, at entry {status.applied}")

@@ -21,6 +21,7 @@ from typing import Literal, Protocol
 
 import msgspec
 
+from zraft.advice import Text, suggest
 from zraft.cluster.checks.gateways import check_tls_files
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
@@ -237,7 +238,7 @@ class RollingRestart:
 
         self._watch(
             dispensable,
-            try_=f"zraft node restart {name}    only if writes may stop until it is back",
+            try_=suggest("node restart", name, note="only if writes may stop until it is back"),
             waiting=partial(self._report_waiting, name, began_ms),
         )
         return names
@@ -278,14 +279,14 @@ class RollingRestart:
                 return NotYet(f"{name} is comparing its results with those of the others")
             return None
 
-        self._watch(caught_up, try_=f"zraft node restart {name}    one at a time")
+        self._watch(caught_up, try_=suggest("node restart", name, note="one at a time"))
         elapsed_ms = self._deadline.elapsed_ms - began_ms
         self._report(RestartEvent(kind="caught-up", name=name, elapsed_ms=elapsed_ms))
 
     def _watch(
         self,
         until: Callable[[Statuses], NotYet | None],
-        try_: str,
+        try_: Text,
         waiting: Callable[[str], None] | None = None,
     ) -> None:
         def check(statuses: Statuses) -> NotYet | None:
@@ -299,7 +300,7 @@ class RollingRestart:
             check,
             self._deadline,
             f"only {_names(done)} restarted" if done else "no node restarted",
-            try_=("zraft cluster status", try_),
+            try_=(suggest("cluster status"), try_),
             waiting=waiting,
         )
 

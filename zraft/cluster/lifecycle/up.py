@@ -20,6 +20,7 @@ from typing import Any, Literal
 import msgspec
 
 from zraft._version import __version__
+from zraft.advice import Text, suggest
 from zraft.cluster.checks.gateways import gateway_failure, gateway_warnings
 from zraft.cluster.checks.refusals import check_data_dir, check_nodes, check_platform, check_same
 from zraft.cluster.connect.supervisors.launch import (
@@ -64,11 +65,11 @@ from zraft.errors import (
     EXIT_LOCKED,
     EXIT_SOFTWARE,
     NotRunning,
+    Steps,
     SupervisorError,
     Unavailable,
     ZraftError,
 )
-from zraft.inputs.text import quoted
 from zraft.protocol.node import ControlFailure, GetStatus, NodeStatus
 from zraft.protocol.supervisor import (
     STOPPING,
@@ -80,9 +81,8 @@ from zraft.protocol.supervisor import (
     Up,
     UpReply,
 )
-from zraft.topology.advice import Advisor
 from zraft.topology.copies import StoppedCopy, isolate_copy
-from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
+from zraft.topology.paths import ClusterFile, advisor_for, cluster_dir, read_cluster
 from zraft.transport.control import ControlSockets, SupervisorGone
 from zraft.transport.deadlines import Deadline, with_margin
 
@@ -181,7 +181,7 @@ class UpFailed(SupervisorError):
         *,
         result: UpResult,
         why: str = "",
-        try_: tuple[str, ...] | str = (),
+        try_: Steps = (),
         exit_code: int = 1,
     ) -> None:
         super().__init__(what, why=why, try_=try_, exit_code=exit_code)
@@ -400,7 +400,9 @@ class UpOperation:
                 started += [result.name for result in answer.results if result.changed]
             elif _is_silent(answer):
                 self._silent.append(host.name)
-                advice = Advisor.of(self._link, self._environ).complete("there: zraft cluster up")
+                advice = advisor_for(self._link, self._environ).render(
+                    suggest("cluster up", on=host.name)
+                )
                 warnings.append(f"{host.name} does not answer; to start its nodes, run {advice}")
             elif isinstance(answer, ControlFailure):
                 warnings.append(f"{host.name}: {answer.message}")
@@ -464,7 +466,7 @@ class UpOperation:
         return SupervisorError(
             f'cluster "{self._spec.name}" runs already',
             why="so it would not end with this process",
-            try_=f"zraft cluster down -C {self._spec.name}, then the same again",
+            try_=suggest("cluster down", cluster=self._spec.name) + ", then the same again",
             exit_code=EXIT_LOCKED,
         )
 
@@ -479,7 +481,7 @@ class UpOperation:
             return reply
         raise SupervisorError(
             f"the supervisor (pid {found.running.pid}) did not answer in time",
-            try_=("zraft cluster status", "zraft cluster up"),
+            try_=(suggest("cluster status"), suggest("cluster up")),
             exit_code=EXIT_LOCKED,
         )
 
@@ -517,7 +519,7 @@ class UpOperation:
                     failure.message,
                     result=result,
                     why=failure.why,
-                    try_=() if self._owned else tuple(failure.try_),
+                    try_=() if self._owned else failure.steps,
                     exit_code=failure.exit_code,
                 )
         if not result.already_running:
@@ -553,7 +555,7 @@ class UpOperation:
         answers = [*filter(None, statuses.values())]
         reply.warnings.extend(code_warnings(answers, view.advisor))
         if _waits_for_deploy(answers):
-            deploy = f"zraft cluster deploy -C {self._spec.name}"
+            deploy = view.advisor.render(suggest("cluster deploy"))
             reply.warnings.append(f"a deploy may still hold the commands; to finish it: {deploy}")
         return leader_status(statuses), unmet("leader", statuses)
 
@@ -587,30 +589,30 @@ class UpOperation:
         running = {name for name, pid in result.pids.items() if pid}  # a silent host gives no pid
         running -= {row.name for row in failed}
         rest = f"leader {result.leader}" if result.leader else "no leader without them"
-        repair = f"zraft node start {first.name}"
+        repair: Text = suggest("node start", first.name)
         if code == EXIT_DATA:  # another start would fail in the same way
             replace, rescue = (
-                f"zraft node replace {first.name}",
-                f"zraft doctor {quoted(result.directory)}",
+                suggest("node replace", first.name),
+                suggest("doctor", result.directory, cluster=""),
             )
             repair = replace if result.leader else rescue
         elif code == EXIT_CONFIG and has_changed_results(first.last_exit):
             repair = edit_advice(result.name, has_leader=result.leader is not None)
         elif has_diverged(first):
-            repair = "zraft cluster status    names the way out"
+            repair = suggest("cluster status", note="names the way out")
         elif first.progress:
-            repair = "zraft cluster wait"
+            repair = suggest("cluster wait")
         elif first.last_exit is not None and first.last_exit.out_of_memory:
             repair = more_memory_advice(result.name)
         elif code in {1, EXIT_SOFTWARE} and has_failed(first) and not result.leader:
-            repair = f"zraft doctor {quoted(result.directory)} --replay"  # is it an entry?
+            repair = suggest("doctor", result.directory, replay=True, cluster="")  # is it an entry?
         return UpFailed(
             f"{names} did not start; {len(running)} of {total} nodes run, {rest}",
             result=result,
             why=why_not_serving(first),
             try_=()
             if self._owned
-            else (f"zraft logs tail {first.name}", repair),  # else it is gone
+            else (suggest("logs tail", first.name), repair),  # else it is gone
             exit_code=code,
         )
 
@@ -619,12 +621,12 @@ class UpOperation:
             why += f"; paused: {', '.join(result.left_paused)}"
         if result.silent:
             why += f"; no supervisor answers on {', '.join(result.silent)}"
-        there = [f"on {host}: zraft cluster up" for host in result.silent]
+        there = [suggest("cluster up", on=host) for host in result.silent]
         return UpFailed(
             f"there was no leader after {result.elapsed_ms} ms",
             result=result,
             why=why,
-            try_=(*there, "zraft cluster status", "zraft logs tail"),
+            try_=(*there, suggest("cluster status"), suggest("logs tail")),
             exit_code=6,
         )
 

@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from zraft._version import LAST_RELEASE, __version__
+from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.launch import is_too_old
 from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.errors import ConfigError, NotRunning
@@ -26,8 +27,9 @@ def check_versions(cluster: ClusterView) -> None:
             try_=(
                 f"without an outage: upgrade all nodes to {LAST_RELEASE} first",
                 "or take the steps of docs/operate/older-releases.md#before-you-stop",
-                f"then stop all nodes: zraft cluster down -C {cluster.name}",
-                f"then, with {__version__} on each host: zraft cluster up -C {cluster.name}",
+                "then stop all nodes: " + suggest("cluster down", cluster=cluster.name),
+                f"then, with {__version__} on each host: "
+                + suggest("cluster up", cluster=cluster.name),
             ),
         )
 

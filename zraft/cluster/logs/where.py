@@ -21,11 +21,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import pairwise
 from typing import Any
 
+from zraft.advice import quoted
 from zraft.core.model import Role
 from zraft.errors import ControlError, did_you_mean
 from zraft.events.catalog import EVENTS
 from zraft.events.spec import CONTEXT_FIELDS, RESERVED_FIELDS
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 
 Fields = Mapping[str, Any]
 Value = Callable[[Fields], Any]

@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import Statuses, leader_status, unmet
 from zraft.errors import Unavailable
@@ -141,7 +142,7 @@ def _next_leader(
             raise Unavailable(
                 f"leadership was not transferred: {leader.name} leads term {term}",
                 why="the transfer was aborted: its target was not up to date in time, or is down",
-                try_=("zraft cluster status", "the same command again"),
+                try_=(suggest("cluster status"), "the same command again"),
             )
         return NotYet(f"{leader.name} leads term {term}")
 

@@ -20,6 +20,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.remote import Host, host_of
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
@@ -206,8 +207,8 @@ class MembershipOperation:
                 f"no node of {file.name} is on this machine",
                 why="a node is added on the host that will run it",
                 try_=(
-                    "zraft node add    on a host of the cluster",
-                    "zraft cluster invite    prints what makes another machine a host",
+                    suggest("node add", note="on a host of the cluster"),
+                    suggest("cluster invite", note="prints what makes another machine a host"),
                 ),
             )
         elsewhere = host_of(file, name)
@@ -215,14 +216,14 @@ class MembershipOperation:
             raise ControlError(
                 f'there is a node "{name}" already',
                 why=f"it is on {elsewhere.name}",
-                try_="zraft node add    (takes the first free name)",
+                try_=suggest("node add", note="(takes the first free name)"),
             )
         known = file.member(name) if name else None
         if known is not None and self._has_role(known.name, known.member_id, learner=learner):
             raise ControlError(
                 f'there is a node "{name}" already',
                 why=f"it is a {'learner' if learner else 'voter'} of cluster {file.name}",
-                try_="zraft node add    (takes the first free name)",
+                try_=suggest("node add", note="(takes the first free name)"),
             )
         member_id = known.member_id if known is not None else _new_member_id()
         reply = self._ask(
@@ -379,7 +380,7 @@ class MembershipOperation:
             done,
             self._deadline,
             f"{' and '.join(f'{spec.kind} {spec.name}' for spec in specs)}: not done",
-            try_=("zraft cluster status", "the same command again: it resumes the change"),
+            try_=(suggest("cluster status"), "the same command again: it resumes the change"),
             waiting=lambda why: self._report_waiting(specs[-1].name, why),
         )
 
@@ -441,8 +442,8 @@ class MembershipOperation:
             self._deadline,
             f"{name} has joined, but {'did not catch up' if learner else 'was not promoted'}",
             try_=(
-                f"zraft cluster wait --for learner-caught-up={name}    (it continues)",
-                f"zraft node remove {name}    {effect}",
+                suggest("cluster wait", for_=f"learner-caught-up={name}", note="(it continues)"),
+                suggest("node remove", name, note=f"{effect}"),
             ),
         )
 
@@ -456,7 +457,7 @@ class MembershipOperation:
             raise Unavailable(
                 f"{name} has joined, but stopped before it had caught up",
                 why=why_not_serving(row),
-                try_=f"zraft logs tail {name} -C {self._cluster.name}",
+                try_=suggest("logs tail", name, cluster=self._cluster.name),
             )
 
     def _is_caught_up(
@@ -487,15 +488,18 @@ class MembershipOperation:
         if old == current or self._owner is not None:
             return _new_member_id()
         if all(former.member_id != old for former in self._cluster.file.former):
-            join = f"echo CODE | zraft cluster join - --replace {name} -C {self._cluster.name}"
+            join = "echo CODE | " + suggest(
+                "cluster join -", replace=name, cluster=self._cluster.name
+            )
             raise Conflict(
                 f'"{name}" is now a different member; nothing was done',
                 why=f"this machine's {name} was replaced by another machine's,"
                 " or its disk was put back to a time before a replacement",
                 try_=(
                     "the same command on that machine",
-                    f"if there is none: zraft cluster down --here --purge -C {self._cluster.name}",
-                    f"then: {join}",
+                    "if there is none: "
+                    + suggest("cluster down --here --purge", cluster=self._cluster.name),
+                    "then: " + join,
                 ),
             )
         return current
@@ -511,15 +515,15 @@ class MembershipOperation:
         except Unavailable as error:
             if self._owner is None:
                 raise
-            suffix = f"-C {self._cluster.name}"
+
             raise Unavailable(
                 error.what,
                 why=f"{error.why}; only its own host can give {name} a new directory",
                 try_=(
-                    f"on {self._owner.name}: zraft cluster up {suffix}    if it still exists",
-                    f"zraft cluster invite {suffix}    if it is gone; then, on a new machine:",
-                    f"echo CODE | zraft cluster join - --replace {name} {suffix}",
-                    f"zraft node remove {name} {suffix}    to go on without it",
+                    suggest("cluster up", on=self._owner.name, note="if it still exists"),
+                    suggest("cluster invite", note="if it is gone; then, on a new machine:"),
+                    "echo CODE | " + suggest("cluster join -", replace=name),
+                    suggest("node remove", name, note="to go on without it"),
                 ),
             ) from error
 
@@ -577,7 +581,7 @@ class MembershipOperation:
             raise MembershipRefused(
                 f"{name} is not a member; nothing was changed",
                 why=f"the members are {', '.join(sorted(members(self._leader, {})))}",
-                try_=f"zraft node add {name}",
+                try_=suggest("node add", name),
             )
 
     def _check_quorum(self, action: str, name: str, *, force: bool) -> None:
@@ -616,13 +620,12 @@ class MembershipOperation:
         self, action: str, name: str, why: str, up: Collection[str]
     ) -> MembershipRefused:
         down = [voter for voter in self._leader.voters if voter not in {*up, name}]
-        suffix = f"-C {self._cluster.name}"
-        start = [f"{command} {suffix}" for command in start_commands(down, self._cluster.table())]
-        force_it = f"zraft node {action} {name} --force {suffix}"
+        start = start_commands(down, self._cluster.table())
+        note = "(writes stop until others are back)"
         return MembershipRefused(
             f"without {name} there would be no quorum; nothing was changed",
             why=why,
-            try_=(*start, f"{force_it}    (writes stop until others are back)"),
+            try_=(*start, suggest(f"node {action}", name, force=True, note=note)),
         )
 
     def _put_aside(self, member_id: str) -> str:

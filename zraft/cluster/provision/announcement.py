@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cluster.connect.view import ASK_MS, POLL_MS
 from zraft.cluster.control import Cluster
 from zraft.cluster.health.conditions import Statuses, leader_status, members, unmet
@@ -71,7 +72,7 @@ class Announcement:
                         f"the others do not know the new key after {deadline.timeout_ms} ms",
                         why=why,
                         try_=(
-                            "zraft cluster status",
+                            suggest("cluster status"),
                             "the same command again: it resumes the change",
                         ),
                     )
@@ -109,7 +110,7 @@ class Announcement:
             raise ControlError(
                 "all voters are on this machine",
                 why="the others could not confirm its new key",
-                try_="let another host join first: zraft cluster invite",
+                try_="let another host join first: " + suggest("cluster invite"),
             )
         others = members(leader, statuses) - self._local
         up = in_contact(leader, statuses) & others
@@ -133,13 +134,15 @@ class Announcement:
             self._missing_since_ms = deadline.elapsed_ms
         lasts = deadline.over or deadline.elapsed_ms - self._missing_since_ms >= MISSING_TIMEOUT_MS
         if lasts and not self._may_be_known:
-            suffix = f"-C {self._cluster.name}"
             raise MembershipRefused(
                 "without this machine there would be no quorum; nothing was changed",
                 why=why,
                 try_=(
-                    f"zraft node start {','.join(missing)} {suffix}    or zraft cluster up there",
-                    f"zraft node remove {missing[0]} {suffix}    if it will not return",
+                    suggest("node start", ",".join(missing))
+                    + "    or "
+                    + suggest("cluster up")
+                    + " there",
+                    suggest("node remove", missing[0], note="if it will not return"),
                 ),
             )
         return why

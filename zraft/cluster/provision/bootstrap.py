@@ -14,11 +14,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.advice import Advisor, Text, suggest
 from zraft.cluster.connect.credentials import JoinCode
 from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.connect.view import ClusterView, NotYet
@@ -29,7 +31,6 @@ from zraft.cluster.provision.join import JoinEvent, JoinOperation, JoinSpec
 from zraft.cluster.provision.join_listener import POLL_MS, JoinListener
 from zraft.cluster.provision.keyring import MAX_LABEL, change_keys, known_keys
 from zraft.errors import Conflict, ControlError, Unavailable, ZraftError
-from zraft.inputs.text import quoted
 from zraft.protocol.node import ChangeKeys, NewKey, NodeStatus
 from zraft.protocol.supervisor import Hello, HelloReply, SupervisorReply
 from zraft.storage.files import PRIVATE_DIRECTORY, DiskStep
@@ -133,11 +134,12 @@ class JoinWaiter:
         if self._hosts.may_create():
             return f"waiting for {first.name} to create the cluster"
         cause = "the keys are over a day old" if self._hosts.create_until else "creation is off"
-        flags = f"--hosts HOSTS_FILE --host {first.address} -C {self._name}"
-        return (
-            f"no host has a cluster, and none creates one, because {cause}."
-            f" To restore, run on {first.name}: zraft backup restore FILE --with-settings {flags}."
-            f" To start afresh, run there: zraft cluster up {flags}"
+        flags: dict[str, Any] = {"hosts": "HOSTS_FILE", "host": first.address, "on": first.name}
+        return Advisor(self._name).render(
+            f"no host has a cluster, and none creates one, because {cause}. To restore, run "
+            + suggest("backup restore FILE --with-settings", **flags)
+            + ". To start afresh, run "
+            + suggest("cluster up", **flags)
         )
 
     def _join(self, host: HostEntry) -> None:
@@ -192,7 +194,7 @@ def may_bootstrap(
         raise ControlError(
             f"the cluster must be created on {hosts.hosts[0].name}",
             why="if two hosts could create it, there could be two clusters",
-            try_=f"there: zraft cluster up -C {environ_name}",
+            try_=suggest("cluster up", cluster=environ_name, on="that host"),
         )
     answers = _who_has_a_cluster(hosts, me, absent)
     if any(answers.values()):
@@ -203,8 +205,8 @@ def may_bootstrap(
             f"{', '.join(silent)} does not answer, and might have the cluster; nothing was created",
             why="a cluster is created only if every host of the file reports that it has none",
             try_=(
-                "start it: zraft host run --hosts FILE",
-                f"zraft cluster up --absent {quoted(silent[0])}    only if that host never existed",
+                "start it: " + suggest("host run --hosts FILE"),
+                suggest("cluster up", absent=silent[0], note="only if that host never existed"),
             ),
         )
     return True
@@ -222,7 +224,7 @@ def adopt_entry(directory: Path, hosts: HostsFile, me: HostEntry, absent: Sequen
             f"{', '.join(taken)} has a cluster already, and this machine has another one",
             why="each host's key belongs to one cluster; nothing was changed",
             try_=(
-                "zraft cluster up    without the hosts file, starts this machine's cluster",
+                suggest("cluster up", note="without the hosts file, starts this machine's cluster"),
                 *purge_advice(hosts, me, absent),
             ),
         )
@@ -230,14 +232,16 @@ def adopt_entry(directory: Path, hosts: HostsFile, me: HostEntry, absent: Sequen
         write_key_pair(directory, me.key_pair)
 
 
-def purge_advice(hosts: HostsFile, me: HostEntry, absent: Sequence[str]) -> list[str]:
+def purge_advice(hosts: HostsFile, me: HostEntry, absent: Sequence[str]) -> list[Text]:
     """Return how to free each other host that has a cluster, under the name that it has there."""
-    lines = []
+    lines: list[Text] = []
     for host, reply in _greet(hosts, me, absent).items():
         if reply is not None and has_cluster(reply):
             name = Path(reply.directory).name if isinstance(reply, HelloReply) else "NAME"
-            purge = f"zraft cluster down --here --purge -C {quoted(name)}"
-            lines.append(f"on {host.name}: {purge}    deletes its part of that cluster")
+            note = "deletes its part of that cluster"
+            lines.append(
+                suggest("cluster down --here --purge", on=host.name, cluster=name, note=note)
+            )
     return lines
 
 

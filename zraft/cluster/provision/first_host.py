@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from zraft.advice import Advisor, suggest
 from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.provision.bootstrap import adopt_entry, install_host_key, may_bootstrap
 from zraft.cluster.provision.first_start import begin_first_start
 from zraft.cluster.provision.hosts_file import HostEntry, HostsFile
 from zraft.errors import Conflict, NotRunning
-from zraft.topology.advice import Advisor
 from zraft.topology.paths import ClusterFile, read_cluster
 
 
@@ -48,7 +48,7 @@ def claim_address(
         begin_first_start(link, hosts)
         return address or me.address, me.port
     if not file.elsewhere and not any(_is_entry(host, file) for host in hosts.hosts):
-        invite = advisor.complete("zraft cluster invite")
+        invite = advisor.render(suggest("cluster invite"))
         warn(
             "the hosts of the file will not find this one: it has another key or port than the file"
             f" says. Let them join with a code: {invite}"

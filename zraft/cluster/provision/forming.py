@@ -26,8 +26,7 @@ from zraft.cluster.provision.first_start import (
 from zraft.cluster.provision.hosts_file import HostsFile
 from zraft.cluster.settings_resolver import Given, resolve_settings
 from zraft.errors import ConfigError, ZraftError
-from zraft.topology.advice import Advisor
-from zraft.topology.paths import read_cluster_file
+from zraft.topology.paths import advisor_for, read_cluster_file
 
 STEP_MS = 30_000  # after which the log says what is missing, and the step is repeated
 
@@ -70,7 +69,7 @@ class Forming:
         recorded = recorded_config(read_cluster_file(link)) if is_unfinished(link) else None
         self.report("creating the cluster" if recorded is None else "continuing the first start")
         settings = resolve_settings(Given(variables=environ), recorded).settings
-        place = claim_address(link, hosts, self.address, (), Advisor.of(link, environ), self.warn)
+        place = claim_address(link, hosts, self.address, (), advisor_for(link, environ), self.warn)
         if place is None:
             return
         host, port = place

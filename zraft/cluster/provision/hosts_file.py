@@ -15,6 +15,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cluster.connect.pasted import LIMIT_BYTES, load_toml
 from zraft.cluster.connect.ports import HIGHEST_STORED_PORT, HOST_FORMS, split_host
 from zraft.errors import ConfigError, ControlError
@@ -96,7 +97,7 @@ class HostsFile(msgspec.Struct, frozen=True):
             why=f"it has {', '.join(host.name for host in found or self.hosts)}",
             try_=(
                 "--host NAME    as the file has it",
-                "zraft host keys --add FILE NAME    adds a host",
+                suggest("host keys --add FILE NAME", note="adds a host"),
             ),
         )
 
@@ -154,7 +155,7 @@ def new_entries(
             raise ControlError(
                 f'"{printable(name)}" cannot be one more host',
                 why=f"{error}; {HOST_FORMS}, one in each argument",
-                try_="zraft host keys zraft-0.zraft zraft-1.zraft zraft-2.zraft",
+                try_=suggest("host keys zraft-0.zraft zraft-1.zraft zraft-2.zraft"),
             ) from None
         taken.add((address, port or FIRST_PORT))
         keys = new_key_pair()
@@ -194,7 +195,7 @@ def parse_hosts_file(text: str, source: str) -> HostsFile:
         raise ConfigError(
             f"{source} is not a hosts file",
             why=printable(str(error)),
-            try_="zraft host keys NAME NAME NAME > hosts.toml    makes one",
+            try_=suggest("host keys NAME NAME NAME") + " > hosts.toml    makes one",
         ) from error
 
 

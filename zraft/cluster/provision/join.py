@@ -22,6 +22,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cluster.checks.gateways import settings_for_host
 from zraft.cluster.connect.credentials import JoinCode
 from zraft.cluster.connect.ports import address_towards, can_bind, free_block
@@ -189,7 +190,9 @@ class JoinOperation:
                 f"this machine has joined as {node.name}, so it cannot replace {wanted}",
                 why="only a machine that has no node yet can take the place of another",
                 try_=(
-                    f"zraft node remove {wanted} -C {cluster.name}    if that node is lost",
+                    suggest(
+                        "node remove", wanted, cluster=cluster.name, note="if that node is lost"
+                    ),
                     f"the same command without --replace    starts {node.name}",
                 ),
             )
@@ -217,13 +220,21 @@ class JoinOperation:
             self._check_still_member(file, known)
             return True
         count = max(len(file.members), 0 if known is None else len(known.members))
-        here = " --here" if count > len(file.members) else ""
         raise ControlError(
             f"this machine holds another cluster of {count} node{'' if count == 1 else 's'}",
             why=f'"{file.name}" is in {self._directory}',
             try_=(
-                f"zraft cluster down{here} --purge -C {file.name}    deletes it first",
-                "echo CODE | zraft cluster join - -C NAME    keeps it, and names the other one",
+                suggest(
+                    "cluster down",
+                    here=count > len(file.members),
+                    purge=True,
+                    cluster=file.name,
+                    note="deletes it first",
+                ),
+                "echo CODE | "
+                + suggest(
+                    "cluster join -", cluster="NAME", note="keeps it, and names the other one"
+                ),
             ),
         )
 
@@ -251,9 +262,12 @@ class JoinOperation:
                 f"the cluster knows {node.name} by another key than this machine has",
                 why="a host rekey was interrupted, or this disk was put back to a time before one",
                 try_=(
-                    f"zraft host rekey -C {file.name}    finishes one that was interrupted",
-                    f"otherwise: zraft cluster down --here --purge -C {file.name}",
-                    f"then: echo CODE | zraft cluster join - --replace {node.name} -C {file.name}",
+                    suggest(
+                        "host rekey", cluster=file.name, note="finishes one that was interrupted"
+                    ),
+                    "otherwise: " + suggest("cluster down --here --purge", cluster=file.name),
+                    "then: echo CODE | "
+                    + suggest("cluster join -", replace=node.name, cluster=file.name),
                 ),
             )
         if listed is None:
@@ -261,7 +275,7 @@ class JoinOperation:
                 f"{node.name}, the node of this machine, was removed from the cluster",
                 why="the others refuse its key; what it holds may be old",
                 try_=(
-                    f"zraft cluster down --here --purge -C {file.name}    deletes it",
+                    suggest("cluster down --here --purge", cluster=file.name, note="deletes it"),
                     "then the same command again",
                 ),
             )
@@ -307,7 +321,8 @@ class JoinOperation:
                     f"cannot reach this process at {host}; nothing was changed",
                     why="another process answered at that address, or none did",
                     try_=(
-                        "echo CODE | zraft cluster join - --host ADDRESS    one of this machine",
+                        "echo CODE | "
+                        + suggest("cluster join - --host ADDRESS", note="one of this machine"),
                         f"if {self._directory} is a copy of another host's: delete it",
                     ),
                     exit_code=75,
@@ -355,9 +370,9 @@ class JoinOperation:
                 f"{self._directory} was deleted, but its processes still run",
                 why="this machine would get a second node, beside one that cannot start again",
                 try_=(
-                    "on another host: zraft cluster status    names that node",
+                    suggest("cluster status", on="another host", note="names that node"),
                     f"kill {pids}    if the other hosts have a quorum without it",
-                    "then: echo CODE | zraft cluster join - --replace NODE",
+                    "then: echo CODE | " + suggest("cluster join - --replace NODE"),
                 ),
             )
 
@@ -431,7 +446,7 @@ class JoinOperation:
                 f"{code.host} does not answer; nothing was changed",
                 why=f"it is down, port {code.port} is closed, or the invitation is no longer valid",
                 try_=(
-                    "on a host of the cluster: zraft cluster invite",
+                    suggest("cluster invite", on="a host of the cluster"),
                     "then the command that it prints",
                 ),
             )
@@ -481,7 +496,7 @@ class JoinOperation:
             why=why,
             try_=(
                 *(f"getent hosts {host}" for host in unresolved),
-                "on a host of the cluster: zraft cluster status",
+                suggest("cluster status", on="a host of the cluster"),
                 "the same command again",
             ),
         )
@@ -568,7 +583,7 @@ class JoinOperation:
             votes,
             self._deadline,
             f"{node.name} has joined, but does not vote",
-            try_=("zraft cluster status", "the same command again: it resumes the join"),
+            try_=(suggest("cluster status"), "the same command again: it resumes the join"),
         )
         return JoinResult(
             cluster=cluster.name,

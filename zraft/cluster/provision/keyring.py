@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.cluster.connect.credentials import AccessFile, revoke_command
+from zraft.advice import suggest
+from zraft.cluster.connect.credentials import AccessFile
 from zraft.cluster.connect.pasted import QUOTES, unquoted
 from zraft.cluster.connect.view import ClusterView, NotYet, portable_name
 from zraft.cluster.health.conditions import Statuses, leader_status, unmet
@@ -83,9 +84,9 @@ def add_row(cluster: ClusterView, new: NewKey, timeout_ms: int, *, level: int = 
             f'there is a key "{new.label}" already',
             why="its file was printed once, and is not kept here",
             try_=(
-                "zraft host code    if that file is outdated, or from before a restore",
-                f"{revoke_command(new.label)}    if it is lost; then add the key again",
-                "zraft key list",
+                suggest("host code", note="if that file is outdated, or from before a restore"),
+                suggest("key revoke", new.label, note="if it is lost; then add the key again"),
+                suggest("key list"),
             ),
         )
     return change_keys(
@@ -130,10 +131,10 @@ def revoke_keys(cluster: ClusterView, which: str, timeout_ms: int) -> list[Known
         raise ControlError(
             f"{digits} is the key of the host of {', '.join(hosts)}",
             why="a host's key is revoked when its last node is removed",
-            try_=(f"zraft node remove {hosts[0]}", "on that machine: zraft host rekey"),
+            try_=(suggest("node remove", hosts[0]), suggest("host rekey", on="that machine")),
         )
     if not found:
-        raise NotFound(f'no key "{printable(which)}"', try_="zraft key list")
+        raise NotFound(f'no key "{printable(which)}"', try_=suggest("key list"))
     gone = {key.key for key in found}
     change_keys(
         cluster,
@@ -171,7 +172,7 @@ def change_keys(
         if leader is None:
             return NotYet(unmet("leader", statuses))
         if leader.level < level:
-            return NotYet(f"that needs level {level}: zraft cluster status names nodes to upgrade")
+            return NotYet(f"that needs level {level}: the cluster's status names nodes to upgrade")
         if request is not None and sent != (leader.name, leader.term):
             reply = ask(leader.name, request)
             if isinstance(reply, ControlFailure):
@@ -191,7 +192,9 @@ def _no_keys(cluster: ClusterView) -> ControlError:
         f'cluster "{cluster.name}" has no keys for other machines',
         why="it is on one machine, and only its owner's processes can reach it",
         try_=(
-            f"zraft cluster down -C {cluster.name}, then: zraft cluster up --host ADDRESS",
+            suggest("cluster down", cluster=cluster.name)
+            + ", then: "
+            + suggest("cluster up --host ADDRESS"),
             "for credentials at the etcd API, give cluster up --etcd-ca FILE",
         ),
     )

@@ -16,10 +16,10 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from zraft import clock
+from zraft.advice import quoted
 from zraft.cluster.connect.credentials import ADVANCE_FORMAT, NO_ID, AccessFile, render_access_file
 from zraft.cluster.provision.hosts_file import FIRST_START_FORMAT, HostsFile, render_hosts_file
 from zraft.errors import Conflict
-from zraft.inputs.text import quoted
 from zraft.storage.files import PRIVATE_DIRECTORY, DiskStep
 from zraft.storage.private import sync_names
 from zraft.system.files import fsync

@@ -21,6 +21,7 @@ from pathlib import Path
 
 import msgspec
 
+from zraft.advice import Text, suggest
 from zraft.cluster.control import Cluster
 from zraft.cluster.provision.announcement import Announcement
 from zraft.cluster.provision.keyring import change_keys
@@ -97,13 +98,15 @@ def _check_possible(file: ClusterFile) -> None:
         raise ControlError(
             "this machine has no key of a host",
             why="it has no node of this cluster, or the cluster does not use tcp",
-            try_="on a host of the cluster: zraft key revoke LABEL, then zraft key add LABEL",
+            try_=suggest("key revoke LABEL", on="a host of the cluster")
+            + ", then "
+            + suggest("key add LABEL"),
         )
     if file.ephemeral:
         raise ControlError(
             f'cluster "{file.name}" is ephemeral; nothing was changed',
             why="its nodes would have to stop, and that deletes their data",
-            try_="zraft cluster down, then create it again: a new cluster has a new key",
+            try_=suggest("cluster down") + ", then create it again: a new cluster has a new key",
         )
 
 
@@ -119,13 +122,13 @@ def _announce(
         raise NotRunning(  # a key that the other hosts have not heard of would lock it out
             f'cluster "{cluster.name}" is stopped; nothing was changed',
             why=why_stopped(cluster.file),
-            try_="zraft cluster up",
+            try_=suggest("cluster up"),
         )
     keys = staged or new_key_pair()
 
     def begin(warnings: list[str]) -> None:
         for warning in (*warnings, _about_access_files(cluster)):
-            warn(warning)
+            warn(cluster.advisor.render(warning))
         if staged is None:
             stage(cluster.directory, keys, cluster.file.key)
         progress("announcing the new key")
@@ -137,13 +140,15 @@ def _announce(
     return keys
 
 
-def _about_access_files(cluster: Cluster) -> str:
+def _about_access_files(cluster: Cluster) -> Text:
     known = read_known(cluster.directory)
     labels = sorted(key.label for key in known.keys if key.role != Role.JOIN) if known else []
     which = f" ({', '.join(labels)})" if labels else ""
     return (
-        f"access files{which} name this host's old key, and need renewing once all their hosts"
-        " have new keys: zraft host code prints the zraft cluster renew command for their machines"
+        f"access files{which} name this host's old key, and need renewing once all their"
+        " hosts have new keys: "
+        + suggest("host code")
+        + " prints the zraft cluster renew command for their machines"
     )
 
 

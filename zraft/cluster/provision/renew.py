@@ -18,6 +18,7 @@ from typing import NamedTuple, Self
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.cluster.connect.contexts import is_context, store_known, use_access
 from zraft.cluster.connect.credentials import AccessFile
 from zraft.cluster.connect.outdated import GET_CODE
@@ -92,7 +93,7 @@ def host_code(cluster: ClusterView) -> HostCode:
     raise NotRunning(
         "no node of this machine answers",
         why="the holder of a code asks that node for the members",
-        try_="zraft cluster up",
+        try_=suggest("cluster up"),
     )
 
 
@@ -134,7 +135,7 @@ def renew(
         raise Conflict(
             f"{code.address.host} runs another cluster; nothing was changed",
             why="a node never changes its cluster, and a restored cluster is a new one",
-            try_="on a host of that cluster: zraft cluster invite",
+            try_=suggest("cluster invite", on="a host of that cluster"),
         )
     ours = read_known(directory)
     if ours is None or ours.cluster_id != file.cluster_id:
@@ -167,7 +168,10 @@ def _fetch(code: HostCode, keys: KeyPair, timeout_ms: int) -> KnownMembers:
         f"{host} does not answer; nothing was changed",
         why="it is down, its key has changed since the code was printed, or it refuses this"
         " machine's key: that was revoked, its node was removed, or it is newer than the backup",
-        try_=(GET_CODE, "there: zraft key list    # is this machine's key listed?"),
+        try_=(
+            GET_CODE,
+            suggest("key list", on="that host", note="# is this machine's key listed?"),
+        ),
     )
 
 
@@ -185,7 +189,7 @@ def _check_replaces(ours: KnownMembers, theirs: KnownMembers, *, restored: bool)
         raise Conflict(
             "that host's list of members is older than this one; nothing was changed",
             why=f"it knows the log up to index {theirs.index}, this machine up to {ours.index}",
-            try_="on the leader's host: zraft host code",
+            try_=suggest("host code", on="the leader's host"),
         )
 
 
@@ -199,7 +203,7 @@ def _access_with(name: str, keys: KeyPair, known: KnownMembers) -> AccessFile:
     if row is None:
         raise Conflict(
             "that cluster does not list this machine's key; nothing was changed",
-            try_="on a host of the cluster: zraft key add LABEL",
+            try_=suggest("key add LABEL", on="a host of the cluster"),
         )
     return AccessFile(
         cluster=name,
@@ -221,7 +225,7 @@ def _introduce(cluster: ClusterView, known: KnownMembers, timeout_ms: int) -> No
                 f"the members are stored, but {name} does not take them while it runs",
                 why=answer.message,
                 try_=(
-                    "zraft cluster down --here    stops this host's nodes",
-                    "then zraft cluster up",
+                    suggest("cluster down --here", note="stops this host's nodes"),
+                    "then " + suggest("cluster up"),
                 ),
             )

@@ -25,6 +25,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.launch import PROGRAM, start_successor
 from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.connect.supervisors.variables import child_environment
@@ -209,7 +210,7 @@ def _run(command: Sequence[str], unit: Unit) -> None:
         raise SupervisorError(
             "this machine has no systemd",
             why=f"{command[0]} does not exist; {unit.path} was written",
-            try_="zraft host run    in whatever starts programs at boot here",
+            try_=suggest("host run", note="in whatever starts programs at boot here"),
         ) from None
     if done.returncode:
         raise SupervisorError(
@@ -217,6 +218,6 @@ def _run(command: Sequence[str], unit: Unit) -> None:
             why=done.stderr.strip() or f"exit code {done.returncode}",
             try_=(
                 f"{shlex.join(command)}    once that is solved; {unit.path} is written",
-                "zraft host install --print    shows the unit, to install it as root",
+                suggest("host install --print", note="shows the unit, to install it as root"),
             ),
         )

@@ -19,6 +19,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
+from zraft.advice import suggest
 from zraft.errors import DecodeError, StorageError, ZraftError, say_last_words
 from zraft.machine.kv.snapshot import WITHOUT_HISTORY, SnapshotDecoder
 from zraft.machine.levels import LEAP
@@ -64,7 +65,7 @@ class MoreThanStoreError(ZraftError):
         super().__init__(
             "this cluster holds more than keys and leases, which a snapshot for etcd would lose",
             why=why,
-            try_="zraft backup save",
+            try_=suggest("backup save"),
         )
 
 

@@ -17,8 +17,9 @@ from typing import NamedTuple
 import psutil
 
 from zraft import clock
+from zraft.advice import quoted
 from zraft.errors import ControlError
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.lab.judge.faults import Broken, fault
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 from zraft.system.portable import HIDDEN_ERRORS

@@ -414,7 +414,7 @@ class DurableRunner:
             self.failure = error
         elif isinstance(error, StorageError):
             kind = UnusableStateError if error.exit_code == EXIT_DATA else StateFilesError
-            self.failure = kind(error.what, why=error.why, try_=error.try_)
+            self.failure = kind(error.what, why=error.why, try_=error.advice)
         else:
             self.failure = StateFilesError.of(self.directory, describe_error(error))
         raise self.failure

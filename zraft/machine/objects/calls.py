@@ -35,6 +35,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import Raw
 
+from zraft.advice import suggest
 from zraft.errors import DecodeError, Unsupported
 from zraft.machine.apply import is_users
 from zraft.machine.base import CommandError
@@ -296,17 +297,17 @@ def decode_result(kind: type, method: AnyMethod, body: bytes) -> Any:
         undecoded = DecodeError(
             f"{called} {done}, but not with the type that this program expects",
             why=str(misfit),
-            try_="does the cluster run this class, in this version?  zraft cluster status",
+            try_="does the cluster run this class, in this version?  " + suggest("cluster status"),
         )
         undecoded.maybe_applied = method.writes
         raise undecoded from None
     if outcome != RAISED:
         own = newest_version(kind)
         why = f"it runs version {details} of its class; this program has {own}"
-        steps = ["install the same class on every node, then: zraft cluster restart"]
+        steps = ["install the same class on every node, then: " + suggest("cluster restart")]
         if details == own:
             why += " too, but with other methods or arguments"
-            steps = ["install the same class on every host, then: zraft cluster deploy"]
+            steps = ["install the same class on every host, then: " + suggest("cluster deploy")]
         raise Unsupported(
             f"the cluster cannot run this call of {called}; nothing changed",
             why=why,

@@ -32,6 +32,7 @@ from typing import Any
 
 import msgspec
 
+from zraft.advice import Text, suggest
 from zraft.core.records import new_record
 from zraft.errors import ConfigError, DecodeError, LevelError, VersionError
 from zraft.machine.apply import UNDONE, OnError
@@ -434,7 +435,7 @@ class ObjectMachine:
         number = version.number
         schema = decode_schema(version.schema) if version.schema else None
         may_differ = held or self._level >= WITH_FREE_COMMANDS
-        try_: tuple[str, ...]
+        try_: tuple[Text, ...]
         if number > self.newest_version:
             why = f"the class on this host has version {self.newest_version}"
             try_ = ("install the newer class on this host, then start the node again",)
@@ -442,7 +443,7 @@ class ObjectMachine:
             why = f"the class on this host has changed: {change}"
             try_ = _INSTALL, f"{_UNDO}. Add a new field or a new migration instead"
         elif not may_differ and (why := self._changed_commands(version, schema)):
-            try_ = _INSTALL, f"{_UNDO}. Then make the change with: zraft cluster deploy"
+            try_ = _INSTALL, f"{_UNDO}. Then make the change with: " + suggest("cluster deploy")
         elif schema is None and (added := self._own_commands(number).keys() - version.commands):
             # Below level 5, the log cannot record a command later.
             why = f"the class on this host adds {min(added)} to that version"

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.errors import DecodeError, LevelError, VersionError
 from zraft.machine.apply import (
     OnError,
@@ -164,7 +165,7 @@ class ObjectTable:
                 f"the log needs the class {name}",
                 why=f"it is not in machine.objects here ({', '.join(self.loaded) or 'empty'});"
                 " no data was lost",
-                try_=f"on this host: zraft cluster up --object MODULE:{name}",
+                try_=suggest("cluster up", object=f"MODULE:{name}", on="this host"),
             )
         return self.loaded[name]
 

@@ -19,6 +19,7 @@ import zmq
 from msgspec.structs import replace
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.transfer import TransferRefusal
 from zraft.errors import ControlError, NotLeader, ZraftError
@@ -224,7 +225,7 @@ class Control:
         raise ControlError(
             f"{self._whoami.name} does not accept this request from this key",
             why=f"its role is {role}" if role is not None else "it was revoked",
-            try_="on a host of the cluster: zraft key add NAME --role admin",
+            try_=suggest("key add NAME --role admin", on="a host of the cluster"),
         )
 
     def answer(self, body: bytes, now_ms: int, caller: ControlCaller = OWNER) -> NodeReply:
@@ -234,12 +235,12 @@ class Control:
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             self._garbage.count("ctl", "decode")
             why = str(error) if isinstance(error, msgspec.ValidationError) else ""
-            return _failure(ControlError("not a control request", why=why[:200]))
+            return ControlFailure.of(ControlError("not a control request", why=why[:200]))
         try:
             self._check_role(request, caller.role)
             reply = self._dispatch(request, now_ms, caller)
         except ZraftError as error:
-            return _failure(error)
+            return ControlFailure.of(error)
         return _for_user(reply, caller.key) if caller.role is Role.USER else reply
 
     def _dispatch(self, request: NodeRequest, now_ms: int, caller: ControlCaller) -> NodeReply:
@@ -258,13 +259,13 @@ class Control:
                     raise ControlError(
                         f"{self._whoami.name} does not run for election",
                         why="it leads, has no vote, or has promised a leader its lease",
-                        try_="zraft cluster status",
+                        try_=suggest("cluster status"),
                     )
                 return ControlDone("runs for election")
             case StepDown():
                 if not self._server.step_down(now_ms=now_ms):
                     raise NotLeader(
-                        f"{self._whoami.name} does not lead", try_="zraft cluster status"
+                        f"{self._whoami.name} does not lead", try_=suggest("cluster status")
                     )
                 return ControlDone("stepped down")
             case Block(ms):
@@ -339,7 +340,7 @@ class Control:
             error = kind(
                 f"{self._whoami.name} does not transfer leadership{suffix}",
                 why=refusal.value,
-                try_="zraft cluster status",
+                try_=suggest("cluster status"),
             )
             error.passes = refusal is TransferRefusal.UNDER_WAY
             raise error
@@ -366,7 +367,7 @@ class Control:
         if caller is not OWNER:  # a list says whose Raft messages count, which no admin may
             raise ControlError(
                 f"{self._whoami.name} takes a list of members only from its own machine",
-                try_="there: zraft cluster renew CODE",
+                try_=suggest("cluster renew CODE", on="that host"),
             )
         if known.cluster_id != self._whoami.cluster_id:
             raise ControlError("these are the members of another cluster")
@@ -420,9 +421,3 @@ def _bounded(what: str, value: int, low: int, high: int) -> int:
     if not low <= value <= high:
         raise ControlError(f"{what} = {value} is impossible", why=f"use {low} to {high}")
     return value
-
-
-def _failure(error: ZraftError) -> ControlFailure:
-    return ControlFailure(
-        error.code, error.what, error.why, [*error.try_], error.exit_code, error.passes
-    )

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.core.model import MemberId
 from zraft.errors import ControlError
 from zraft.faults import crashpoints
@@ -107,7 +108,7 @@ class LinkFaults:
         self.check_allowed()
         if point and point not in crashpoints.POINTS:
             raise ControlError(
-                f'there is no crash point "{point}"', try_="zraft fault crash-at --list"
+                f'there is no crash point "{point}"', try_=suggest("fault crash-at --list")
             )
         if point:
             self._emit("fault.injected", fault="crash-at", rule=f"crash at {point}", links=[])
@@ -154,7 +155,7 @@ class LinkFaults:
             raise ControlError(
                 f"{self._me} refuses faults",
                 why='it was started with testing.faults = "refused"',
-                try_="zraft cluster down, then zraft cluster up --faults",
+                try_=suggest("cluster down") + ", then " + suggest("cluster up --faults"),
             )
 
     def _name(self, member: MemberId) -> str:

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, MembershipRefused
@@ -107,14 +108,14 @@ class JoinHandler:
         if not theirs:
             if any(info.key == new for info in configuration.members):
                 return done
-            raise ControlError("no member has this key", try_="zraft key list")
+            raise ControlError("no member has this key", try_=suggest("key list"))
         if caller.key not in {OWNER.key, old}:  # the new key has no role yet
-            raise ControlError("only a host itself can change its key", try_="zraft host rekey")
+            raise ControlError("only a host itself can change its key", try_=suggest("host rekey"))
         if any(info.member_id == self._raft.state.me for info in theirs):
             raise MembershipRefused(
                 "this leader is on the host whose key is to change",
                 why="it would no longer reach the others",
-                try_="zraft node transfer-leadership",
+                try_=suggest("node transfer-leadership"),
             )
         others = {*configuration.everybody} - {info.member_id for info in theirs}
         voters = others & {*configuration.voters}
@@ -149,7 +150,7 @@ class JoinHandler:
         error = MembershipRefused(
             f"without {without} there would be no quorum; nothing was changed",
             why=f"silent or behind: {', '.join(missing)}",
-            try_=("start the other nodes, then the same command again", "zraft cluster status"),
+            try_=("start the other nodes, then the same command again", suggest("cluster status")),
         )
         error.passes = is_enough(not_lost)
         raise error
@@ -166,7 +167,7 @@ class JoinHandler:
         infos = self._raft.configuration.members
         member = next((info.member_id for info in infos if info.name == name), None)
         if member is None:
-            raise ControlError(f'no node "{name}"', try_="zraft node list")
+            raise ControlError(f'no node "{name}"', try_=suggest("node list"))
         progress = leadership.progress.get(member)
         silent_ms = 0 if progress is None else now_ms - progress.last_contact_ms
         if caller.role is Role.JOIN and silent_ms < LOST_MS:
@@ -179,7 +180,7 @@ class JoinHandler:
                 else why,
                 try_=(
                     f"if it has just stopped: the same command in {LOST_MS // 1000} s",
-                    f"on a host of the cluster: zraft node remove {name}",
+                    suggest("node remove", name, on="a host of the cluster"),
                 ),
             )
             error.passes = restarts

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.core.model import Command, EntryId, EntryType
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, DecodeError, MembershipRefused, NotLeader
@@ -65,7 +66,7 @@ class KeyHandler:
                 raise ControlError(
                     f"{text[:8]}… is the key of {host}'s host",
                     why="a member without a key could not connect to its peers",
-                    try_=f"zraft node remove {host}    refuses its key, too",
+                    try_=suggest("node remove", host, note="refuses its key, too"),
                 )
             changes.append(RevokeKey(key))
         if not changes:
@@ -104,7 +105,7 @@ class KeyHandler:
             raise NotLeader(
                 "this node does not lead",
                 why="only a leader changes members and keys",
-                try_="zraft cluster status",
+                try_=suggest("cluster status"),
             )
         if not raft.takes_proposals or replica.applied.term != raft.term:
             raise temporary_refusal(
@@ -148,7 +149,7 @@ class KeyHandler:
             raise ControlError(
                 refusal,
                 why=f"the log refuses key {change.key.hex()[:8]}…",
-                try_="zraft key list",
+                try_=suggest("key list"),
             )
 
 

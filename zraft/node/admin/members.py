@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import assert_never
 
+from zraft.advice import Text, suggest
 from zraft.core.configuration import ChangeRefusal, ChangeRefused
 from zraft.core.model import NOBODY, ChangeKind, EntryId, MemberChange, MemberId, MemberInfo
 from zraft.core.raft import Raft
@@ -29,7 +30,7 @@ _TEMPORARY = (
     ChangeRefusal.NOT_CAUGHT_UP,
 )
 _ADDING = (ChangeKind.ADD, ChangeKind.ADD_LEARNER)
-_STATUS = "zraft cluster status"
+_STATUS = suggest("cluster status")
 
 
 class MemberHandler:
@@ -82,7 +83,7 @@ class MemberHandler:
         kind = KINDS[spec.kind]
         member = parse_member_id(spec.member_id) if spec.member_id else self._book.id_of(spec.name)
         if member is None:
-            raise ControlError(f'no node "{spec.name}"', try_="zraft node list")
+            raise ControlError(f'no node "{spec.name}"', try_=suggest("node list"))
         if kind not in _ADDING:
             return MemberChange(kind, MemberInfo(member, ""))
         address = str(NodeAddress.parse(spec.address)) if spec.address else ""
@@ -115,7 +116,7 @@ def parse_member_id(text: str) -> MemberId:
     return member
 
 
-def _describe(reason: ChangeRefusal, who: str) -> tuple[str, str, str]:
+def _describe(reason: ChangeRefusal, who: str) -> tuple[str, str, Text]:
     """Return the `what`, `why` and `try_` of the error for a refusal."""
     later = "wait until it is committed, then try again"
     match reason:
@@ -144,7 +145,7 @@ def _describe(reason: ChangeRefusal, who: str) -> tuple[str, str, str]:
         case ChangeRefusal.NAME_TAKEN:
             return f"another member has the name of {who}", "names are unique", "use another"
         case ChangeRefusal.NO_VOTER_LEFT:
-            return "no voter would be left", "a cluster needs one", "zraft cluster down"
+            return "no voter would be left", "a cluster needs one", suggest("cluster down")
         case ChangeRefusal.NOT_CAUGHT_UP:
             why = "it lacks the newest entries, and a slow voter costs availability"
             return (

@@ -23,6 +23,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from zraft.advice import suggest
 from zraft.core.model import NOBODY, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import OutdatedDataError, StorageError
@@ -82,9 +83,13 @@ class TokenLedger:
                 why=f"a member has presented a token that {name} made for it, and {name} has no "
                 "record of that: the cluster has gone on, on hosts that this one does not know",
                 try_=(
-                    "on another host: zraft cluster status, and zraft cluster invite",
-                    "zraft cluster down --here --purge    only if that host has shown a quorum",
-                    f"echo CODE | zraft cluster join - --replace {name}    after that",
+                    suggest("cluster status", on="another host")
+                    + ", and "
+                    + suggest("cluster invite"),
+                    suggest(
+                        "cluster down --here --purge", note="only if that host has shown a quorum"
+                    ),
+                    "echo CODE | " + suggest("cluster join -", replace=name, note="after that"),
                 ),
             )
         return False

@@ -7,10 +7,10 @@ from typing import Literal, NamedTuple
 
 import apsw
 
+from zraft.advice import Text, suggest
 from zraft.client.sync.client import Client
 from zraft.client.values.key_ranges import KeyRange
 from zraft.errors import ControlError, OutcomeUnknown
-from zraft.inputs.text import quoted
 from zraft.machine.kv.commands import key_after, prefix_end
 from zraft.sqlite.admin.failures import NoSuchDatabase, explained
 from zraft.sqlite.store import layout
@@ -37,9 +37,9 @@ class Summary(NamedTuple):
 def database_in(client: Client, name: str) -> StoredDatabase:
     """Return a database, which need not exist; ControlError if it cannot have that name."""
     if not layout.is_name(name):
-        advice = [layout.NAME_RULE]
+        advice: list[Text] = [layout.NAME_RULE]
         if "/" in name:
-            advice.append(f"zraft sqlite import NAME {quoted(name)}    moves a file in")
+            advice.append(suggest("sqlite import NAME", name, note="moves a file in"))
         raise ControlError(f'"{name:.200}" cannot name a database in the cluster', try_=(*advice,))
     return StoredDatabase(SharedCluster(client), name)
 
@@ -95,7 +95,7 @@ def drop(database: StoredDatabase) -> None:
     try:
         had_keys = database.drop()
     except OutcomeUnknown as error:
-        error.try_ = ("zraft sqlite list    shows whether it is gone",)
+        error.advice = (suggest("sqlite list", note="shows whether it is gone"),)
         raise
     if not had_keys:
         raise NoSuchDatabase(database.name)

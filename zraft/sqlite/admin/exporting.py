@@ -6,9 +6,9 @@ import os
 from contextlib import ExitStack
 from pathlib import Path
 
+from zraft.advice import quoted
 from zraft.cluster.backup.reporter import Reporter
 from zraft.errors import Conflict, LockedError, StorageError
-from zraft.inputs.text import quoted
 from zraft.inputs.units import rounded_size
 from zraft.sqlite.admin.failures import explained, file_error
 from zraft.sqlite.admin.past import Period, find_period

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import apsw
 
+from zraft.advice import suggest
 from zraft.errors import (
     ControlError,
     ForeignDataError,
@@ -29,14 +30,14 @@ class NoSuchDatabase(NotFound):
     """The cluster has no database of a name."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f'the cluster has no database "{name}"', try_="zraft sqlite list")
+        super().__init__(f'the cluster has no database "{name}"', try_=suggest("sqlite list"))
 
 
 def file_error(action: str, path: Path, error: OSError) -> StorageError:
     """Return the error of a `DiskStep` on a user's file. The usual advice is for a node's."""
     failure = io_error(action, path, error)
     if isinstance(error, PermissionError):
-        failure.try_ = ("check who may use the file and its directory",)
+        failure.advice = ("check who may use the file and its directory",)
     return failure
 
 
@@ -64,13 +65,13 @@ def _of_sqlite(name: str, what: str, error: sqlite3.Error) -> ZraftError:
         return OutcomeUnknown(
             f'it is unknown whether "{name}" has changed',
             why="the commit was sent, but the cluster did not answer in time",
-            try_=f"zraft sqlite shell {name}    to find out, read after BEGIN IMMEDIATE",
+            try_=suggest("sqlite shell", name, note="to find out, read after BEGIN IMMEDIATE"),
         )
     if isinstance(error.__cause__, ZraftError):
         return _of_client(what, error.__cause__)
     match code & 0xFF:
         case apsw.SQLITE_BUSY:
-            advice = (f"zraft sqlite list {name}", "--timeout 2m    waits longer for the turn")
+            advice = (suggest("sqlite list", name), "--timeout 2m    waits longer for the turn")
             return LockBusy(what, why=why, try_=advice)
         case apsw.SQLITE_CORRUPT | apsw.SQLITE_NOTADB:
             return _damaged(name, what, error)
@@ -83,13 +84,16 @@ def _of_sqlite(name: str, what: str, error: sqlite3.Error) -> ZraftError:
 def _of_client(what: str, error: ZraftError) -> ZraftError:
     if may_be_applied(error):  # not the write that commits, so the outcome is known
         return Unavailable(
-            what, why="the cluster did not answer in time", try_="zraft cluster status"
+            what, why="the cluster did not answer in time", try_=suggest("cluster status")
         )
     if isinstance(error, Full):
         # The store's own advice is to delete keys, which would damage a database.
-        advice = ("zraft sqlite list    shows what you could drop", "or raise store.max_bytes")
+        advice = (
+            suggest("sqlite list", note="shows what you could drop"),
+            "or raise store.max_bytes",
+        )
         return Full(f"{what}, because the store is full", why=error.why, try_=advice)
-    error.try_ = advice_of(error)
+    error.advice = advice_of(error)
     return error
 
 
@@ -97,5 +101,5 @@ def _damaged(name: str, what: str, error: Exception) -> ZraftError:
     return ForeignDataError(
         f'{what}, because "{name}" cannot be read',
         why=str(error),
-        try_=f"restore a backup; or import an export after: zraft sqlite drop {name}",
+        try_="restore a backup; or import an export after: " + suggest("sqlite drop", name),
     )

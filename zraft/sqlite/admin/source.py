@@ -12,12 +12,12 @@ from pathlib import Path
 
 import apsw
 
+from zraft.advice import Text, quoted, suggest
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.backup.restoring import is_sqlite
 from zraft.cluster.backup.sqlite.source import committed_file
 from zraft.errors import ForeignDataError, StorageError
 from zraft.inputs.files import packing_of
-from zraft.inputs.text import quoted
 from zraft.sqlite import placeholder
 from zraft.sqlite.admin.failures import file_error
 from zraft.sqlite.admin.local_files import OF_THE_PAGES, open_unchanging, quick_check
@@ -31,6 +31,7 @@ _PAGE_SIZES = {1: 65536} | {2**power: 2**power for power in range(9, 16)}
 
 def check_kind(path: Path) -> None:
     """Refuse what is no SQLite database, and say what it may be instead."""
+    try_: Text
     with DiskStep("read", path, file_error):
         found = path.stat()
         if not stat.S_ISREG(found.st_mode):
@@ -48,7 +49,7 @@ def check_kind(path: Path) -> None:
         try_ = f"give {quoted(str(path).rpartition('-')[0])}"
     elif name := placeholder.name_in(path):
         why = f'it is the placeholder of a redirect, and the data are in the database "{name}"'
-        try_ = f"zraft sqlite export {name} FILE    makes a real file"
+        try_ = suggest("sqlite export", name, "FILE", note="makes a real file")
     else:
         why = "it does not begin as one does; it may be a dump of SQL, or encrypted"
         try_ = f"sqlite3 app.db < {quoted(path)}    makes a database from a dump"

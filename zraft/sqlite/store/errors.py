@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
-
 import apsw
 
+from zraft.advice import Text, commands_of
 from zraft.errors import Full, PermissionDenied, ZraftError
 from zraft.sqlite.vfs_errors import Aftermath
 
@@ -90,8 +89,8 @@ def from_client(error: ZraftError) -> apsw.Error:
     """Return the error for any request that has failed, except the write that commits."""
     if may_be_applied(error):  # its text would say "unknown", but this write decides nothing
         what = f"the cluster did not answer in time; {NOT_COMMITTED}"
-        status = [line for line in error.try_ if _advises("cluster status", line)]
-        return io_error(str(ZraftError(what, try_=(*status,))))
+        status = [line for line in error.advice if _advises("cluster status", line)]
+        return io_error(str(error.reworded(what, "", status)))
     if isinstance(error, Full):
         # Not the store's own advice, which is to delete keys: that would damage the database.
         text = (
@@ -101,14 +100,13 @@ def from_client(error: ZraftError) -> apsw.Error:
         return _coded(apsw.FullError(text), apsw.SQLITE_FULL)
     if isinstance(error, PermissionDenied):
         return _coded(apsw.PermissionsError(str(error)), apsw.SQLITE_PERM)
-    return io_error(str(ZraftError(error.what, why=error.why, try_=advice_of(error))))
+    return io_error(str(error.reworded(error.what, error.why, advice_of(error))))
 
 
-def advice_of(error: ZraftError) -> tuple[str, ...]:
+def advice_of(error: ZraftError) -> tuple[Text, ...]:
     """Return an error's advice, without that about keys, such as a stale read of one."""
-    return tuple(line for line in error.try_ if not _advises("kv", line))
+    return tuple(line for line in error.advice if not _advises("kv", line))
 
 
-def _advises(command: str, line: str) -> bool:
-    """Return whether a line of advice is this command, for whichever cluster."""
-    return re.match(rf"zraft (?:-C \S+ )?{command}\b", line) is not None
+def _advises(kind: str, line: Text) -> bool:
+    return any(command.is_one_of(kind) for command in commands_of(line))

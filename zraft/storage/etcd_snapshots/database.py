@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.advice import suggest
 from zraft.errors import CorruptLogError, ForeignDataError, StorageError
 from zraft.storage.backups import damaged
 from zraft.storage.etcd_snapshots import layout
@@ -156,7 +157,7 @@ class Database:
             raise ForeignDataError(
                 f"{self._path} is from a big-endian machine",
                 why="zraft reads only the little-endian snapshots of etcd",
-                try_='etcdctl get --prefix "" -w json | zraft kv import',
+                try_='etcdctl get --prefix "" -w json | ' + suggest("kv import"),
             )
         first = self._meta_at(0)
         seconds = map(self._meta_at, [first.page_bytes] if first else PAGE_SIZES)

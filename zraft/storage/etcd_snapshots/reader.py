@@ -12,6 +12,7 @@ from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
 
+from zraft.advice import suggest
 from zraft.errors import DecodeError, ForeignDataError
 from zraft.storage.etcd_snapshots import layout
 from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, decode_role, decode_user
@@ -244,7 +245,7 @@ def _version(buckets: _Buckets, path: Path) -> str:
         raise ForeignDataError(
             f"{path} is a snapshot of etcd {version!r}",
             why="this version of zraft reads those of etcd 3",
-            try_='etcdctl get --prefix "" -w json | zraft kv import',
+            try_='etcdctl get --prefix "" -w json | ' + suggest("kv import"),
         )
     return version
 

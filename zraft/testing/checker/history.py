@@ -29,7 +29,8 @@ from typing import Annotated, Any, BinaryIO, Literal, TypeVar, get_args
 import msgspec
 
 from zraft._pickling import PicklableError
-from zraft.errors import EXIT_DATA, ControlError, DecodeError
+from zraft.advice import suggest
+from zraft.errors import EXIT_DATA, ControlError, DecodeError, Steps
 from zraft.inputs.files import STDIN, Source, name_of, read_lines, read_pieces
 from zraft.inputs.text import printable
 
@@ -59,7 +60,7 @@ class HistoryError(DecodeError):
 class LineError(PicklableError):
     """An error in one line, to which the caller adds the file's name."""
 
-    def __init__(self, line: int, what: str, why: str, try_: str | tuple[str, ...] = ()) -> None:
+    def __init__(self, line: int, what: str, why: str, try_: Steps = ()) -> None:
         """Record the line number and the message parts, which may quote the file."""
         super().__init__(what)
         self.line, self.what, self.why, self.try_ = line, what, why, try_
@@ -207,7 +208,7 @@ def numbered_lines(source: Source) -> Iterator[tuple[int, str]]:
         raise ControlError(
             f"{name_of(source)}: no such file",
             why=getattr(error, "strerror", None) or str(error),
-            try_="check the path, or record a history: zraft check run",
+            try_="check the path, or record a history: " + suggest("check run"),
         ) from None
     pieces = read_pieces(
         source,

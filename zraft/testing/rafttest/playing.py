@@ -145,7 +145,7 @@ def _run(player: Player, number: int, line: str) -> list[str]:
         return player.run(line)
     except ScriptError as error:
         what = f'line {number}, "{printable(line[:80])}": {printable(error.what[:200])}'
-        raise ScriptError(what, why=error.why, try_=error.try_) from None
+        raise ScriptError(what, why=error.why, try_=error.advice) from None
 
 
 def _blocks(text: str) -> Iterator[tuple[list[tuple[int, str]], list[tuple[int, str]]]]:

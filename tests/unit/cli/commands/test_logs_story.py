@@ -87,7 +87,7 @@ def told(capsys, *arguments):
         patch.setattr(Output, "is_terminal", True)
         *rows, footer = tail(capsys, *arguments)
     assert "single messages too: -l debug" in footer
-    return words(row for row in rows if story.ENTRY_KINDS not in row)
+    return words(row for row in rows if story.ENTRY_KINDS.parts[0] not in row)
 
 
 def test_a_failover_stays_in_view_after_many_writes(scene, capsys):

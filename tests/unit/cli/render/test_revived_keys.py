@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from zraft.advice import Advisor
 from zraft.cli.render.backups import print_revived_keys
 from zraft.cluster.provision.hosts_file import HostsFile
 from zraft.topology.addresses import KnownKey
@@ -22,7 +23,9 @@ OLD, NEW = "a" * 64, "b" * 64
 )
 def test_the_files_of_the_original_keys_need_no_renewal(hosts, must_renew):
     lines = []
-    run = SimpleNamespace(out=SimpleNamespace(line=lines.append), suffix="", safe_suffix="")
+    run = SimpleNamespace(
+        out=SimpleNamespace(line=lambda text: lines.append(Advisor().render(text)))
+    )
     keys, cluster = [KnownKey(OLD, "client", "app")], SimpleNamespace(transport="tcp")
     print_revived_keys(run, keys, {"client": "client"}, cluster, hosts)
     text = " ".join(lines)

@@ -121,7 +121,7 @@ def test_the_advice_for_other_settings_says_what_it_stops(zraft):
     up = Up(name="c", settings={"store": {"max_txn_operations": 1024}})
     with pytest.raises(ControlError) as refused:
         creation.with_settings(up, cluster, alive=True)
-    assert "--here -C c    stops the whole cluster" in refused.value.try_[0]
+    assert "-C c cluster down --here    stops the whole cluster" in refused.value.try_[0]
 
 
 def test_what_is_mistaken_for_a_snapshot_gets_the_command_that_fits(zraft):
@@ -130,4 +130,4 @@ def test_what_is_mistaken_for_a_snapshot_gets_the_command_that_fits(zraft):
     assert "etcd/member/snap/db" in said
     assert "etcdctl snapshot save" in said
     Path("keys.json").write_text('{"header":{"revision":2},"kvs":[{"key":"YQ=="}],"count":1}')
-    assert "zraft kv import" in zraft("backup restore keys.json --yes", exits=65)
+    assert "zraft -C default kv import" in zraft("backup restore keys.json --yes", exits=65)

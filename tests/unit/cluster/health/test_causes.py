@@ -15,6 +15,7 @@ from tests.unit.cluster.health.test_problems import (
     recent,
     silent,
 )
+from zraft.advice import Advisor
 from zraft.cli.render.status import status_document
 from zraft.cluster.health.problems.codes import CODES
 from zraft.cluster.health.problems.evaluate import judge
@@ -102,7 +103,9 @@ def test_the_end_of_a_further_ca_is_never_critical():
 
 def test_the_table_marks_all_advice_that_stops_a_node():
     assert not [
-        code for code, one in CODES.items() if re.search(STOPS, one.advice) and not one.stops
+        code
+        for code, one in CODES.items()
+        if re.search(STOPS, Advisor().render(one.advice)) and not one.stops
     ]
 
 

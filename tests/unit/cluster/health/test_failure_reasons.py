@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.advice import rendered
 from zraft.cluster.doctor import environment
 from zraft.cluster.health.failures import revival_advice, why_not_serving
 from zraft.errors import ChangedResultError
@@ -23,14 +24,14 @@ def test_a_crash_without_stderr_is_named_by_its_signal(expected, why):
 def test_a_node_that_stopped_for_an_edit_is_not_told_to_start_again():
     last = LastExit(pid=7, code=78, reason=ChangedResultError.code)
     rows = {"n1": NodeRow(name="n1", desired="up", state="fatal", last_exit=last)}
-    start, undo = revival_advice("shop", ["n1", "n2"], rows)
-    assert start == "zraft node start n2 -C shop"
+    start, undo = (rendered(one, "shop") for one in revival_advice("shop", ["n1", "n2"], rows))
+    assert start == "zraft -C shop node start n2"
     assert undo.startswith("undo the edit")
-    assert "then: zraft cluster deploy -C shop; if the old code is lost" in undo
+    assert "then: zraft -C shop cluster deploy; if the old code is lost" in undo
 
 
 def test_doctor_says_what_to_do_about_a_full_disk(tmp_path, monkeypatch):
     monkeypatch.setattr(environment, "free_bytes", lambda path: 0)
     checks = environment.check_environment({"ZRAFT_HOME": str(tmp_path)})
     (state,) = [check for check in checks if check.name == "state"]
-    assert (state.verdict, state.try_[:15]) == ("error", "free some space")
+    assert (state.verdict, rendered(state.try_)[:15]) == ("error", "free some space")

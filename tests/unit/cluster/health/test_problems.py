@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from tests.support.advice import commands_in
 from tests.support.statuses import HOSTS, NAMES, answer, facts_of, row, shown
+from zraft.advice import Advisor
 from zraft.cli.commands.explain import all_topics
 from zraft.cli.render.status import status_document
 from zraft.cluster.doctor.checkup import cluster_checks
@@ -263,13 +264,15 @@ def test_a_cause_hides_nothing_on_other_nodes_or_of_other_kinds():
 def test_earlier_crashes_hide_no_present_problem_and_no_better_advice():
     assert ("link-broken", "n1:n2") in named({"row1": {"recent_crashes": 3}, "cut": [("n2", "n1")]})
     lost = silent("fatal", recent_crashes=3, last_exit=LastExit(pid=1, code=65))
-    assert [one.advice for one in judge(facts(**lost)).problems] == ["zraft node replace n1"]
+    assert [one.advice for one in judge(facts(**lost)).problems] == [
+        "zraft -C default node replace n1"
+    ]
 
 
 def test_states_still_differ_after_the_node_has_stopped_for_that():
     stopped = silent("fatal", last_exit=LastExit(pid=1, code=70, reason="diverged"))
     assert named(stopped) == named(SITUATIONS["states-differ"]) == [("states-differ", "cluster")]
-    assert judge(facts(**stopped)).problems[0].advice.endswith("zraft node replace n1")
+    assert judge(facts(**stopped)).problems[0].advice.endswith("zraft -C default node replace n1")
 
 
 def test_nodes_that_accept_connections_do_not_hang_although_their_replies_are_lost():
@@ -368,7 +371,7 @@ def runbook_entry(code):
     kind = CODES[code]
     alerts = kind.alert.split() or [f"ZraftProblem{kind.severity.title()}"]
     fires = "" if kind.severity == "note" else f" Alert: `{'` or `'.join(alerts)}`."
-    advice = kind.general_advice
+    advice = Advisor().render(kind.advice_for())
     for _, command in commands_in(advice):
         advice = advice.replace(f"zraft {command}", f"`zraft {command}`")
     return (

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from tests.support.advice import rendered
 from tests.support.statuses import NAMES, answer, document, facts_of, row, shown
 from tests.unit.web.test_web import host
+from zraft.advice import Advisor
 from zraft.cluster.doctor import checkup
 from zraft.cluster.doctor.checkup import cluster_checks
 from zraft.cluster.health.conditions import preparation_text, unmet
@@ -15,7 +17,6 @@ from zraft.cluster.health.quorum import failure_tolerance
 from zraft.cluster.health.stuck import stuck_ms
 from zraft.protocol.node import PeerStatus, Preparation, RunningEntry
 from zraft.testing.planted_bugs.catalog import planted
-from zraft.topology.advice import Advisor
 from zraft.web import health
 from zraft.web.metrics import HostCollector
 
@@ -247,7 +248,7 @@ def test_a_stranger_causes_a_warning_and_no_other_verdict():
 
 def test_a_replacement_is_advised_only_if_the_others_have_a_quorum():
     def is_advised(down):
-        return "node replace" in " ".join(lost_data_advice("n5", cluster(down=down)))
+        return "node replace" in " ".join(map(rendered, lost_data_advice("n5", cluster(down=down))))
 
     assert is_advised(["n4", "n5"])
     assert not is_advised(["n3", "n4", "n5"])
@@ -259,8 +260,10 @@ def test_a_replacement_is_advised_only_if_the_others_have_a_quorum():
 def test_whole_learners_make_no_quorum_for_a_replacement(monkeypatch, tmp_path):
     statuses = cluster(down=["n1", "n2"], voters=["n1", "n2", "n5"])
     monkeypatch.setattr(checkup, "_ask", lambda *_arguments: statuses)
-    assert "node replace" not in checkup.refusal_advice(tmp_path, {}, "n1", ["n3", "n4", "n5"])
-    assert "node replace" in checkup.refusal_advice(tmp_path, {}, "n1", ["n2", "n5"])
+    assert "node replace" not in rendered(
+        checkup.refusal_advice(tmp_path, {}, "n1", ["n3", "n4", "n5"])
+    )
+    assert "node replace" in rendered(checkup.refusal_advice(tmp_path, {}, "n1", ["n2", "n5"]))
 
 
 def test_without_a_leader_an_unconfirmed_configuration_is_no_change():

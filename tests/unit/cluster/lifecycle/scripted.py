@@ -1,6 +1,6 @@
 """A cluster without processes, whose nodes do what a test tells them."""
 
-from pathlib import Path
+import os
 
 from msgspec.structs import replace
 
@@ -8,7 +8,7 @@ from tests.unit.cluster.health.test_conditions import view
 from zraft.cluster.control import Cluster
 from zraft.protocol.node import PeerStatus
 from zraft.protocol.supervisor import ActionResult, LastExit, NodeRow
-from zraft.topology.paths import ClusterFile, MemberRecord
+from zraft.topology.paths import ClusterFile, MemberRecord, state_root
 
 
 class Scripted(Cluster):
@@ -19,7 +19,7 @@ class Scripted(Cluster):
         ids = {name: f"{number:016x}" for number, name in enumerate(names, 1)}
         members = [MemberRecord(name=name, member_id=ids[name]) for name in names]
         file = ClusterFile(1, "t", "0" * 16, "ipc", "/", 0, False, members, {})
-        super().__init__(Path("/t"), file, {})
+        super().__init__(state_root(os.environ) / "t", file, {})
         peers = [PeerStatus(name, connected=True, member_id=ids[name]) for name in names[:-1]]
         self.nodes = {
             name: replace(view(name, names[-1], 2), voters=names, peers=peers, member_id=ids[name])

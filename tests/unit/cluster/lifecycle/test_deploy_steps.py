@@ -121,7 +121,7 @@ def test_a_node_that_has_diverged_is_replaced_without_a_start_from_its_own_snaps
     last = LastExit(pid=7, code=70, reason=DivergedError.code)
     row = NodeRow(name="n1", desired="up", state="fatal", last_exit=last)
     cluster.after_restart["n1"] = [lambda: cluster.rows.update(n1=row)]
-    with pytest.raises(Exception, match="to replace n1 and go on: zraft cluster deploy"):
+    with pytest.raises(Exception, match="to replace n1 and go on: zraft -C t cluster deploy"):
         cluster.run()
     cluster.steps.clear()
     assert cluster.run().repaired == ["n1"]
@@ -345,7 +345,9 @@ def test_five_nodes_restart_two_at_a_time():
 def test_under_a_hold_a_deploy_goes_on_without_a_spare_voter():
     cluster = Deployed(3)
     cluster.rows["n1"] = NodeRow(name="n1", desired="down", state="down")
-    with pytest.raises(Unavailable, match="deploy -C t --hold && zraft cluster deploy"):
+    with pytest.raises(
+        Unavailable, match="-C t cluster deploy --hold && zraft -C t cluster deploy"
+    ):
         cluster.run()
     cluster.run(hold_only=True)
     assert cluster.run().absent == ["n1"]

@@ -10,6 +10,7 @@ import pytest
 
 import zraft
 from tests.unit.cluster.lifecycle.scripted import Scripted
+from zraft.advice import Advisor
 from zraft.cluster.deploy.preflight import check_restart, compare_hosts, compare_working_copy
 from zraft.cluster.lifecycle.bytecode import drop_stale_bytecode
 from zraft.cluster.lifecycle.installed import check_all_fit, check_fit
@@ -180,11 +181,11 @@ def test_an_edit_of_a_copy_that_no_node_loads_gets_a_warning(
 ):
     build = import_sources()
     monkeypatch.chdir(tmp_path)
-    assert compare_working_copy(build) == []
+    assert compare_working_copy(build, Advisor()) == []
     write_sources(tmp_path / layout)
-    assert compare_working_copy(build) == []
+    assert compare_working_copy(build, Advisor()) == []
     (tmp_path / layout / edited).write_text("FEE = 5\n")
-    (warning,) = compare_working_copy(build)
+    (warning,) = compare_working_copy(build, Advisor())
     assert f"leaves out ./{layout}{edited}:" in warning
 
 

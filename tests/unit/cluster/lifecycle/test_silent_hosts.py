@@ -15,4 +15,4 @@ def test_the_command_for_the_other_host_names_the_cluster(tmp_path, monkeypatch)
     monkeypatch.setattr(up, "_remote_outcome", lambda *_: (answers, []))
     reply = UpReply(created=False, started=[], already_running=[], left_paused=[], rows=[])
     (warning,) = up._with_others(reply, object()).warnings
-    assert warning.endswith("run there: zraft -C shop cluster up")
+    assert warning.endswith("run on 10.0.0.3: zraft -C shop cluster up")

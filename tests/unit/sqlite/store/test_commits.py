@@ -8,13 +8,13 @@ import sqlite3
 import pytest
 
 from tests.support.sqlite_bench import KEYS, LARGE, error_of, lose_reply, lose_request, one
+from zraft.advice import Advisor, suggest
 from zraft.errors import OutcomeUnknown, PermissionDenied, Unavailable
 from zraft.sqlite.store import file
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import KEPT_HINTS, State
 from zraft.sqlite.store.write_lock import WriteLock
 from zraft.sqlite.store.writer import Writer
-from zraft.topology.advice import Advisor
 
 UNKNOWN = "SQLITE_IOERR_COMMIT_ATOMIC"
 
@@ -160,16 +160,18 @@ def test_a_failed_request_for_the_turn_advises_only_a_look_at_the_cluster(
 ):
     process = site.process()
     db = process.connect()
-    advisor = Advisor(cluster, is_selected=cluster == "default")
-    advice = tuple(map(advisor.complete, ("zraft kv get a --stale", "zraft cluster status")))
+    advisor = Advisor(cluster, is_default=cluster == "default")
+    advice = (suggest("kv get a --stale"), suggest("cluster status"))
 
     def lose(_request):
-        raise error("no leader", try_=advice)
+        lost = error("no leader", try_=advice)
+        lost.render_advice(advisor)
+        raise lost
 
     process.at(lambda request: request.joins, lose)
     assert error_of(db.execute, "UPDATE t SET v = 1") == (
         "SQLITE_IOERR",
-        f"{text}\ntry: {advice[1]}",
+        f"{text}\ntry: {advisor.render(advice[1])}",
     )
 
 

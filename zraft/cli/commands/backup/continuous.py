@@ -11,6 +11,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.backup.verbs import app
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
@@ -18,7 +19,7 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.render.chains import TransferReporter, print_chains, print_event
 from zraft.cli.shared.before import Before, parse_time
 from zraft.errors import ControlError
-from zraft.inputs.text import is_url, quoted
+from zraft.inputs.text import is_url
 from zraft.inputs.units import rounded_size
 
 Dest = Annotated[
@@ -131,7 +132,9 @@ def fetch(
     from zraft.cluster.backup.continuous.destinations import open_destination
 
     if path == "-" or is_url(path):
-        raise ControlError(f'FILE must be a local file, not "{path}"', try_="zraft backup fetch -h")
+        raise ControlError(
+            f'FILE must be a local file, not "{path}"', try_=suggest("backup fetch --help")
+        )
     spec = operation.FetchSpec(
         path=Path(path).absolute(),
         before_us=None if before is None else parse_time("--before", before),
@@ -146,7 +149,7 @@ def fetch(
             f" ({format_ms(max(0, result.age_ms))} ago), revision {result.revision},"
             f" {rounded_size(result.size_bytes)}, verified"
         )
-        run.out.hint(f"make a cluster of it: zraft backup restore {quoted(path)}")
+        run.out.hint("make a cluster of it: " + suggest("backup restore", path))
 
     run.out.result(_document("fetch", result), human)
     return EXIT_OK

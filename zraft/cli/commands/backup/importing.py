@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from zraft.advice import suggest
 from zraft.cli.commands.backup.restore import RestoreFlags, restore_backup
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext
 from zraft.errors import ControlError
-from zraft.inputs.text import quoted
 
 
 def import_database(
@@ -28,6 +28,11 @@ def import_database(
     plan = plan_import(path, flags.object, run.directory, directory=flags.dir, nodes=flags.nodes)
     if not confirmed:
         what = f'Create cluster "{run.cluster}" from {path}'
-        confirm(run, what, flag="--yes", again=f"zraft backup restore {quoted(path)}{flags}")
+        confirm(
+            run,
+            what,
+            flag="--yes",
+            again=suggest("backup restore", path).with_flags(*flags.words()),
+        )
     with imported_source(plan, run.out) as source:
         restore_backup(run, source.backup.path, flags, confirmed=True, source=source)

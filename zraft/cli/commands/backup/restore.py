@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from zraft.advice import joined, suggest
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, parse_host_flags
 from zraft.cli.commands.cluster.up import first_invitation
 from zraft.cli.confirm import confirm
@@ -27,7 +28,6 @@ from zraft.cli.shared.etcd_flags import EtcdFlags
 from zraft.cli.shared.hosts import wait_for_hosts
 from zraft.cluster.checks.gateway_texts import gateway_cause
 from zraft.errors import ControlError, ZraftError
-from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.restore import RestorePlan, RestoreResult
@@ -59,15 +59,15 @@ class RestoreFlags(NamedTuple):
     with_users: bool = False
     object: str | None = None
 
-    def __str__(self) -> str:
-        """Return them as on a command line, each after a space."""
+    def words(self) -> list[str]:
+        """Return them as on a command line."""
         words = []
         for name, value in self._asdict().items():
             flag = f"--{name.replace('_', '-')}"
             for one in value if name == "absent" else [value]:
                 if one is not None and one is not False:
-                    words += [flag] if one is True else [flag, quoted(str(one))]
-        return "".join(f" {word}" for word in words)
+                    words += [flag] if one is True else [flag, str(one)]
+        return words
 
 
 def restore_backup(
@@ -136,10 +136,10 @@ def restore_backup(
         restored = restore(plan, run.out, partial(show_progress, run.out))
     except ZraftError as error:
         if isinstance(error, UpFailed) and not (source.etcd or source.imported):
-            verify = f"zraft backup verify {quoted(path)}"
-            error.try_ = (*error.try_, f"{verify}    lists the keys that are valid again")
+            verify = suggest("backup verify", path)
+            error.advice = (*error.advice, verify + "    lists the keys that are valid again")
         elif flags.with_settings and settings["etcd"]["listen"] and gateway_cause(error.what):
-            error.try_ = (*error.try_, "--etcd off    leaves out the backup's etcd gateways")
+            error.advice = (*error.advice, "--etcd off    leaves out the backup's etcd gateways")
         raise
     invitation = first_invitation(run) if address and hosts is None else ""
     print_restored(run, restored, invitation, with_settings=flags.with_settings, hosts=hosts)
@@ -168,12 +168,14 @@ def _confirm(run: CommandContext, plan: RestorePlan, flags: RestoreFlags) -> Non
         for warning in revision_warnings(plan.first_revision):
             run.out.warning(warning)  # now, because a revision never comes down again
         if plan.changed_settings:
-            run.out.message("\n".join(settings_lines(plan.changed_settings, run.suffix)))
+            run.out.message(joined("\n", settings_lines(plan.changed_settings)))
             if not flags.with_settings:
                 run.out.message(WITH_SETTINGS)
     path = plan.spec.source.backup.path
     what = f'Create cluster "{run.cluster}" from {path}'
-    confirm(run, what, flag="--yes", again=f"zraft backup restore {quoted(path)}{flags}")
+    confirm(
+        run, what, flag="--yes", again=suggest("backup restore", path).with_flags(*flags.words())
+    )
 
 
 def _let_hosts_join(run: CommandContext, hosts: HostsFile, flags: RestoreFlags) -> None:
@@ -182,8 +184,8 @@ def _let_hosts_join(run: CommandContext, hosts: HostsFile, flags: RestoreFlags) 
         for line in wait_for_hosts(run, hosts, flags.absent):
             run.out.message(line)
     except ZraftError as error:  # the cluster exists now, so the same command would be refused
-        again = f"zraft cluster up --hosts {quoted(str(flags.hosts))}"
-        error.try_ = (*error.try_, f"{again}    lets the others join the restored cluster")
+        again = suggest("cluster up", hosts=flags.hosts)
+        error.advice = (*error.advice, again + "    lets the others join the restored cluster")
         raise
 
 
@@ -246,13 +248,13 @@ def print_restored(
         )
         print_etcd_api(run, cluster, has_auth=restored.has_auth)
         if imported is not None:
-            out.line(f"To look at the tables: zraft sql {imported.class_name}{run.suffix}")
+            out.line("To look at the tables: " + suggest("sql", imported.class_name))
         elif etcd is None:
-            out.lines(settings_lines(changes, run.suffix))
+            out.lines(map(out.render, settings_lines(changes)))
         else:
             out.line(f"Left out: {left_out(etcd)}.")
             if not cluster.settings.get("etcd", {}).get("listen"):
-                out.line(f"To serve etcd's clients: zraft cluster up --etcd{run.suffix}")
+                out.line("To serve etcd's clients: " + suggest("cluster up --etcd"))
         if changes and not with_settings:
             out.line(WITH_SETTINGS)
         if note:
@@ -261,7 +263,7 @@ def print_restored(
         if invitation:
             out.line("On each further machine, within the hour:")
             out.line(f"  {join_command(run, invitation)}")
-        out.line(f"Data   {result.directory}      Next   zraft cluster status{run.suffix}")
+        out.line(f"Data   {result.directory}      Next   " + suggest("cluster status"))
         for warning in warnings:
             out.warning(warning)
 

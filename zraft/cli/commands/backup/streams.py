@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
+from zraft.advice import Advice, Text, parts_of, suggest
 from zraft.cli.options import CommandContext
 from zraft.cli.render.backups import INPUT_COPY
 from zraft.cli.stdout import make_file_private, reserved_stdout
@@ -18,7 +19,7 @@ DASH = "-"
 HEAD_BYTES = 128 << 10  # has the second meta page of a snapshot of etcd whose first is damaged
 
 
-def refuse_url(file: str, advice: str) -> None:
+def refuse_url(file: str, advice: Text) -> None:
     """Raise ControlError for a URL, which would become a strange path."""
     if is_url(file):
         raise ControlError(f"FILE must be a local file, and {file} is a URL", try_=advice)
@@ -30,7 +31,7 @@ def writes_stdout(run: CommandContext, file: str) -> bool:
         raise ControlError(
             "the backup cannot go to standard output",
             why=f"that {'has the JSON result' if run.out.machine else 'is a terminal'}",
-            try_=("give a file's name", "zraft backup save - > FILE"),
+            try_=("give a file's name", suggest("backup save -") + " > FILE"),
         )
     if file == DASH:
         make_file_private(run.out.stdout)
@@ -52,7 +53,9 @@ def input_file(
     from zraft.cluster.backup.restoring import is_sqlite
     from zraft.cluster.backup.sources import has_known_start
 
-    refuse_url(file, "zraft backup fetch s3://BUCKET/PREFIX FILE    gets a backup from there")
+    refuse_url(
+        file, suggest("backup fetch s3://BUCKET/PREFIX FILE", note="gets a backup from there")
+    )
     if file != DASH:
         yield Path(file).absolute()
         return
@@ -76,7 +79,7 @@ def input_file(
         except ZraftError as error:  # the copy is gone by the time that this is read
             error.what = error.what.replace(str(path), "standard input")
             error.why = error.why.replace(str(path), "standard input")
-            error.try_ = tuple(line.replace(str(path), DASH) for line in error.try_)
+            error.advice = (_with_dash(line, str(path)) for line in error.advice)
             raise
 
 
@@ -87,3 +90,15 @@ def _first_byte() -> bytes:
         return head
     what = f"standard input is {'a terminal' if is_terminal else 'empty'}"
     raise StorageError(what, why='"-" reads the backup from there', try_="give a file's name")
+
+
+def _with_dash(line: Text, path: str) -> Advice:
+    """Return advice whose commands read standard input instead of this file."""
+    return Advice(
+        *(
+            part
+            if isinstance(part, str)
+            else part._replace(argv=(*(DASH if word == path else word for word in part.argv),))
+            for part in parts_of(line)
+        )
+    )

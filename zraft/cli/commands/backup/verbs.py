@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.commands.backup.importing import import_database
 from zraft.cli.commands.backup.restore import RestoreFlags, restore_backup
 from zraft.cli.commands.backup.streams import input_file, refuse_url, writes_stdout
@@ -21,7 +22,6 @@ from zraft.cli.render.etcd_snapshots import etcd_document, etcd_rows, etcd_warni
 from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdInsecure, EtcdKey
 from zraft.cli.stdout import reserved_stdout
 from zraft.errors import ControlError
-from zraft.inputs.text import quoted
 
 app = noun(
     "backup",
@@ -60,7 +60,7 @@ def save(run: CommandContext, path: NewFile) -> int:
     from zraft.cluster.backup.save import BackupStream, SaveSpec, commit_barrier, save_cluster
     from zraft.cluster.connect.view import ClusterView
 
-    refuse_url(path, "zraft backup follow s3://BUCKET/PREFIX    keeps a copy in S3")
+    refuse_url(path, suggest("backup follow s3://BUCKET/PREFIX", note="keeps a copy in S3"))
     begun_ms = clock.now_ms()
     view = ClusterView.open(run.cluster, run.environ)
     if is_stream := writes_stdout(run, path):
@@ -92,7 +92,7 @@ def save(run: CommandContext, path: NewFile) -> int:
         if uninformed:
             run.out.message(f"the metrics of {join_and(uninformed)} do not show this backup")
         if not is_stream:
-            run.out.hint(f"check it: zraft backup verify {quoted(path)}")
+            run.out.hint("check it: " + suggest("backup verify", path))
 
     run.out.result(document, human)
     return EXIT_OK

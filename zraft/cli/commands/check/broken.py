@@ -7,12 +7,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output
 from zraft.cli.render.verdict import EXIT_OF, describe_operation, verdict_document, write_verdict
 from zraft.errors import ControlError, did_you_mean
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals
 from zraft.testing.broken.runner import BrokenResult, run_broken
 from zraft.testing.broken.schedules import SCHEDULES
@@ -42,11 +43,11 @@ def _check_bug(bug: str) -> None:
     if bug in SCHEDULES:
         return
     meant = did_you_mean(bug, [*SCHEDULES])
-    try_ = f"zraft check run --break {meant or next(iter(SCHEDULES))}"
+    try_ = suggest("check run", break_=meant or next(iter(SCHEDULES)))
     if not bug:
         what = "--break needs the name of a bug"
     elif bug in ZOO:
-        what, try_ = f'only the simulator plants "{bug}"', f"zraft sim run 1 --break {bug}"
+        what, try_ = f'only the simulator plants "{bug}"', suggest("sim run 1", break_=bug)
     else:
         what = f'--break: no bug "{printable(bug)}"'
     width = max(map(len, SCHEDULES))
@@ -67,7 +68,7 @@ def _check_flags(run: CommandContext, bug: str) -> None:
         raise ControlError(
             f"--break cannot be combined with {', '.join(given)}",
             why="each bug has a fixed schedule of nodes, operations and faults",
-            try_=f"zraft check run --break {bug}",
+            try_=suggest("check run", break_=bug),
         )
 
 
@@ -111,9 +112,7 @@ def _write(out: Output, result: BrokenResult, directory: Path) -> None:
         out.line(f"the bug    {ZOO[result.bug].what}")
         explanation = textwrap.wrap(SCHEDULES[result.bug].explanation, TEXT_COLUMNS)
         out.lines(f"  {line}" for line in explanation)
-        out.line(f"control    zraft check run --break {result.bug} --control")
+        out.line("control    " + suggest("check run", break_=result.bug, control=True))
     out.line(f"run saved  {directory}")
     if _exit_code(result) == EXIT_CHECK_FAILED:
-        out.line(
-            f"see it     zraft dashboard export failed.html --values --from {quoted(directory)}"
-        )
+        out.line("see it     " + suggest("dashboard export failed.html --values", from_=directory))

@@ -12,13 +12,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Output, plural
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import name_of
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
@@ -337,7 +338,7 @@ def run(
         raise ControlError(
             "--control needs --break",
             why="it runs the schedule of a bug without that bug",
-            try_="zraft check run --break reply-before-sync --control",
+            try_=suggest("check run --break") + " reply-before-sync --control",
         )
     if workload not in WORKLOADS:
         raise usage_error(
@@ -431,8 +432,6 @@ def _write_run(out: Output, result: RunResult, directory: Path) -> None:
         out.line("clock faults end leases early, so locks and jobs were judged by their tokens")
     out.line(f"run saved  {directory}")
     if _exit_code(result) == EXIT_CHECK_FAILED:
-        out.line(
-            f"see it     zraft dashboard export failed.html --values --from {quoted(directory)}"
-        )
+        out.line("see it     " + suggest("dashboard export failed.html --values", from_=directory))
     for shortfall in result.shortfalls:
         out.line(f"proves too little {out.paint('?', 'yellow')}  {shortfall}")

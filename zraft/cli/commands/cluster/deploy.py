@@ -10,6 +10,7 @@ import msgspec
 import typer
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import app
 from zraft.cli.commands.cluster.restart import LONG_WAIT_MS, TIMEOUT_MS, show_restart_event
 from zraft.cli.durations import format_ms
@@ -83,8 +84,8 @@ def deploy(
             )
     except KeyboardInterrupt:
         run.out.message(
-            "\nNo node stays down, but commands may still be held."
-            f" To finish: zraft cluster deploy{run.safe_suffix}"
+            "\nNo node stays down, but commands may still be held. To finish: "
+            + suggest("cluster deploy")
         )
         raise
     document = {
@@ -100,7 +101,7 @@ def deploy(
             else "a migration has failed on a copy of the cluster's rows; nothing was changed",
             why="\n".join(result.failed_migrations),
             try_=(
-                f"correct the script or the rows, then: zraft cluster deploy{run.safe_suffix}",
+                "correct the script or the rows, then: " + suggest("cluster deploy"),
                 "to mend the rows with commands, first deploy the code without that script",
             ),
         )
@@ -136,7 +137,7 @@ def _run_step(run: CommandContext, name: str) -> int:
                     hold = partial(found.deploy, hold_only=True, progress=show)
                     result = step.prepare(lambda: hold(timeout_ms=deadline.timeout_ms).repaired)
     except KeyboardInterrupt:
-        run.out.message(f"\nTo go on: zraft cluster deploy --{name}{run.safe_suffix}")
+        run.out.message("\nTo go on: " + suggest("cluster deploy").with_flags(f"--{name}"))
         raise
     document = {
         "schema": f"zraft.cluster.deploy.{name}/1",
@@ -248,9 +249,7 @@ def _print(run: CommandContext, result: DeployResult) -> None:
         run.out.line(
             "commands are held until all nodes run new code, or for ten minutes if none does"
         )
-        run.out.hint(
-            f"now restart the nodes with the new code, or: zraft cluster deploy{run.safe_suffix}"
-        )
+        run.out.hint("now restart the nodes with the new code, or: " + suggest("cluster deploy"))
         return
     names = " ".join(sorted([*result.repaired, *result.restarted]))
     if result.failed_migrations and not names:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import Listen, app, own_memory_warnings, parse_host_flags
 from zraft.cli.commands.config import warn_of_unused_settings
 from zraft.cli.durations import format_ms, parse_duration_ms
@@ -23,7 +24,7 @@ from zraft.cli.stdout import make_file_private
 from zraft.cluster.health.voters import may_fail
 from zraft.errors import ControlError
 from zraft.inputs.files import STDIN, name_of, read_text
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.topology.addresses import NodeAddress
 from zraft.transport.deadlines import IdleTimeout
 
@@ -156,8 +157,8 @@ def join(
         raise
     if replace and not result.changed:
         run.out.warning(
-            f"{replace} is this machine's node already, and keeps its data;"
-            f" to start it empty: zraft node replace {replace}{run.safe_suffix}"
+            f"{replace} is this machine's node already, and keeps its data; to start it"
+            " empty: " + suggest("node replace", replace)
         )
     warn_of_unused_settings(run)
     for warning in (*insecure_warnings(run.cluster_file(), run.advisor), *own_memory_warnings(run)):
@@ -187,8 +188,8 @@ def join(
 
 
 def _without_cluster_flag(run: CommandContext, text: str) -> str:
-    """Remove the `-C NAME` that ends a printed invitation, which may be piped or pasted whole."""
-    found = re.search(r" -C ([\w.-]+)\s*$", text, re.MULTILINE)
+    """Remove the `-C NAME` of a printed invitation, which may be piped or pasted whole."""
+    found = re.search(r" -C ([\w.-]+)(?= cluster join|\s*$)", text, re.MULTILINE)
     if found is None:
         return text
     if found[1] != run.cluster:
@@ -253,7 +254,7 @@ def use(
     def human() -> None:
         rights = f"user {access.user}" if access.user else f"role {access.role}"
         run.out.line(f"{name}: {plural(len(hosts), 'host')}, {rights}")
-        run.out.hint(f"try it: zraft kv get hello -C {name}")
+        run.out.hint("try it: " + suggest("kv get hello", cluster=name))
 
     run.out.result(document, human)
     return EXIT_OK
@@ -272,7 +273,7 @@ def _name_after(file: str) -> str:
         raise ControlError(
             f'cannot name the cluster after the file: "{printable(path.stem)}" is not a valid name',
             why=error.why,
-            try_=f"zraft cluster use {quoted(file)} -C NAME",
+            try_=suggest("cluster use", file, cluster="NAME"),
         ) from None
 
 

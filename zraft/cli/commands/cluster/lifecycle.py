@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from zraft import clock
+from zraft.advice import Advice, suggest
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, app
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms
@@ -38,11 +39,13 @@ def short_status(name: str, environ: Mapping[str, str]) -> str:
 
     out = Output(stdout=sys.stdout, stderr=sys.stderr, environ=environ)
     try:
-        document = observe(Cluster.open(name, environ), timeout_ms=300)
+        document = observe(cluster := Cluster.open(name, environ), timeout_ms=300)
     except ZraftError as error:
         return f"cluster {name}: {error.what}\n\n"
     if document["status"] == "stopped":
-        return f"{headline(document, out)} (start it: zraft cluster up)\n\n"
+        return cluster.advisor.render(
+            f"{headline(document, out)} (start it: " + suggest("cluster up") + ")\n\n"
+        )
     nodes = "  ".join(
         f"{node['name']} {node['role'] or node['state']}" for node in document["nodes"]
     )
@@ -104,7 +107,7 @@ def status(
             why=why_stopped(cluster.file),
             try_=more_memory_advice(run.cluster)
             if out_of_memory(document)
-            else f"zraft cluster up{run.suffix}",
+            else suggest("cluster up"),
         )
     if exit_code:
         return {"degraded": EXIT_DEGRADED, "no_quorum": EXIT_NO_QUORUM}.get(document["status"], 0)
@@ -121,11 +124,11 @@ def _report_strays(run: CommandContext) -> None:
 
     if strays := find_strays(run.directory):
         error = strays_error(run.directory, strays)
-        raise NotRunning(error.what, why=error.why, try_=error.try_)
+        raise NotRunning(error.what, why=error.why, try_=error.advice)
     if pids := " ".join(str(one.pid) for one in find_predecessors(run.directory)):
         run.out.warning(
-            f"processes {pids} are left over from a deleted directory at this path."
-            f" To end them, stop this host's nodes: zraft cluster down --here{run.safe_suffix}"
+            f"processes {pids} are left over from a deleted directory at this path. To"
+            " end them, stop this host's nodes: " + suggest("cluster down --here")
         )
 
 
@@ -133,7 +136,7 @@ def _print_etcd_urls(run: CommandContext, urls: list[str]) -> int:
     if not urls:
         raise NotRunning(
             f'cluster "{run.cluster}" does not serve the etcd API',
-            try_=f"zraft cluster up --etcd{run.suffix}",
+            try_=suggest("cluster up --etcd"),
         )
     document = {"schema": "zraft.cluster.etcd-urls/1", "ok": True, "etcd_urls": urls}
     run.out.result(document, lambda: run.out.line(",".join(urls)))
@@ -172,7 +175,7 @@ def list_(run: CommandContext) -> int:
 
     def human() -> None:
         if not clusters:
-            run.out.message("no clusters yet; create one: zraft cluster up -n 5")
+            run.out.message("no clusters yet; create one: " + suggest("cluster up -n 5"))
             return
         rows: list[list[Cell]] = [
             [
@@ -263,7 +266,7 @@ def down(
     from zraft.cluster.provision.service import is_stop_after_reload
     from zraft.topology.paths import missing_target
 
-    delete = f"zraft cluster down{' --here' * here} --purge"  # advice must never reach more hosts
+    delete = suggest("cluster down", here=here, purge=True)  # advice must never reach more hosts
     try:
         cluster = Cluster.open(run.cluster, run.environ)
     except NotRunning:
@@ -294,7 +297,7 @@ def down(
     return _print_down(run, result, delete, now=now)
 
 
-def _print_down(run: CommandContext, result: DownResult, delete: str, *, now: bool) -> int:
+def _print_down(run: CommandContext, result: DownResult, delete: Advice, *, now: bool) -> int:
     from zraft.transport.control import error_of
 
     is_missing = not (result.purged or os.path.lexists(result.directory))
@@ -335,13 +338,14 @@ def _print_down(run: CommandContext, result: DownResult, delete: str, *, now: bo
             run.out.line(f"Data   deleted: {home_short(result.directory)}")
         elif result.lost:
             lost = join_and(result.lost)
-            doctor = f"zraft doctor{run.suffix}"
-            run.out.line(f"Data   files of {lost} were lost      see what is left: {doctor}")
+            doctor = suggest("doctor")
+            run.out.line(f"Data   files of {lost} were lost      see what is left: " + doctor)
         elif result.was_running or not (result.failures or is_missing):
             run.out.line(
-                f"Data   kept in {home_short(result.directory)}"
-                f"      start again: zraft cluster up{run.suffix}"
-                f"   delete: {delete}{run.safe_suffix}"
+                f"Data   kept in {home_short(result.directory)}      start again: "
+                + suggest("cluster up")
+                + "   delete: "
+                + delete
             )
 
     run.out.result(document, human)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import app
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
@@ -97,7 +98,9 @@ def _read_access_file(file: Path) -> AccessFile:
         raise ControlError(
             f"--file: {printable(str(file))} is not a file",
             why="the access file is rewritten in place",
-            try_="without --file, it renews the one that zraft cluster use has installed",
+            try_="without --file, it renews the one that "
+            + suggest("cluster use")
+            + " has installed",
         )
     text = read_text(str(file), what="the access file", limit_bytes=LIMIT_BYTES)
     return parse_access_file(text, str(file))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.advice import Text, suggest
 from zraft.cli.commands.cluster.group import app
 from zraft.cli.commands.config import warn_of_unused_settings
 from zraft.cli.commands.node.lifecycle import raise_failures
@@ -56,7 +57,7 @@ def restart(
 
     if rolling and at_once:
         raise ControlError(
-            "--rolling and --all-at-once exclude each other", try_="zraft cluster restart"
+            "--rolling and --all-at-once exclude each other", try_=suggest("cluster restart")
         )
     for warning in new_supervisor_warnings(run.directory, run.cluster_file()):
         run.out.early_warning(warning)
@@ -74,8 +75,8 @@ def _warn_of_other_environment(run: CommandContext) -> None:
         hello = view.supervisor()
     if hello is not None and is_elsewhere(hello):
         run.out.warning(
-            f"this host's nodes run in {hello.environment}, not in {sys.prefix};"
-            f" to move them: zraft cluster up{run.suffix}, then restart them again"
+            f"this host's nodes run in {hello.environment}, not in {sys.prefix}; to move"
+            " them: " + suggest("cluster up") + ", then restart them again"
         )
 
 
@@ -96,9 +97,9 @@ def _rolling(run: CommandContext) -> int:
     except KeyboardInterrupt:
         done = [one.name for one in rolling.results]
         run.out.message(
-            f"\nrestarted: {' '.join(done) or 'none'}; "
-            f"not yet restarted: {' '.join(rolling.left) or 'none'}. "
-            f"No node stays down. Restart the others: zraft node restart NAME{run.safe_suffix}"
+            f"\nrestarted: {' '.join(done) or 'none'}; not yet restarted:"
+            f" {' '.join(rolling.left) or 'none'}. No node stays down. Restart the"
+            " others: " + suggest("node restart NAME")
         )
         raise
     run.out.result(restart_document(result, rolling=True), lambda: _print(run, result))
@@ -125,7 +126,7 @@ def show_restart_event(run: CommandContext, event: RestartEvent, told: set[str])
             if (event.elapsed_ms or 0) < LONG_WAIT_MS or event.name in told:
                 return
             told.add(event.name)
-            text = f"  waiting: {event.message}; see zraft cluster status{run.suffix}"
+            text: Text = f"  waiting: {event.message}; see " + suggest("cluster status")
         case "stopping":
             run.out.progress(f"restarting {event.name}")
             return

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import (
     UP_TIMEOUT_MS,
     Listen,
@@ -360,8 +361,10 @@ def _start(run: CommandContext, spec: UpSpec, before: ClusterFile | None) -> UpR
     except KeyboardInterrupt:
         print_changes(run, _changes(run, before))
         run.out.message(
-            f"\nnodes that have started keep running; continue: zraft cluster up{run.suffix}"
-            f"   stop: zraft cluster down{run.safe_suffix}"
+            "\nnodes that have started keep running; continue: "
+            + suggest("cluster up")
+            + "   stop: "
+            + suggest("cluster down")
         )
         raise
 
@@ -383,7 +386,7 @@ def first_invitation(run: CommandContext) -> str:
     try:
         return str(invite(cluster, for_ms=INVITATION_MS, uses=0, timeout_ms=INVITE_TIMEOUT_MS))
     except Unavailable as error:
-        run.out.message(f"no invitation yet: {error.what}; later: zraft cluster invite{run.suffix}")
+        run.out.message(f"no invitation yet: {error.what}; later: " + suggest("cluster invite"))
         return ""
 
 
@@ -418,7 +421,11 @@ def _exists_elsewhere(run: CommandContext) -> int:
         "already_running": True,
         "changes": [],
     }
-    text = f'Cluster "{run.cluster}" exists already; this host joins it by itself (zraft host run)'
+    text = (
+        f'Cluster "{run.cluster}" exists already; this host joins it by itself ('
+        + suggest("host run")
+        + ")"
+    )
     run.out.result(document, lambda: run.out.line(text))
     return EXIT_OK
 
@@ -433,7 +440,7 @@ def _wait_in_foreground(run: CommandContext, result: UpResult) -> int:
     if os.getpid() == 1:
         _copy_logs(run, result.foreground.pid)
     code = result.foreground.wait()
-    run.out.message(f"Stopped. Start it again: zraft cluster up{run.suffix}")
+    run.out.message("Stopped. Start it again: " + suggest("cluster up"))
     return code
 
 

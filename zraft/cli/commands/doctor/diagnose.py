@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, join_and
 from zraft.errors import ControlError
-from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
     from zraft.cluster.doctor.checkup import Check
@@ -98,7 +98,7 @@ def doctor(
         if not directories:
             raise ControlError(
                 "--new-cluster needs the data directories of the lost cluster",
-                try_="zraft doctor /old/n1 /old/n2 --new-cluster rescued -n 3",
+                try_=suggest("doctor /old/n1 /old/n2 --new-cluster rescued -n 3"),
             )
         from zraft.cli.commands.doctor.recovery import recover_cluster
 
@@ -112,7 +112,7 @@ def doctor(
         if not directories:
             raise ControlError(
                 "--replay needs the directory of a cluster or of a node",
-                try_=f"zraft doctor {quoted(run.directory)} --replay",
+                try_=suggest("doctor", run.directory, replay=True, cluster=""),
             )
         from zraft.cli.commands.doctor.replay import report_replay
 
@@ -139,7 +139,7 @@ def _check_installation(run: CommandContext) -> int:
     document = {
         "schema": "zraft.doctor/1",
         "ok": not wrong,
-        "checks": [*map(_check_document, checks)],
+        "checks": [_check_document(one, run.out) for one in checks],
         "problems": [
             {"cluster": one.name.removeprefix("cluster "), **msgspec.to_builtins(one.problem)}
             for one in checks
@@ -150,8 +150,13 @@ def _check_installation(run: CommandContext) -> int:
     return EXIT_CHECK_FAILED if wrong else EXIT_OK
 
 
-def _check_document(one: Check) -> dict[str, Any]:
-    return {"name": one.name, "verdict": one.verdict, "says": one.says, "try": one.try_ or None}
+def _check_document(one: Check, out: Output) -> dict[str, Any]:
+    return {
+        "name": one.name,
+        "verdict": one.verdict,
+        "says": one.says,
+        "try": out.render(one.try_) or None,
+    }
 
 
 def _print_checks(checks: Sequence[Check], out: Output) -> None:
@@ -159,8 +164,8 @@ def _print_checks(checks: Sequence[Check], out: Output) -> None:
         mark, style = MARKS[check.verdict]
         title = f"{check.name}: " if check.name.startswith("cluster") else ""
         code = "" if check.problem is None else f" [{check.problem.code}]"
-        advice = f" → {check.try_}" if check.try_ else ""
-        out.line(f"{out.paint(mark, style)} {title}{check.says}{code}{advice}")
+        advice = " → " + check.try_ if check.try_ else ""
+        out.line(f"{out.paint(mark, style)} {title}{check.says}{code}" + advice)
 
 
 # --------------------------------------------------------------------------- a cluster that is lost
@@ -172,7 +177,7 @@ def _examine(run: CommandContext, given: Sequence[str]) -> int:
     comparison = _compare_given(run, given)
     document = finding_document(comparison)
     checks = [*check_state_files(one.member.directory for one in comparison.survivors)]
-    document["state_files"] = [*map(_check_document, checks)]
+    document["state_files"] = [_check_document(one, run.out) for one in checks]
     has_whole_files = all(check.verdict != "error" for check in checks)
     document["ok"] &= has_whole_files
 

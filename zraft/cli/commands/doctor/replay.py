@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.render.entries import describe_entry
 from zraft.cluster.backup.recovery.plan import lost_origin
 from zraft.cluster.backup.recovery.replay import ENTRY_TIMEOUT_MS, ReplayOptions, find_fatal_entries
 from zraft.errors import ChangedResultError
-from zraft.inputs.text import quoted
-from zraft.topology.advice import Advisor
 
 if TYPE_CHECKING:
     from zraft.storage.survivors import SurvivorComparison
@@ -35,8 +34,8 @@ def report_replay(
         fatal = find_fatal_entries(best, origin, replay_options(run), run.out)
     except ChangedResultError as error:
         fatal, changed = [], error
-    skips = [f"--skip-entry {one.log_index}" for one in fatal]
-    repair = " ".join(["zraft doctor", *map(quoted, directories), "--new-cluster rescued", *skips])
+    skips = [word for one in fatal for word in ("--skip-entry", str(one.log_index))]
+    repair = suggest("doctor", *directories, new_cluster="rescued", cluster="").with_flags(*skips)
     document = {
         "schema": "zraft.doctor.replay/1",
         "ok": not (fatal or changed),
@@ -52,8 +51,8 @@ def report_replay(
         out = run.out
         if changed is not None:
             out.line(f"{out.paint('✗', 'red')} {changed.what}: {changed.why}")
-            deploy = Advisor(best.member.cluster).complete("zraft cluster deploy")
-            out.hint(f"undo the change, start the cluster, and then: {deploy}")
+            deploy = suggest("cluster deploy", cluster=best.member.cluster)
+            out.hint("undo the change, start the cluster, and then: " + deploy)
             return
         for one in fatal:
             out.line(f"{out.paint('✗', 'red')} {one}")
@@ -61,9 +60,9 @@ def report_replay(
         replayed = f"{which} of {best.member.name} apply, up to index {best.last_id.index}"
         out.line(f"{out.paint('✓', 'green')} {replayed}")
         if any(entry.is_migration for entry in fatal):
-            out.hint(f"take the script out of `schema`, or correct it, and then: {repair}")
+            out.hint("take the script out of `schema`, or correct it, and then: " + repair)
         elif fatal:
-            out.hint(f"correct the state machine and start the cluster again, or: {repair}")
+            out.hint("correct the state machine and start the cluster again, or: " + repair)
 
     run.out.result(document, human)
     return EXIT_CHECK_FAILED if fatal or changed else EXIT_OK

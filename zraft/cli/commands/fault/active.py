@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.fault.group import (
     SCHEMA,
     SILENT_HOSTS,
@@ -83,7 +84,7 @@ def heal(
         raise ControlError(
             "no faults given",
             why="this command needs either ids, --kind or --all",
-            try_=("zraft fault heal f1", "zraft fault heal --all"),
+            try_=(suggest("fault heal f1"), suggest("fault heal --all")),
         )
     cluster = Cluster.open(run.cluster, run.environ)
     wanted = [part for word in ids or [] for part in word.split(",") if part]
@@ -112,12 +113,12 @@ def heal(
     if silent:
         raise Unavailable(
             f"{join_and(silent)} may keep it: {SILENT_HOSTS}",
-            try_=f"zraft cluster status{run.suffix}, then the same command again",
+            try_=suggest("cluster status") + ", then the same command again",
         )
     if missed:
         raise ControlError(
             f"{join_and(missed)} did not answer and may keep the fault a little longer",
-            try_=f"zraft cluster status{run.suffix}",
+            try_=suggest("cluster status"),
         )
     return EXIT_OK
 

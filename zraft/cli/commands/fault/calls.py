@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.advice import suggest
 from zraft.call_faults.kinds import LATE_MS, OUTAGE_MS, describe
 from zraft.cli.commands.fault.group import (
     For,
@@ -217,7 +218,7 @@ def expire(
     if named > 1 or (not named and (nth, times, seed) == (None, None, None)):
         raise ControlError(
             "this command needs one of --key, --prefix and --lease",
-            try_="zraft fault expire --key build",
+            try_=suggest("fault expire --key build"),
         )
     target = key if lease is None else _parse_lease(lease)
     goal, options = _prepare(run, prefix, nth, times, seed, undo_after)
@@ -230,5 +231,5 @@ def _parse_lease(text: str) -> int:
         return int(text, 16 if len(text) == 16 or text.startswith("0x") else 10)
     except ValueError:
         raise ControlError(
-            f'--lease: "{text}" is not the id of a lease', try_="zraft lease list"
+            f'--lease: "{text}" is not the id of a lease', try_=suggest("lease list")
         ) from None

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.fault.group import (
     app,
     resolve_running,
@@ -49,7 +50,7 @@ def crash_at(
         raise ControlError(
             "no target or no point given",
             why="this command needs both",
-            try_=("zraft fault crash-at n3 wal.batch.written", "zraft fault crash-at --list"),
+            try_=(suggest("fault crash-at n3 wal.batch.written"), suggest("fault crash-at --list")),
         )
     goal = resolve_running(run, given, expect_term, seed)
     for name in goal.names:
@@ -89,7 +90,9 @@ def crash_points(run: CommandContext) -> int:
     def human() -> None:
         run.out.table(("POINT", "MEANING"), [[name, text] for name, text in POINTS.items()])
         if run.out.mode != "plain":
-            run.out.line(f"{plural(len(POINTS), 'point')}; use one: zraft fault crash-at n3 POINT")
+            run.out.line(
+                f"{plural(len(POINTS), 'point')}; use one: " + suggest("fault crash-at n3 POINT")
+            )
 
     run.out.result(document, human)
     return EXIT_OK

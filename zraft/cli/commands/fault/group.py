@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, noun
@@ -50,7 +51,7 @@ def resolve_running(
     goal = resolve_targets(run, targets, expect_term, seed)
     if not any(node.alive for node in goal.nodes):
         raise NotRunning(
-            f'no node of cluster "{run.cluster}" is running', try_=f"zraft cluster up{run.suffix}"
+            f'no node of cluster "{run.cluster}" is running', try_=suggest("cluster up")
         )
     return goal
 
@@ -63,7 +64,7 @@ def report_fault(
     if fault.calls is not None:
         words = [EACH_HOST] if goal.cluster.file.elsewhere and not fault.calls.lease else []
     elif fault.nodes:
-        words = [*map(run.advisor.complete, explain_node_fault(fault, goal.leader, settings))]
+        words = [*map(run.out.render, explain_node_fault(fault, goal.leader, settings))]
     else:
         words = explain(fault, goal.nodes, goal.leader, settings.get("timing", {}))
     document = {
@@ -83,7 +84,7 @@ def report_fault(
     }
 
     def human() -> None:
-        run.out.paragraph(f"{fault.id} {what}   heal: zraft fault heal {fault.id}{run.suffix}")
+        run.out.paragraph(f"{fault.id} {what}   heal: " + suggest("fault heal", fault.id))
         for line in words:
             run.out.paragraph(f"  note: {line}")
         if fault.replaced:

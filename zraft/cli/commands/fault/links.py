@@ -12,6 +12,7 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.fault.group import (
     For,
     app,
@@ -145,7 +146,7 @@ def one_way(
         raise ControlError(
             "no direction given",
             why="this command needs either --from and --to, or --link",
-            try_="zraft fault one-way --from n2 --to all",
+            try_=suggest("fault one-way --from n2 --to all"),
         )
     for_ms = for_ms_of(undo_after)
     goal = resolve_running(run, ["all"], expect_term, seed)._replace(names=[])
@@ -176,7 +177,7 @@ def _bad(
         raise ControlError(
             "no links given",
             why="this command needs --link FROM:TO",
-            try_=(f"zraft fault {kind} --link n1:n2", f"zraft fault {kind} --link '*'"),
+            try_=[suggest(f"fault {kind}", link=link) for link in ("n1:n2", "*")],
         )
     goal = resolve_running(run, ["all"], None, seed)._replace(names=[])
     links = parse_links(link, goal.nodes, random.Random(seed))

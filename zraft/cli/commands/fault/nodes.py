@@ -7,6 +7,7 @@ from typing import Annotated, get_args
 
 import typer
 
+from zraft.advice import Text, suggest
 from zraft.cli.commands.fault.group import (
     For,
     app,
@@ -173,24 +174,26 @@ def disk_rot(
         raise ControlError(
             f'"{target}" matches {len(goal.names)} nodes',
             why="rot destroys data, so it takes one node at a time",
-            try_="zraft fault disk-rot n1 --file wal",
+            try_=suggest("fault disk-rot n1 --file wal"),
         )
     (name,) = goal.names
     if any(node.alive for node in goal.nodes if node.name == name):
         raise Conflict(
             f"{name} is running; nothing was changed",
             why="rot is for stopped nodes",
-            try_=f"zraft node stop {name}{run.suffix}",
+            try_=suggest("node stop", name),
         )
     if not yes and may_hold_data(goal.statuses):
         what = f'Damage the {chosen} of {name}, although "{run.cluster}" may hold data'
-        how = (
-            f"--{'roll-back' if roll_back else 'shorten'} {entries}"
-            if entries
-            else f"--file {chosen}"
+        again = suggest(
+            "fault disk-rot",
+            name,
+            roll_back=roll_back,
+            shorten=shorten,
+            file=None if entries else chosen,
         )
-        confirm(run, what, flag="--yes", again=f"zraft fault disk-rot {name} {how}")
-    heal = f"zraft node replace {name}{run.safe_suffix}"
+        confirm(run, what, flag="--yes", again=again)
+    heal: Text = suggest("node replace", name)
     if not can_replace(name, goal.cluster.statuses()):
         heal = "the other nodes can replace it only once they have a quorum"
     if entries:
@@ -218,8 +221,8 @@ def disk_rot(
         )
         unless = "" if chosen == "wal" else ", unless its log still has all entries"
         run.out.line(f"  note: {name} will refuse to start{unless}")
-        run.out.line(f"  heal: {heal}")
-        run.out.line(f"  or flip the bit back: zraft fault heal {name}-{chosen}{run.suffix}")
+        run.out.line("  heal: " + heal)
+        run.out.line("  or flip the bit back: " + suggest("fault heal", f"{name}-{chosen}"))
 
     run.out.result(document, human)
     return EXIT_OK
@@ -237,7 +240,7 @@ def _entries_to_lose(file: RottingFile, shorten: int | None, roll_back: int | No
 
 
 def _report_loss(
-    run: CommandContext, target: str, cut: ShortenedLog, heal: str, *, is_rolled_back: bool
+    run: CommandContext, target: str, cut: ShortenedLog, heal: Text, *, is_rolled_back: bool
 ) -> int:
     document = {
         "schema": "zraft.fault.shorten/1",
@@ -256,7 +259,7 @@ def _report_loss(
         run.out.line(f"{done} of {cut.name} from index {cut.index_before} to {cut.last_index}")
         note = "only the other nodes can tell" if is_rolled_back else "it will refuse to start"
         run.out.line(f"  note: {note}")
-        run.out.line(f"  heal: {heal}")
+        run.out.line("  heal: " + heal)
 
     run.out.result(document, human)
     return EXIT_OK

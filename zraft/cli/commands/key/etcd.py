@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.advice import Text, suggest
 from zraft.cli.options import CommandContext
 from zraft.cluster.checks.gateway_tls import client_warnings
 from zraft.cluster.connect.contexts import is_context
-from zraft.cluster.connect.credentials import revoke_command
 from zraft.cluster.control import Cluster
 from zraft.cluster.provision import etcd_credentials as etcd
 from zraft.cluster.provision.keyring import known_keys
@@ -26,7 +26,7 @@ class EtcdCredential(NamedTuple):
     key: str
     holder: str
     details: dict[str, str]  # for JSON
-    warnings: Sequence[str] = ()
+    warnings: Sequence[Text] = ()
 
 
 def new_password(label: str) -> EtcdCredential:
@@ -57,7 +57,7 @@ def listed_name(run: CommandContext, name: str, timeout_ms: int) -> EtcdCredenti
         if row.key.startswith(etcd.name_prefix(name)):
             raise ControlError(
                 f'the key "{printable(row.label)}" has the common name {name} already',
-                try_=f"{revoke_command(row.label, run.suffix)}    then add it again",
+                try_=suggest("key revoke", row.label, note="then add it again"),
             )
     holder = f"Every certificate of the CA with the common name {name}"
     _, warnings = _client_ca(run)
@@ -68,10 +68,10 @@ def listed_name(run: CommandContext, name: str, timeout_ms: int) -> EtcdCredenti
     return EtcdCredential(etcd.new_name_key(name), holder, {"common_name": name}, warnings)
 
 
-def _client_ca(run: CommandContext) -> tuple[str, list[str]]:
+def _client_ca(run: CommandContext) -> tuple[str, list[Text]]:
     """Return this host's `etcd.ca`, and a warning if it should have one and has none."""
     file = run.cluster_file()
     ca = str(file.settings.get("etcd", {}).get("ca", ""))
     if ca or is_context(file):
         return ca, []
-    return ca, [f"no certificate is accepted until: zraft cluster up --etcd-ca FILE{run.suffix}"]
+    return ca, ["no certificate is accepted until: " + suggest("cluster up --etcd-ca FILE")]

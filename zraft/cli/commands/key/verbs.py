@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Cell
@@ -83,7 +84,7 @@ def add(
     """
     from msgspec.structs import replace
 
-    from zraft.cluster.connect.credentials import render_access_file, revoke_command
+    from zraft.cluster.connect.credentials import render_access_file
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.keyring import MAX_LABEL, add_key
 
@@ -105,7 +106,7 @@ def add(
         raise ControlError(
             "--user excludes --role and the flags for etcd",
             why="a user has its own roles and password, and a certificate with its name proves it",
-            try_="zraft user --help",
+            try_=suggest("user --help"),
         )
     if credentials:
         credential = etcd_credential(run, label, etcd_certificate, etcd_common_name)
@@ -125,9 +126,10 @@ def add(
     }
     make_file_private(run.out.stdout)
     run.out.result(document, lambda: run.out.value(text.rstrip("\n")))
-    revoke_it = revoke_command(label, run.safe_suffix)
     may = f"act as the user {user}" if user else MAY[Role(role)]
-    run.out.message(f"The holder of this file can {may}. To revoke: {revoke_it}")
+    run.out.message(
+        f"The holder of this file can {may}. To revoke: " + suggest("key revoke", label)
+    )
     return EXIT_OK
 
 
@@ -156,7 +158,6 @@ def add_etcd_credential(
     run: CommandContext, label: str, role: Role, credential: EtcdCredential
 ) -> int:
     """Authorize a credential. A password is printed, only this once."""
-    from zraft.cluster.connect.credentials import revoke_command
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.keyring import add_row
     from zraft.machine.levels import WITH_NEW_CREDENTIALS
@@ -174,9 +175,7 @@ def add_etcd_credential(
     run.out.result({**document, **details, "warnings": warnings}, lambda: run.out.line(line))
     for warning in warnings:
         run.out.warning(warning)
-    run.out.message(
-        f"{holder} can {MAY[role]}. To revoke: {revoke_command(label, run.safe_suffix)}"
-    )
+    run.out.message(f"{holder} can {MAY[role]}. To revoke: " + suggest("key revoke", label))
     if is_ipc and len(known.keys) == 1:
         run.out.message("Other certificates of the CA are refused unless you add them, too.")
     return EXIT_OK

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, RequestId, verb_group
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
@@ -25,7 +26,7 @@ def compact(
     request_id: RequestId = None,
 ) -> int:
     """Discard the history before a revision, which frees its memory."""
-    with writing(run, at, request_id, f"zraft kv compact {revision}") as (kv, target):
+    with writing(run, at, request_id, suggest("kv compact", revision)) as (kv, target):
         result = kv.compact(revision, at=target)
     document = {
         "schema": "zraft.kv.compact/1",

@@ -8,7 +8,8 @@ from typing import Annotated, Any, NamedTuple
 
 import typer
 
-from zraft.cli.shared.values import command_line, excerpt, to_bytes
+from zraft.advice import suggest
+from zraft.cli.shared.values import excerpt, to_bytes
 from zraft.client.values.key_ranges import KeyRange
 from zraft.errors import ControlError, PermissionDenied
 
@@ -57,6 +58,6 @@ class Bounds(NamedTuple):
             yield
         except PermissionDenied as error:
             if self.prefix and not self.flags():
-                exact = command_line(verb, self.prefix, exact=True)
-                error.try_ = (f"{exact}    # if you may read only this key", *error.try_)
+                exact = suggest(verb, self.prefix, exact=True)
+                error.advice = (exact + "    # if you may read only this key", *error.advice)
             raise

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.kv.bounds import Bounds, End, Exact
 from zraft.cli.commands.kv.dumps import SCHEMA
 from zraft.cli.commands.kv.listing import Listing
@@ -34,11 +35,10 @@ from zraft.cli.commands.kv.options import (
     verb_group,
 )
 from zraft.cli.errors import EXIT_OK, SystemFailure
-from zraft.cli.options import CommandContext, command, for_cluster
+from zraft.cli.options import CommandContext, command
 from zraft.cli.output import plural, to_json
 from zraft.cli.shared.connect import call_each, connected
 from zraft.cli.shared.values import (
-    command_line,
     encode_text,
     excerpt,
     explain_no_match,
@@ -139,8 +139,8 @@ def export(
     if not listing.count:
         explain_no_match(out, prefix)
         if file == "-" and prefix.endswith((".json", ".jsonl")):
-            meant = for_cluster(command_line("kv export", file=prefix), run.suffix)
-            out.message(f"the argument is a prefix; to write a file: {meant}")
+            meant = suggest("kv export", file=prefix)
+            out.message("the argument is a prefix; to write a file: " + meant)
     return EXIT_OK
 
 

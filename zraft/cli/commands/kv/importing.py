@@ -10,7 +10,6 @@ the store's revision is raised above the dump's.
 
 from __future__ import annotations
 
-import shlex
 import tempfile
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,6 +20,7 @@ from typing import IO, TYPE_CHECKING, Annotated, NamedTuple
 import msgpack
 import typer
 
+from zraft.advice import Advice, suggest
 from zraft.cli.commands.kv.dumps import FORMATS, Dump, Record
 from zraft.cli.commands.kv.json_stream import JsonStream
 from zraft.cli.commands.kv.options import parse_ttl_ms, verb_group
@@ -28,7 +28,7 @@ from zraft.cli.errors import EXIT_OK, SystemFailure, usage_error
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, plural
 from zraft.cli.shared.connect import call_each, connected, is_missing_lease, repeatable
-from zraft.cli.shared.values import command_line, excerpt
+from zraft.cli.shared.values import excerpt
 from zraft.client.values.arguments import ReadLevel
 from zraft.errors import ControlError, InvalidCommand, Unsupported
 from zraft.inputs.files import STDIN, name_of, read_pieces
@@ -103,7 +103,7 @@ def import_(
     policy = LeasePolicy(leased)
     out = run.out
     if file == STDIN and not run.no_input:
-        raise ControlError("no file given, and stdin is a terminal", try_="zraft kv import FILE")
+        raise ControlError("no file given, and stdin is a terminal", try_=suggest("kv import FILE"))
     _refuse_backup(Path(file))
     if not dry_run:
         run.cluster_file()  # fail before a pipe is used up
@@ -113,7 +113,7 @@ def import_(
         total = _spool(policy.apply(dump.records()), spool, out)
         written = Written()
         if not dry_run:
-            again = command_line("kv import", file, format=format_, leased_keys=leased)
+            again = suggest("kv import", file, format=format_, leased_keys=leased)
             written = _write(run, dump, spool, total, again)
     imported = total - written.expired - len(written.kept)
     skipped = policy.skipped + Counter(expired=written.expired)
@@ -215,7 +215,7 @@ def _spool(records: Iterable[Record], spool: IO[bytes], out: Output) -> int:
     return total
 
 
-def _write(run: CommandContext, dump: Dump, spool: IO[bytes], total: int, again: str) -> Written:
+def _write(run: CommandContext, dump: Dump, spool: IO[bytes], total: int, again: Advice) -> Written:
     """Raise the revision if the dump has one, and put the records of the temporary file."""
     done = expired = 0
     kept: list[bytes] = []
@@ -253,8 +253,12 @@ def _refuse_backup(path: Path) -> None:
                     raise ControlError(
                         f"{name_of(path)} is no export",
                         why="it is a backup, or a snapshot of zraft or etcd",
-                        try_=f"zraft backup restore {shlex.quote(str(path))} -C NAME"
-                        "    makes a new cluster from it",
+                        try_=suggest(
+                            "backup restore",
+                            path,
+                            cluster="NAME",
+                            note="makes a new cluster from it",
+                        ),
                     )
 
 

@@ -71,7 +71,7 @@ class Listing:
                 f"{self.count:,} keys"
             )
             error.why = "the remaining keys could only be read at another revision"
-            error.try_ = ("run the command again", "raise the history limits in [store]")
+            error.advice = ("run the command again", "raise the history limits in [store]")
             raise
         except RequestError as error:
             error.what = f"the output is incomplete after {self.count:,} keys: {error.what}"

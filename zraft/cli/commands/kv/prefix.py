@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from zraft.advice import suggest
 from zraft.cli.commands.kv.bounds import Bounds, End, Exact
 from zraft.cli.commands.kv.listing import Listing
 from zraft.cli.commands.kv.options import (
@@ -26,7 +27,6 @@ from zraft.cli.output import Output, plural, to_json
 from zraft.cli.shared.connect import connected, repeatable
 from zraft.cli.shared.values import (
     check_encoding,
-    command_line,
     explain_no_match,
     item_fields,
     served_fields,
@@ -175,7 +175,7 @@ def delete_prefix(run: CommandContext, prefix: str, at: str | None, *, yes: bool
     """Delete all keys with a prefix, in one transaction; below level 5, in several."""
     if not prefix and not yes:  # most often a shell variable that was not set
         question = f'Delete every key of cluster "{run.cluster}"'
-        confirm(run, question, flag="--yes", again="zraft kv delete --prefix ''")
+        confirm(run, question, flag="--yes", again=suggest("kv delete --prefix", ""))
     start = to_bytes(prefix)
     txn = Txn([], [DeleteRange(start, prefix_end(start))])
     deleted = 0
@@ -184,7 +184,7 @@ def delete_prefix(run: CommandContext, prefix: str, at: str | None, *, yes: bool
         return f"deleted {plural(deleted, 'key')}; more may be left" if deleted else ""
 
     with (
-        repeatable(progress, command_line("kv delete", prefix, prefix=True, yes=not prefix)),
+        repeatable(progress, suggest("kv delete", prefix, prefix=True, yes=not prefix)),
         connected(run, at) as (client, target),
         client.session() as session,
         run.out.working("deleting"),

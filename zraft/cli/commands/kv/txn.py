@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Encoding, RequestId, verb_group
 from zraft.cli.commands.kv.txn_text import FORMATS, parse_txn
 from zraft.cli.errors import EXIT_OK, CasConflict, usage_error
@@ -15,7 +16,6 @@ from zraft.cli.output import plural
 from zraft.cli.shared.connect import is_missing_lease, writing
 from zraft.cli.shared.values import (
     check_encoding,
-    command_line,
     excerpt,
     item_fields,
     served_fields,
@@ -83,13 +83,13 @@ def txn(
             f"{name_of(file)}: the transaction is empty: it has no condition and no operation"
         )
     source = "FILE" if file == STDIN else file
-    again = command_line("kv txn", source, format=format_, encoding=encoding)
+    again = suggest("kv txn", source, format=format_, encoding=encoding)
     with writing(run, at, request_id, again) as (kv, target):
         try:
             result = kv.transact(wanted, at=target)
         except InvalidCommand as error:
             if is_missing_lease(error):
-                error.try_ = ("a word after a value is a lease id: quote a value with spaces",)
+                error.advice = ("a word after a value is a lease id: quote a value with spaces",)
             raise
     steps = list(_steps(wanted, result))
     warnings = [warning for step in steps if (warning := _shortfall(*step))]
@@ -109,8 +109,8 @@ def txn(
     run.out.result(document, human)
     if document["more"]:
         run.out.warning(
-            f"more keys are left: one transaction deletes at most {MAX_DELETED_KEYS:,} until all "
-            f"members run zraft 0.5.0; zraft kv delete --prefix{run.safe_suffix} deletes all"
+            f"more keys are left: one transaction deletes at most {MAX_DELETED_KEYS:,}"
+            " until all members run zraft 0.5.0; " + suggest("kv delete --prefix") + " deletes all"
         )
     for warning in warnings:
         run.out.warning(warning)

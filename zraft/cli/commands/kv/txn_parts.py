@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from zraft._pickling import PicklableError
+from zraft.advice import Text, suggest
 from zraft.cli.shared.values import decode, excerpt, lease_id
 from zraft.machine.kv.commands import (
     MAX_KEY_BYTES,
@@ -32,7 +33,7 @@ RELATIONS = {
 class BadLine(PicklableError):
     """A syntax error in a line. `parse_txn` adds the file name and the line number."""
 
-    def __init__(self, what: str, advice: str = "") -> None:
+    def __init__(self, what: str, advice: Text = "") -> None:
         super().__init__(what)
         self.what = what
         self.advice = advice
@@ -100,7 +101,7 @@ def add_operation(branch: list[Operation], operation: Operation) -> None:
     if len(branch) == MAX_RAISED_OPERATIONS:
         raise BadLine(
             f"a branch has at most {MAX_RAISED_OPERATIONS} operations",
-            "split the transaction, or load many keys with zraft kv import",
+            "split the transaction, or load many keys with " + suggest("kv import"),
         )
     branch.append(operation)
     key = getattr(operation, "key", None)  # operations on other single keys cannot conflict with it

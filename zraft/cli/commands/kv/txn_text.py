@@ -21,6 +21,7 @@ import io
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
+from zraft.advice import suggest
 from zraft.cli.commands.kv.txn_etcdctl import EtcdctlParser, begins_with_compare, failure_block_line
 from zraft.cli.commands.kv.txn_parts import (
     RELATIONS,
@@ -112,7 +113,7 @@ def parse_txn(
         raise ControlError(
             f"{name}, line {number} of the transaction: {error.what}",
             why="nothing was sent",
-            try_=tuple(filter(None, (error.advice, "zraft kv txn --help"))),
+            try_=tuple(filter(None, (error.advice, suggest("kv txn --help")))),
         ) from None
 
 
@@ -255,7 +256,9 @@ class Parser:
             case [_, _, flag, *_] if flag.partition("=")[0] == "--ttl":
                 raise BadLine(
                     "a put in a transaction has no --ttl",
-                    "get a lease from zraft lease grant, and write: put KEY VALUE --lease LEASE",
+                    "get a lease from "
+                    + suggest("lease grant")
+                    + ", and write: put KEY VALUE --lease LEASE",
                 )
             case [_, _, given]:
                 lease_ = _third_word(words[1], given)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 
 import typer
 
+from zraft.advice import Text, suggest
 from zraft.cli.commands.kv.options import (
     At,
     Bound,
@@ -33,7 +34,6 @@ from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.shared.connect import connected, needing_lease, writing
 from zraft.cli.shared.values import (
     check_encoding,
-    command_line,
     excerpt,
     item_fields,
     key_fields,
@@ -165,7 +165,7 @@ def put(
     if value == "-" and not run.no_input:
         run.out.hint("type the value, then press Ctrl-D")
     data = parse_value(value, encoding)
-    again = command_line("kv put", key, value, ttl=ttl, lease=lease, encoding=encoding)
+    again = suggest("kv put", key, value, ttl=ttl, lease=lease, encoding=encoding)
     with (
         _watching(run, explain),
         writing(run, at, request_id, again) as (kv, target),
@@ -209,7 +209,7 @@ def get(
     if limit or keys_only:
         raise ControlError(
             f"{'--limit' if limit else '--keys-only'} needs --prefix",
-            try_=command_line("kv get", key, prefix=True, limit=limit, keys_only=keys_only),
+            try_=suggest("kv get", key, prefix=True, limit=limit, keys_only=keys_only),
         )
     options = read_options(revision, consistency, max_staleness)
     check_encoding(encoding)
@@ -219,7 +219,7 @@ def get(
     item = result.item
     if item is None:
         who = f"{consistency} read at index {result.index}, answered by {result.node}"
-        search = _as_prefix("kv get", key) or f"zraft kv scan{run.suffix}"
+        search = _as_prefix("kv get", key) or suggest("kv scan")
         raise NotFound(f'no key "{excerpt(key)}" ({who})', try_=search)
     document = {
         "schema": "zraft.kv.get/1",
@@ -259,7 +259,7 @@ def delete(
         from zraft.cli.commands.kv.prefix import delete_prefix
 
         return delete_prefix(run, key, at, yes=yes)
-    with writing(run, at, request_id, command_line("kv delete", key)) as (kv, target):
+    with writing(run, at, request_id, suggest("kv delete", key)) as (kv, target):
         result = kv.delete_entry(to_bytes(key), at=target)
     if not result.deleted:
         raise NotFound(
@@ -268,11 +268,11 @@ def delete(
     return _written(run, "zraft.kv.delete/1", key, result)
 
 
-def _as_prefix(verb: str, key: str) -> tuple[str, ...]:
+def _as_prefix(verb: str, key: str) -> tuple[Text, ...]:
     """Return the command with --prefix, if a missing key looks like a directory or a pattern."""
     prefix = key.rstrip("*")
     is_meant = prefix and "*" not in prefix and key.endswith(("/", "*"))
-    return (command_line(verb, prefix, prefix=True),) if is_meant else ()
+    return (suggest(verb, prefix, prefix=True),) if is_meant else ()
 
 
 @command(
@@ -302,15 +302,13 @@ def cas(
             if absent
             else "no expected value given",
             why="this command needs either --expect VALUE or --expect-absent",
-            try_=command_line("kv cas", key, expect=2, set=3),
+            try_=suggest("kv cas", key, expect=2, set=3),
         )
     if expect == new == "-":
         raise ControlError("--expect and --set cannot both be read from stdin")
     expected = None if expect is None else parse_value(expect, encoding)
     data = parse_value(new, encoding)
-    again = command_line(
-        "kv cas", key, expect=expect, expect_absent=absent, set=new, encoding=encoding
-    )
+    again = suggest("kv cas", key, expect=expect, expect_absent=absent, set=new, encoding=encoding)
     with writing(run, at, request_id, again) as (kv, target):
         result = kv.compare_and_set(to_bytes(key), expect=expected, set=data, at=target)
     if not result.succeeded:
@@ -333,7 +331,7 @@ def _conflict(
     return CasConflict(
         f'"{name}" does not have the expected value; nothing changed',
         why=f"expected {wanted}, but {found}",
-        try_=command_line("kv get", key),
+        try_=suggest("kv get", key),
         details=details,
     )
 
@@ -347,7 +345,7 @@ def incr(
     request_id: RequestId = None,
 ) -> int:
     """Add to the number that a key holds, and print the sum. A missing key holds 0."""
-    again = command_line("kv incr", key, by=by)
+    again = suggest("kv incr", key, by=by)
     with writing(run, at, request_id, again) as (kv, target):
         result = kv.incr(to_bytes(key), by, at=target)
     document = {

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.advice import Advice, Command, commands_of, suggest
 from zraft.cli.commands.kv.bounds import Bounds, End, Exact
 from zraft.cli.commands.kv.listing import Listing
 from zraft.cli.commands.kv.options import At, Encoding, Prefix, ReadOptions, verb_group
@@ -21,14 +22,13 @@ from zraft.cli.output import to_json
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import (
     check_encoding,
-    command_line,
     encode_text,
     excerpt,
     key_fields,
     shown,
 )
 from zraft.errors import Compacted, ControlError, PermissionDenied, RequestError, TimedOut
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.machine.kv.results import Event
 
 if TYPE_CHECKING:
@@ -121,10 +121,10 @@ def watch(
             flags |= bounds.flags()
             if isinstance(error, Compacted):
                 again = watcher.command_line(prefix, **flags, initial=True)
-                error.try_ = (f"{again}    # starts with the current values",)
+                error.advice = (again + "    # starts with the current values",)
             elif watcher.following:
                 again = watcher.command_line(prefix, **flags, from_revision=watcher.following)
-                error.try_ = (again, *error.try_)
+                error.advice = (again, *error.advice)
             raise
     raise TimedOut(f"nothing changed within {format_ms(within_ms)}")
 
@@ -178,11 +178,13 @@ class Watcher:
         else:
             self._print(events)
 
-    def command_line(self, prefix: str, **flags: object) -> str:
+    def command_line(self, prefix: str, **flags: Any) -> Advice:
         """Return the command for another watch with the same output or program."""
         out = self._run.out
-        line = command_line("kv watch", prefix, **flags, json=out.mode == "json", field=out.field)
-        return " ".join([line, "--", *map(quoted, self._program)]) if self._program else line
+        flags |= {"json": out.mode == "json", "field": out.field}
+        (command,) = commands_of(suggest("kv watch", prefix, **flags))
+        program = ("--", *self._program) if self._program else ()
+        return Advice(Command((*command.argv, *program)))
 
     def _print(self, events: Iterable[Event], *, initial: bool = False) -> None:
         out = self._run.out

@@ -6,12 +6,13 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.advice import quoted, suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.render.judgement import JudgementReport
 from zraft.errors import ControlError, did_you_mean
 from zraft.inputs.files import name_of
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.lab.exercises.answer import read_answer
 from zraft.lab.exercises.catalog import EXERCISES, Exercise
 from zraft.lab.exercises.grader import Judgement, Verdict, judge
@@ -32,7 +33,7 @@ def list_exercises(run: CommandContext, language: str) -> int:
     listed = [{"name": name, "title": title} for name, title in titles.items()]
     document = {"schema": "zraft.lab.exercises/1", "ok": True, "exercises": listed}
     run.out.result(document, lambda: run.out.lines(f"{one:<8}{titles[one]}" for one in titles))
-    run.out.hint("zraft lab exercise vote")
+    run.out.hint(suggest("lab exercise vote"))
     return EXIT_OK
 
 
@@ -43,7 +44,7 @@ def hand_out(run: CommandContext, name: str, language: str) -> int:
         raise ControlError(
             f'there is no exercise "{printable(name)}"',
             why=f"there are: {', '.join(names)}",
-            try_=f"zraft lab exercise {did_you_mean(name, names) or 'vote'}",
+            try_=suggest("lab exercise", did_you_mean(name, names) or "vote"),
         )
     file, is_new, lang = f"{name}.py", True, " --lang zh" * (language == "zh")
     if exercise := EXERCISES.get(name):
@@ -106,14 +107,14 @@ def _in_file(path: str) -> list[_Submission]:
     if named is not None and not Path(path).is_file():
         path = named.file
         if not os.path.lexists(path):
-            raise ControlError(f"there is no {path} here", try_=f"zraft lab exercise {named.name}")
+            raise ControlError(f"there is no {path} here", try_=suggest("lab exercise", named.name))
     text = read_answer(path)
     if not text.strip():
         name = "vote" if named is None else named.name
         raise ControlError(
             f"{name_of(path)} is empty",
             why="your editor may not have saved it yet",
-            try_=f"to start over, delete it, and then: zraft lab exercise {name}",
+            try_="to start over, delete it, and then: " + suggest("lab exercise", name),
         )
     found = [_Submission(one, text, path) for one in EXERCISES.values() if one.is_answered_in(text)]
     if not found and Path(path).name == starter.FILE:
@@ -137,7 +138,7 @@ def _in_directory() -> list[_Submission]:
         raise ControlError(
             "there is no answer in this directory",
             why=f"it has none of {', '.join(one.file for one in EXERCISES.values())}",
-            try_=("zraft lab exercise vote", "zraft lab check FILE"),
+            try_=(suggest("lab exercise vote"), suggest("lab check FILE")),
         )
     return [one for exercise in present for one in _in_file(exercise.file)]
 
@@ -152,7 +153,7 @@ def _write_page(
     from zraft.web.export import one_file
 
     recording = picture_of(exercise.name, judgement, language)
-    recording["repeat"] = f"zraft lab check {quoted(path)}"
+    recording["repeat"] = suggest("lab check", path)
     stem = Path(path).stem if path.endswith(".py") else exercise.name
     page = f"{stem}.run.html" if stem == exercise.name else f"{stem}.{exercise.name}.run.html"
     try:

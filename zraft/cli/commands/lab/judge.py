@@ -8,11 +8,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from zraft import clock
+from zraft.advice import quoted, suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.render.stages import StageReport, closing_lines, title_of
 from zraft.errors import ControlError, did_you_mean
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.lab.judge import verdict
 from zraft.lab.judge.picture import picture_of
 from zraft.lab.judge.program import supervised
@@ -39,7 +40,7 @@ def judge_node(
     if not program:
         raise ControlError(
             "there is no command that starts your node",
-            try_=("zraft lab exercise node", "zraft lab judge -- python3 node.py"),
+            try_=(suggest("lab exercise node"), suggest("lab judge -- python3 node.py")),
         )
     for stage in stages:  # or the files of one that is not reached would pass for this run's
         _clear(stage)

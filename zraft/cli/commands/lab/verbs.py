@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.render.prose import WIDTH, wrap
@@ -83,7 +84,7 @@ def list_(run: CommandContext, lang: Language = None) -> int:
             mark = run.out.paint("✓", "green") if lesson.name in done else " "
             title = lesson.title_zh if language == "zh" else lesson.title
             run.out.line(f"{mark} {lesson.name:<{width}}  {title}")
-        run.out.hint("zraft lab next")
+        run.out.hint(suggest("lab next"))
 
     run.out.result(document, human)
     return EXIT_OK
@@ -116,7 +117,7 @@ def run_(
         meant = did_you_mean(name, names())
         raise ControlError(
             f'there is no lesson "{name}"',
-            try_=(f"zraft lab run {meant}",) if meant else ("zraft lab list",),
+            try_=(suggest("lab run", meant),) if meant else (suggest("lab list"),),
         )
     language = chosen_language(lang, run.environ)
     return LessonPresenter(run, load(name), language, real, trials).teach()
@@ -131,7 +132,7 @@ def next_(run: CommandContext, real: Real = False, lang: Language = None) -> int
     done = read_progress(run.environ).done
     left = [name for name in names() if name not in done]
     if not left:
-        raise ControlError("you have finished all lessons", try_="zraft lab list")
+        raise ControlError("you have finished all lessons", try_=suggest("lab list"))
     language = chosen_language(lang, run.environ)
     return LessonPresenter(run, load(left[0]), language, real, TRIALS).teach()
 
@@ -273,7 +274,9 @@ class LessonPresenter:
 
             with self._out.working("starting processes"):
                 world = RealWorld(setup, environ=self._run.environ)
-            self._out.hint(f"watch it elsewhere: zraft logs tail -f -C {world.cluster.name}")
+            self._out.hint(
+                "watch it elsewhere: " + suggest("logs tail -f", cluster=world.cluster.name)
+            )
             return world
         from zraft.lab.core_world import CoreWorld
 
@@ -289,13 +292,13 @@ class LessonPresenter:
         from zraft.lab.lesson import load, names
 
         self._out.line()
-        self._out.line(f"{self._words['more']} zraft explain {self._lesson.page}")
+        self._out.line(f"{self._words['more']} " + suggest("explain", self._lesson.page))
         left = [name for name in names() if name not in done]
         self._out.line(self._words["done"].format(len(names()) - len(left), len(names())))
         if left:
             lesson = load(left[0])
             title = lesson.title_zh if self._language == "zh" else lesson.title
-            self._out.line(f"{self._words['next']} zraft lab next   ({title})")
+            self._out.line(f"{self._words['next']} " + suggest("lab next") + f"   ({title})")
 
     def _show(self, played: StepResult) -> None:
         out, step = self._out, played.step

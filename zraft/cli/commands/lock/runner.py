@@ -22,6 +22,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.shared.child import Child
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, connected
@@ -144,7 +145,7 @@ class _Supervision:
             f"the command was stopped, because {_title(self._lock)} could not be renewed",
             why="no node that has a leader was reached in time, this machine was suspended, or"
             " another client removed its key or lease",
-            try_=("zraft cluster status", "use a longer --ttl to survive longer outages"),
+            try_=(suggest("cluster status"), "use a longer --ttl to survive longer outages"),
         )
         if self._is_terminating and self._lock.kind == "election":
             raise SystemExit(lost.exit_code)  # after LockLost, a candidate would run again

@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from zraft.advice import suggest
 from zraft.cli.commands.snapshot import show_snapshot
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import CommandContext
@@ -32,7 +33,6 @@ from zraft.cluster.connect.supervisors.ownership import Owner, find_owner
 from zraft.cluster.connect.targets import resolve, views
 from zraft.core.model import Configuration, Entries
 from zraft.errors import EXIT_DATA, ControlError
-from zraft.inputs.text import quoted
 from zraft.protocol.node import GetStatus, NodeStatus
 from zraft.storage.audit import audit_member
 from zraft.storage.directory import Member, open_member, read_incarnation
@@ -75,7 +75,7 @@ def inspect_node(
     if part != "wal" and (last is not None or index is not None):
         raise ControlError(
             f"--last and --index work only with wal, not with {part}",
-            try_=f"zraft node inspect {quoted(target)} wal",
+            try_=suggest("node inspect", target, "wal"),
         )
     cluster = Cluster.open(run.cluster, run.environ)
     if part == "snapshot":
@@ -100,7 +100,7 @@ def _one_name(cluster: Cluster, target: str) -> str:
         raise ControlError(
             f'"{target}" matches {join_and(names) or "no node right now"}',
             why="this command inspects one node at a time",
-            try_=f"zraft node inspect {names[0] if names else cluster.file.names[0]}",
+            try_=suggest("node inspect", names[0] if names else cluster.file.names[0]),
         )
     return names[0]
 
@@ -117,7 +117,7 @@ def read_disk(cluster: Cluster, name: str) -> MemberDirectoryView:
     if cluster.file.member(name) is None:
         raise ControlError(
             f"{name} is on {cluster.file.hosts.get(name)}, and this command reads its disk",
-            try_=f"on that machine: zraft node inspect {name}",
+            try_=suggest("node inspect", name, on="that machine"),
         )
     directory = cluster.directory / name
     owner = find_owner(directory)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.node.lifecycle import app
 from zraft.cli.commands.node.membership import one
 from zraft.cli.errors import EXIT_OK
@@ -139,7 +140,7 @@ def _force_election(
         if wait and changes:
             run.out.paragraph(change_text(changes[-1], document, wait=True))
         elif changes:
-            run.out.hint(f"see who leads: zraft cluster status{run.suffix}")
+            run.out.hint("see who leads: " + suggest("cluster status"))
 
     run.out.result(document, human)
     return EXIT_OK

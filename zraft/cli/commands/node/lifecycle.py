@@ -14,6 +14,7 @@ import msgspec
 import typer
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
@@ -62,7 +63,7 @@ def raise_failures(results: Sequence[ActionResult]) -> None:
     why = failure.why + (f"; {', '.join(others)} failed too" if others else "")
     name = failed[0].name
     what = failure.message if failure.message.startswith(name) else f"{name}: {failure.message}"
-    error = ZraftError(what, why=why, try_=tuple(failure.try_))
+    error = ZraftError(what, why=why, try_=failure.steps)
     error.code = failure.code  # type: ignore[misc]  # the node's own code, passed on
     error.exit_code = failure.exit_code  # type: ignore[misc]  # likewise
     raise error
@@ -209,16 +210,16 @@ def _break(
         tally = electorate_of(goal.nodes).tally(survivors)
         count = count_text(tally.have, len(tally.voters), len(goal.nodes))
         left = ", ".join(name for name in survivors if name in tally.voters)
-        try_ = [f"zraft node {_opposite(action)} {','.join(goal.names)}{run.suffix}"]
+        try_ = [suggest(f"node {_opposite(action)}", ",".join(goal.names))]
         if tally.margin >= 0:
-            try_.insert(0, f"zraft cluster status{run.suffix}    it may only be slow")
+            try_.insert(0, suggest("cluster status", note="it may only be slow"))
         raise Unavailable(
             "no node accepted a write afterwards",
             why=f"{count} are left ({left}); a quorum needs {tally.need}",
             try_=tuple(try_),
         )
     if wait is False and goal.leader in goal.names:
-        run.out.hint(f"watch the failover: zraft cluster status{run.suffix}")
+        run.out.hint("watch the failover: " + suggest("cluster status"))
     return EXIT_OK
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cli.commands.node.lifecycle import app
 from zraft.cli.confirm import confirm, confirm_by_name
 from zraft.cli.durations import format_ms
@@ -50,7 +51,7 @@ def one(goal: ResolvedTargets) -> str:
         raise ControlError(
             f'"{goal.target}" matches {join_and(goal.names) or "no node"}; name exactly one node',
             why="a cluster changes one member at a time",
-            try_="zraft node list",
+            try_=suggest("node list"),
         )
     return goal.names[0]
 
@@ -219,8 +220,10 @@ def add(
             )
     except KeyboardInterrupt:
         run.out.message(
-            f"\nthe node may run without being a member; check: zraft cluster status{run.suffix}"
-            f"   continue: zraft node add {name or 'NAME'}{run.suffix}"
+            "\nthe node may run without being a member; check: "
+            + suggest("cluster status")
+            + "   continue: "
+            + suggest("node add", name or "NAME")
         )
         raise
     return _show(run, result, name or "")
@@ -253,7 +256,7 @@ def remove(
             run,
             f"Delete the data of {name}",
             flag="--yes",
-            again=f"zraft node remove {name} --purge",
+            again=suggest("node remove", name, purge=True),
         )
     if force and not yes:
         _confirm_lost_quorum(run, goal, name, "remove")
@@ -333,8 +336,8 @@ def _warn_of_last_copy(run: CommandContext, name: str) -> None:
     from zraft.cluster.health.failures import last_copy_text
 
     if was_contradicted(run.directory / name):
-        rescue = "zraft doctor DIR --new-cluster NAME --accept-loss"
-        run.out.warning(f"{last_copy_text(name)}: keep its directory, and read them with {rescue}")
+        rescue = suggest("doctor DIR --new-cluster NAME --accept-loss", cluster="")
+        run.out.warning(f"{last_copy_text(name)}: keep its directory, and read them with " + rescue)
 
 
 def _confirm_lost_quorum(run: CommandContext, goal: ResolvedTargets, name: str, verb: str) -> None:
@@ -348,4 +351,4 @@ def _confirm_lost_quorum(run: CommandContext, goal: ResolvedTargets, name: str, 
     why = would_lose_quorum(name, leader, up)
     if why:
         what = f"Without {name} there is no quorum: {why}. Writes stop until other voters return."
-        confirm_by_name(run, what, flag="--yes", again=f"zraft node {verb} {name} --force")
+        confirm_by_name(run, what, flag="--yes", again=suggest(f"node {verb}", name, force=True))

@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural, printable
 from zraft.cli.render import queues as render
 from zraft.cli.shared.connect import connected
-from zraft.cli.shared.values import command_line, excerpt
+from zraft.cli.shared.values import excerpt
 from zraft.client.recipes.job_keys import is_job_id, short_id
 from zraft.client.sync.queueing.inspection import Inspector
 from zraft.client.sync.queueing.schedules import all_schedules, schedules_of
@@ -59,8 +60,8 @@ def list_(
         try:
             queues = client.queues(prefix)
         except PermissionDenied as refusal:
-            hint = f"zraft queue list PREFIX{run.suffix}    # only the queues that you may read"
-            refusal.try_ = (hint, *refusal.try_)
+            hint = suggest("queue list PREFIX", note="# only the queues that you may read")
+            refusal.advice = (hint, *refusal.advice)
             raise
         schedules = [*map(schedule_document, all_schedules(client, prefix))]
     document = {"schema": "zraft.queue.list/1", "ok": True, "queues": [*map(asdict, queues)]}
@@ -133,7 +134,7 @@ def show(
         if more:
             out.message(f"showed {len(jobs):,} of {wanted:,} jobs; for more: --limit N")
         if failed := [short_id(one["id"]) for one in jobs if one["error"]]:
-            out.hint(f"the traceback: {command_line('queue show', name, failed[-1])}{run.suffix}")
+            out.hint("the traceback: " + suggest("queue show", name, failed[-1]))
         if state is None:
             render.print_schedules(out, schedules)
         if not (_total(counts) or schedules):
@@ -183,8 +184,8 @@ def retry(
         raise ControlError(
             "name either jobs or --all",
             try_=(
-                command_line("queue show", name, state="dead") + run.suffix,
-                command_line("queue retry", name, all=True) + run.suffix,
+                suggest("queue show", name, state="dead"),
+                suggest("queue retry", name, all=True),
             ),
         )
     with connected(run, None) as (client, _):
@@ -216,7 +217,7 @@ def purge(
         if not yes:
             counts = queue.counts()
             what = f"{counts.dead:,} dead" if dead else _counts_text(counts, STATES[:-1])
-            again = command_line("queue purge", name, dead=dead)
+            again = suggest("queue purge", name, dead=dead)
             confirm(
                 run, f'Remove the jobs of "{printable(name)}" ({what})', flag="--yes", again=again
             )
@@ -254,7 +255,7 @@ def _report(run: CommandContext, verb: str, queue: Queue, done: str, count: int)
 def _warn_of_no_jobs(run: CommandContext, name: str) -> None:
     """A misspelt name cannot be refused, because it looks like a queue whose jobs are done."""
     run.out.message(
-        f'no job is in a queue named "{excerpt(name)}"; for the names: zraft queue list{run.suffix}'
+        f'no job is in a queue named "{excerpt(name)}"; for the names: ' + suggest("queue list")
     )
 
 
@@ -262,13 +263,11 @@ def _no_such_job(run: CommandContext, queue: Queue, jobs: list[str], others: str
     what = f'the queue "{excerpt(queue.name)}" has no job {printable(jobs[0][:100])}{_more(jobs)}'
     if not _total(queue.counts()):
         why = "no job at all is in a queue of that name"
-        return NotFound(what, why=why + others, try_=f"zraft queue list{run.suffix}")
+        return NotFound(what, why=why + others, try_=suggest("queue list"))
     why = "it is done or cancelled, or was never put"
     if not is_job_id(jobs[0].encode(errors="replace")):
         why += ", or the queue no longer remembers this id= of a unique job"
-    return NotFound(
-        what, why=why + others, try_=command_line("queue show", queue.name) + run.suffix
-    )
+    return NotFound(what, why=why + others, try_=suggest("queue show", queue.name))
 
 
 def _not_retried(run: CommandContext, queue: Queue, jobs: list[str], others: str) -> NotFound:
@@ -277,7 +276,7 @@ def _not_retried(run: CommandContext, queue: Queue, jobs: list[str], others: str
     return NotFound(
         f"job {printable(jobs[0][:100])}{_more(jobs)} cannot be retried",
         why=f"it is {job.state}, and not dead or backing off after a failure{others}",
-        try_=command_line("queue show", queue.name, state="dead") + run.suffix,
+        try_=suggest("queue show", queue.name, state="dead"),
     )
 
 

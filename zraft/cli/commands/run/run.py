@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.check.verbs import OutDirectory
 from zraft.cli.commands.cluster.up import Machine, Objects
 from zraft.cli.commands.config import ConfigFile, temporary_settings
@@ -170,7 +171,7 @@ def run(
     from zraft.testing.live.run.replay import Replay
 
     if not program:
-        raise ControlError('"zraft run" needs a command', try_="zraft run -- make test")
+        raise ControlError('"zraft run" needs a command', try_=suggest("run -- make test"))
     etcd = etcd or etcd_insecure
     shrink = shrink or shrink_runs is not None
     exhaustive = exhaustive or exhaustive_runs is not None
@@ -412,7 +413,7 @@ def _parse_search_kinds(nemesis: str) -> list[str]:
         raise ControlError(
             f'--exhaustive cannot try "{refused}"',
             why=f"its faults are {', '.join(KINDS)}",
-            try_=f"let a seed choose instead: zraft run --nemesis {refused} -- COMMAND",
+            try_="let a seed choose instead: " + suggest("run -- COMMAND", nemesis=refused),
         )
     return [*KINDS] if "client" in words or not named else named
 

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Level, RequestId, read_options
 from zraft.cli.commands.shell.remote import TIMEOUT_MS, RemoteClass
 from zraft.cli.errors import EXIT_OK, MethodRaised
 from zraft.cli.options import CommandContext, command
 from zraft.cli.shared.connect import connected
-from zraft.cli.shared.values import command_line, excerpt, to_bytes, write_value
+from zraft.cli.shared.values import excerpt, to_bytes, write_value
 from zraft.errors import ControlError, OutcomeUnknown, Unsupported, ZraftError
 from zraft.inputs.text import escape_controls_in_json, printable
 from zraft.machine.objects import shell
@@ -61,7 +62,7 @@ def call(
     if not name.isidentifier() or (typed and not method):
         raise ControlError(
             f'"{excerpt(target)}" is not a class with a method',
-            try_="zraft call Shop.place sku=apple",
+            try_=suggest("call Shop.place sku=apple"),
         )
     level = read_options(0, consistency, None).consistency
     with connected(run, at, default_ms=TIMEOUT_MS) as (client, node):
@@ -76,8 +77,8 @@ def call(
             try:
                 body = _send_once(client, remote.addressed(prepared.call), node, request_id)
             except OutcomeUnknown as error:
-                again = command_line("call", target, *arguments or (), request_id=error.request_id)
-                error.try_ = (f"{again}    # safe: it is applied at most once", *error.try_)
+                again = suggest("call", target, *arguments or (), request_id=error.request_id)
+                error.advice = (again + "    # safe: it is applied at most once", *error.advice)
                 raise
         returned = _returned(f"{name}.{method}", body)
         result = _as_json(run, remote, method, returned, has_records=prepared.has_records)
@@ -99,7 +100,7 @@ def _split_argument(word: str) -> shell.Argument:
         raise ControlError(
             f'"{excerpt(word)}" is not NAME=VALUE',
             why="each argument needs its name, and no space around the =",
-            try_="zraft call Shop.place sku=apple 'note=two words'",
+            try_=suggest("call Shop.place sku=apple", "note=two words"),
         )
     return name.removesuffix(":"), name.endswith(":"), to_bytes(value)
 
@@ -123,7 +124,7 @@ def _returned(called: str, body: bytes) -> bytes:
         raise Unsupported(
             f"the cluster cannot run this call of {called}; nothing changed",
             why="its nodes have a class that is not in force yet",
-            try_="zraft cluster deploy",
+            try_=suggest("cluster deploy"),
         )
     names, arguments, attributes = msgspec.msgpack.decode(data, type=_RaisedError)
     text = ", ".join(map(str, arguments))

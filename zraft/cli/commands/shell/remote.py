@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.client.engine.reasons import (
     Reason,
     refusal_of,
@@ -61,8 +62,8 @@ class RemoteClass:
         try:
             return self._client.query(body, consistency=self._consistency, at=self._at)
         except Unavailable as error:
-            error.try_ = (  # the usual advice is about keys
-                "zraft cluster status",
+            error.advice = (  # the usual advice is about keys
+                suggest("cluster status"),
                 "--timeout 2m    waits longer",
                 "--consistency stale    takes what one node has, even without a quorum",
             )
@@ -76,7 +77,9 @@ class RemoteClass:
             raise self._unknown_request() from None
         except PermissionDenied as error:
             if isinstance(request, shell.Sql):
-                error.try_ = ("zraft sql needs an access file with the role admin, or a root user",)
+                error.advice = (
+                    "zraft sql needs an access file with the role admin, or a root user",
+                )
             raise
         except InvalidCommand as error:
             refusal = refusal_of(error)
@@ -100,16 +103,16 @@ class RemoteClass:
         """Return the error for a name that is not in `classes`, the list in a node's refusal."""
         known = [] if classes == "none" else classes.split(", ")
         meant = did_you_mean(self.name, known)
-        add = "to add a class, on each host: zraft cluster up --object MODULE:CLASS"
+        add = "to add a class, " + suggest("cluster up --object MODULE:CLASS", on="each host")
         return InvalidCommand(
             f"the cluster has no class {self.name}",
             why=f"its classes are {classes}" if known else "it has only the key-value store",
-            try_=f"did you mean {meant}?" if meant else (add, "zraft cluster status"),
+            try_=f"did you mean {meant}?" if meant else (add, suggest("cluster status")),
         )
 
     def _unknown_request(self) -> Unsupported:
         return Unsupported(
             f"the cluster cannot run this for {self.name}; nothing changed",
             why="it needs a replicated class, on nodes with zraft 0.8.0 or newer",
-            try_="zraft cluster status",
+            try_=suggest("cluster status"),
         )

@@ -108,7 +108,7 @@ class Session:
             try:
                 self._run_one(statement)
             except ZraftError as error:
-                run.advisor.complete_error(error)
+                error.render_advice(run.advisor)
                 render_error(error, run.out)
             except KeyboardInterrupt:
                 on_interrupt()

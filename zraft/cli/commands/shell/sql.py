@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Level, read_options
 from zraft.cli.commands.shell.kinds import advice_on_sqlite
 from zraft.cli.commands.shell.remote import TIMEOUT_MS, RemoteClass
@@ -54,8 +55,8 @@ def sql(
         raise ControlError(
             f'"{excerpt(name)}" is not the name of a class',
             try_=(
-                "zraft sql Shop 'SELECT * FROM orders'",
-                "zraft sqlite shell NAME    for a database of zraft.sqlite",
+                suggest("sql Shop", "SELECT * FROM orders"),
+                suggest("sqlite shell NAME", note="for a database of zraft.sqlite"),
             ),
         )
     check_format(run, as_csv=as_csv)
@@ -67,7 +68,7 @@ def sql(
             try:
                 return remote.ask(Sql(remote.name, statement), Selected)
             except InvalidCommand as error:  # no such class, or no right
-                error.try_ = (*advice_on_sqlite(client, name), *error.try_)
+                error.advice = (*advice_on_sqlite(client, name), *error.advice)
                 raise
 
         session = Session(run, DIALECT, select, as_csv=as_csv)

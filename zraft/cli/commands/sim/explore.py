@@ -8,6 +8,7 @@ from typing import Any
 
 import psutil
 
+from zraft.advice import quoted
 from zraft.cli.commands.sim.options import COUNTEREXAMPLE, with_bug
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import (
@@ -20,7 +21,7 @@ from zraft.cli.errors import (
 from zraft.cli.options import CommandContext
 from zraft.cli.output import plural
 from zraft.inputs.files import read_text
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable
 from zraft.inputs.units import format_size
 from zraft.testing.explore.profiles import LONG, STANDARD, Profile, named
 from zraft.testing.explore.runner import Limits, Progress, Report, Verdict, explore

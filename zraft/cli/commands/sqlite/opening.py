@@ -52,5 +52,5 @@ def opened(run: CommandContext, name: str) -> Iterator[StoredDatabase]:
         try:
             yield database_in(client, name)
         except NoSuchDatabase as error:
-            error.try_ = (*advice_on_class(client, name), *error.try_)
+            error.advice = (*advice_on_class(client, name), *error.advice)
             raise

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing
 
+from zraft.advice import suggest
 from zraft.cli.commands.shell.kinds import advice_on_class
 from zraft.cli.commands.shell.session import Csv, Dialect, Script, Session, check_format
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
@@ -34,8 +35,8 @@ class _Session(Session):
             return super()._listing(verb, pattern)
         except ControlError as error:
             if verb in {".dump", ".backup", ".save"}:
-                error.try_ = (
-                    "zraft sqlite export NAME copy.db    writes the database to a file",
+                error.advice = (
+                    suggest("sqlite export NAME copy.db", note="writes the database to a file"),
                     "sqlite3 copy.db .dump    then prints it as SQL",
                 )
             raise
@@ -66,7 +67,7 @@ def shell(run: CommandContext, name: Name, script: Script = None, as_csv: Csv = 
     ):
         if statements.is_missing:
             note = f'the cluster has no database "{name}" yet; the first write creates it'
-            advice = map(run.advisor.complete, advice_on_class(database.client, name))
+            advice = map(run.out.render, advice_on_class(database.client, name))
             run.out.early_warning("\n".join([note, *advice]))
 
         def execute(statement: str) -> Selected:

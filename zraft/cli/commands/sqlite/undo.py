@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.sqlite.before import commit_fields, commit_text
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.commands.sqlite.verbs import app
@@ -14,7 +15,6 @@ from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.shared.before import parse_time
-from zraft.cli.shared.values import command_line
 from zraft.errors import ControlError
 from zraft.inputs.text import escape_controls, plural
 from zraft.inputs.times import format_time
@@ -58,7 +58,7 @@ def undo(
     elif yes:
         raise ControlError(
             "--yes needs --at; nothing was undone",
-            try_=f"{command_line('sqlite undo', name)}{run.suffix}    lists the recent commits",
+            try_=suggest("sqlite undo", name, note="lists the recent commits"),
         )
     else:
         _list(run, name, limit)
@@ -90,7 +90,7 @@ def _list(run: CommandContext, name: str, limit: int) -> None:
         out.table(["TIME", "SIZE", "WRITER"], rows)
         if total > limit:
             out.message(f"these are the last {limit}; --limit {total} lists all")
-        out.hint(f"{command_line('sqlite undo', name, at='TIME')}{run.suffix} shows one, and asks")
+        out.hint(suggest("sqlite undo", name, at="TIME") + " shows one, and asks")
 
     fields = {"name": name, "commits": commits, "more": total > limit}
     out.result({"schema": "zraft.sqlite.commits/1", "ok": True, **fields}, human)
@@ -107,7 +107,7 @@ def _reverse(run: CommandContext, name: str, time_us: int, *, yes: bool) -> None
         tables = _tables(reversal)
         lines = [f"commit: {commit_text(reversal.commit)}", *map(_line, tables)]
         if not yes:
-            again = command_line("sqlite undo", name, at=format_time(reversal.commit.time_us))
+            again = suggest("sqlite undo", name, at=format_time(reversal.commit.time_us))
             if not run.no_input:
                 run.out.write_err("".join(f"{escape_controls(line)}\n" for line in lines))
             try:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from zraft.advice import suggest
 from zraft.cli.commands.sqlite.before import fields_of, lines_of
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.confirm import confirm
@@ -15,7 +16,6 @@ from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Cell
 from zraft.cli.shared.before import Before, parse_time
 from zraft.cli.shared.connect import connected
-from zraft.cli.shared.values import command_line
 from zraft.errors import ControlError, PermissionDenied
 from zraft.inputs.files import STDIN
 from zraft.inputs.times import format_time
@@ -60,7 +60,7 @@ def import_(
     with opened(run, name) as database:
         check_kind(path)
         if not yes and exists(database):
-            again = command_line("sqlite import", name, file)
+            again = suggest("sqlite import", name, file)
             confirm(run, f'Replace the database "{name}" with {file}', flag="--yes", again=again)
             yes = True
         with exit_on_signals():
@@ -108,7 +108,7 @@ def export(
         if check_target(path) and not yes and (before or exists(database)):
             # The exact time, because a duration means a later one when the command is repeated.
             exact = None if before_us is None else format_time(before_us)
-            again = command_line("sqlite export", name, file, before=exact)
+            again = suggest("sqlite export", name, file, before=exact)
             confirm(run, f"Overwrite {file}", flag="--yes", again=again)
             yes = True
         with exit_on_signals():
@@ -154,7 +154,10 @@ def _summaries(run: CommandContext) -> list[Summary]:
         try:
             return summaries(client)
         except PermissionDenied as error:
-            error.try_ = ("zraft sqlite list NAME    needs only the right on that one", *error.try_)
+            error.advice = (
+                suggest("sqlite list NAME", note="needs only the right on that one"),
+                *error.advice,
+            )
             raise
 
 
@@ -172,7 +175,9 @@ def _print_list(run: CommandContext, found: list[Summary]) -> None:
     out = run.out
     if not found:
         out.message("the cluster has no database of zraft.sqlite")
-        out.hint(f"zraft sqlite import NAME FILE{run.suffix} adds one; zraft sql shows a class")
+        out.hint(
+            suggest("sqlite import NAME FILE") + " adds one; " + suggest("sql") + " shows a class"
+        )
         return
     columns = ["NAME", "STATE", "SIZE", "COMMITS", "WAITING", "WRITER"]
     if out.mode in {"wide", "plain"}:
@@ -203,7 +208,7 @@ def drop(
     if not yes:
         size = _summary(run, name).size_bytes
         what = f'Delete the database "{name}" ({"damaged" if size is None else rounded_size(size)})'
-        confirm(run, what, flag="--yes", again=command_line("sqlite drop", name))
+        confirm(run, what, flag="--yes", again=suggest("sqlite drop", name))
     with opened(run, name) as database, run.out.working("dropping"):
         catalog.drop(database)
     document = {"schema": "zraft.sqlite.drop/1", "ok": True, "name": name}

@@ -10,6 +10,7 @@ Each query makes the node read those clocks again, so the next answer has closer
 from __future__ import annotations
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.recipes.job_order import QueueMemory, TimeReading
 from zraft.client.values.arguments import rest_of
@@ -78,7 +79,7 @@ async def known_time(
             raise Unavailable(
                 "the cluster's time is unknown; nothing changed",
                 why="the node that answers cannot read the clocks of a majority of the voters",
-                try_="zraft cluster status",
+                try_=suggest("cluster status"),
             )
 
 

@@ -11,6 +11,7 @@ Each query makes the node read those clocks again, so the next answer has closer
 from __future__ import annotations
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.client.sync.requests import BaseClient
 from zraft.client.recipes.job_order import QueueMemory, TimeReading
 from zraft.client.values.arguments import rest_of
@@ -79,7 +80,7 @@ def known_time(
             raise Unavailable(
                 "the cluster's time is unknown; nothing changed",
                 why="the node that answers cannot read the clocks of a majority of the voters",
-                try_="zraft cluster status",
+                try_=suggest("cluster status"),
             )
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 
+from zraft.advice import suggest
 from zraft.cluster.backup.backups import fold_of, verify_backup
 from zraft.cluster.backup.continuous.chains import (
     QUIET_MS,
@@ -30,7 +31,6 @@ from zraft.errors import (
     NotFound,
     VersionError,
 )
-from zraft.inputs.text import quoted
 from zraft.inputs.times import format_time
 from zraft.storage.backups import Backup, check_unused, open_backup, read_sections, write_backup
 from zraft.storage.files import OS_FILES, DiskStep, sync_rename
@@ -143,7 +143,7 @@ def _choose(chains: list[Chain], spec: FetchSpec) -> tuple[Chain, Chain]:
     raise NotFound(
         f"{place} has no backup from before {format_time(spec.before_us or 0)}",
         why=f"the oldest is from {oldest.time}",
-        try_=f"zraft backup list {quoted(spec.destination.name)}",
+        try_=suggest("backup list", spec.destination.name),
     )
 
 

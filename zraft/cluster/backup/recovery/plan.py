@@ -20,6 +20,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from zraft.advice import quoted, suggest
 from zraft.cluster.backup.backups import damage_in_needed_files, origin_of
 from zraft.cluster.backup.migrations import names_class_version
 from zraft.cluster.backup.recovery.replay import ReplayOptions, find_fatal_entries
@@ -28,7 +29,7 @@ from zraft.cluster.backup.reporter import Reporter
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import EntryType
 from zraft.errors import Conflict, ControlError, LockedError, NotRunning
-from zraft.inputs.text import join_and, quoted
+from zraft.inputs.text import join_and
 from zraft.protocol.entries import decode_entry
 from zraft.storage.backups import BackupOrigin
 from zraft.storage.state_directories import STATE_DIRECTORY
@@ -126,14 +127,14 @@ def check_recoverable(
             raise LockedError(
                 f"{one.member.directory} is in use",
                 why=f"process {holder} uses it, so its log may still grow",
-                try_=f"zraft cluster down -C {best.member.cluster}",
+                try_=suggest("cluster down", cluster=best.member.cluster),
             )
     find = ["find the missing directories"] if comparison.missing else []
     if not best.last_id.index and not (best.member.directory / STATE_DIRECTORY).exists():
         raise Conflict(
             "no state is left in these directories",
             why="none has a snapshot, or a log from its first entry on",
-            try_=(*find, "zraft backup restore FILE -C NAME"),
+            try_=(*find, suggest("backup restore FILE", cluster="NAME")),
         )
     if comparison.rivals:
         raise Conflict(
@@ -150,7 +151,7 @@ def check_recoverable(
             "there is nothing to recover",
             why="a majority of the voters is here: they can elect a leader, and nothing is lost",
             try_=(
-                f"zraft cluster up -C {best.member.cluster}",
+                suggest("cluster up", cluster=best.member.cluster),
                 "if a start refuses their state's files, repeat the command with --accept-loss",
                 "if they stop because their states differ, repeat the command with --accept-loss",
                 "if these are images of an earlier time, repeat the command with --accept-loss",
@@ -223,7 +224,7 @@ def _check_skipped(
             raise ControlError(
                 f"--skip-entry: {index} is not a command or migration of {best.member.name}'s log",
                 why=f"only those from index {first} to {entries.last_index} can be skipped",
-                try_=f"zraft doctor {quoted(best.member.directory)} --replay",
+                try_=suggest("doctor", best.member.directory, replay=True, cluster=""),
             )
     fatal = {one.log_index: one for one in find_fatal_entries(best, origin, spec.replay, report)}
     if left := [one for index, one in fatal.items() if index not in skip]:

@@ -41,7 +41,7 @@ from zraft.storage.directory import open_member
 from zraft.storage.scratch import Scratch
 from zraft.storage.survivors import Survivor
 from zraft.system.signals import end_with_parent
-from zraft.transport.control import error_of, failure_of
+from zraft.transport.control import error_of
 
 ENTRY_TIMEOUT_MS = 30_000
 _INDEX_BYTES = 8
@@ -191,7 +191,7 @@ def _run_child(job: _Job) -> int:
             member, job.origin, index=job.last_index, writing=True, skip=job.skip, before=announce
         )
     except ChangedResultError as error:
-        os.write(sys.stderr.fileno(), b"\n" + msgspec.json.encode(failure_of(error)))
+        os.write(sys.stderr.fileno(), b"\n" + msgspec.json.encode(ControlFailure.of(error)))
         announce(_CHANGED)
         os._exit(error.exit_code)  # Buffered output of the user's code must not follow that line.
     except ZraftError as error:

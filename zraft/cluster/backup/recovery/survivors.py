@@ -6,6 +6,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from zraft.advice import suggest
 from zraft.cluster.backup.snapshot_files import newest_snapshot
 from zraft.cluster.connect.supervisors.ownership import last_exit_noted
 from zraft.errors import ControlError, DivergedError, ZraftError
@@ -132,7 +133,7 @@ def _member_directories(directories: Sequence[Path]) -> list[Path]:
             raise ControlError(
                 f"{directory} holds no data of a node",
                 why=f"there is no {MEMBER_FILE} in it or in its subdirectories",
-                try_="zraft doctor ~/.local/state/zraft/default/n1",
+                try_=suggest("doctor ~/.local/state/zraft/default/n1"),
             )
         former = _replaced(directory)
         found += [path for path in inside if not path.name.startswith(".") and path not in former]

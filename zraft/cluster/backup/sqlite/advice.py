@@ -5,8 +5,8 @@ from __future__ import annotations
 import sqlite3
 from pathlib import Path
 
+from zraft.advice import quoted
 from zraft.cluster.backup.sqlite.schemas import Schema, fold
-from zraft.inputs.text import quoted
 from zraft.machine.database import tokens
 from zraft.machine.database.rules import RESERVED, ROW_LIMIT
 

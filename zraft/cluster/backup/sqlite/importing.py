@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.advice import suggest
 from zraft.cluster.backup.scratch import ANY_MEMBERS
 from zraft.cluster.backup.sqlite.advice import advice_on_error, advice_on_schema
 from zraft.cluster.backup.sqlite.headers import keep_header
@@ -62,7 +63,8 @@ def database_class(machine: Machine) -> type[Database]:
         raise ConfigError(
             f"{machine.objects} is not one subclass of zraft.Database",
             why="the file's rows go into the tables of one class",
-            try_="add any other class afterwards, with: zraft cluster up --object MODULE:CLASS",
+            try_="add any other class afterwards, with: "
+            + suggest("cluster up --object MODULE:CLASS"),
         )
     return kinds[0]
 

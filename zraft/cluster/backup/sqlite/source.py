@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
+from zraft.advice import quoted
 from zraft.errors import LockedError
-from zraft.inputs.text import quoted
 from zraft.storage.files import DiskStep
 
 COPY_NAME = "source.sqlite"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.remote import Host
 from zraft.errors import Unavailable
 from zraft.protocol.node import ControlFailure
@@ -27,7 +28,7 @@ class HostFiles:
             raise Unavailable(
                 f"the supervisor of {self.name} does not answer",
                 why="the host is down or cut off, or no supervisor runs on it",
-                try_="zraft cluster status",
+                try_=suggest("cluster status"),
             )
         return reply
 

@@ -22,6 +22,7 @@ import msgspec
 
 from zraft import clock
 from zraft._version import LAST_RELEASE, __version__
+from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.connect.supervisors.variables import child_environment, variables_to_keep
 from zraft.errors import EXIT_LOCKED, SupervisorError
@@ -279,7 +280,7 @@ def _start(
         raise SupervisorError(
             f"the supervisor ended at its start (exit code {status})",
             why=err.read()[-2000:].decode(errors="replace").strip(),
-            try_="zraft version",
+            try_=suggest("version"),
         )
 
 

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from zraft import clock
+from zraft.advice import Text, suggest
 from zraft.cluster.connect.supervisors.launch import wait_for_end
 from zraft.cluster.connect.supervisors.record import recorded_sockets, supervisor_dir
 from zraft.errors import EXIT_LOCKED, ConfigError, ControlError, SupervisorError
@@ -87,16 +88,19 @@ def check_vacant(link: Path, data: Path | None = None) -> None:
 
 def strays_error(link: Path, strays: Sequence[Holder]) -> SupervisorError:
     """Return the error that names these processes, and says how to end them."""
+    try_: Text
     pids = " ".join(str(one.pid) for one in strays)
     moved = next((one.cluster for one in strays if one.fate == "kept"), None)
     if moved is not None:
         how, try_ = f"was moved to {moved}", f"kill {pids}    stops them, and keeps their data"
         if is_same_file(moved.parent, link.parent):
             with contextlib.suppress(ControlError):
-                try_ = f"zraft cluster down --here -C {check_cluster_name(moved.name)}"
+                try_ = suggest("cluster down --here", cluster=check_cluster_name(moved.name))
     elif all(one.fate == "deleted" for one in strays):
         how = "was deleted"
-        try_ = f"zraft cluster down --here -C {link.name}    ends them; what only they hold is lost"
+        try_ = suggest(
+            "cluster down --here", cluster=link.name, note="ends them; what only they hold is lost"
+        )
     else:
         how, try_ = "may have been deleted or replaced", f"kill -9 {pids}    if it was"
     return SupervisorError(

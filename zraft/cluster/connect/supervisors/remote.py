@@ -17,6 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft._version import __version__
+from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.launch import is_too_old
 from zraft.cluster.health.silence import UNRESOLVED
 from zraft.errors import EXIT_LOCKED, ConfigError, OutcomeUnknown, Unavailable
@@ -154,25 +155,22 @@ def _not_greeted(
             why=f"{UNRESOLVED} its name"
             if is_unresolved(host.supervisor)
             else "the host is down or cut off, or no supervisor runs on it",
-            try_=[f"on {host.name}: zraft cluster up", "zraft cluster status"],
             exit_code=Unavailable.exit_code,
-        )
+        ).with_advice(suggest("cluster up", on=host.name), suggest("cluster status"))
     if reply.control_version != SUPERVISOR_CONTROL_VERSION:
         return ControlFailure(
             "supervisor",
             f"the supervisor of {host.name} is zraft {reply.version}; nothing was done there",
             why=f"this is zraft {__version__}, and their control protocols are incompatible",
-            try_=["use the same version on all hosts"],
             exit_code=EXIT_LOCKED,
-        )
+        ).with_advice("use the same version on all hosts")
     if isinstance(request, Act) and request.action == "start" and is_too_old(reply.version):
         return ControlFailure(
             ConfigError.code,
             f"the supervisor of {host.name} is zraft {reply.version}; nothing was started there",
             why=f"its nodes could not run beside those of {__version__}",
-            try_=[f"on {host.name}, with {__version__}: zraft cluster up"],
             exit_code=ConfigError.exit_code,
-        )
+        ).with_advice(f"on {host.name}, with {__version__}: " + suggest("cluster up"))
     return None
 
 
@@ -181,6 +179,5 @@ def _outcome_unknown(host: Host) -> ControlFailure:
         UNKNOWN,
         f"the supervisor of {host.name} did not report the outcome",
         why="it stopped answering after the request was sent; the request may still take effect",
-        try_=["zraft cluster status", "then the same command again"],
         exit_code=OutcomeUnknown.exit_code,
-    )
+    ).with_advice(suggest("cluster status"), "then the same command again")

@@ -1,10 +1,12 @@
 """The table of all problems. A released code keeps its name, because alerts and scripts use it."""
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Literal, NamedTuple
 
 import msgspec
 
+from zraft.advice import Advice, Text, parts_of, suggest
 from zraft.cluster.health.failures import COMPARE_LOGS
 from zraft.protocol.node import DIVERGENCE_CAUSES
 
@@ -32,7 +34,7 @@ class Kind(NamedTuple):
 
     severity: Severity
     meaning: str
-    advice: str  # {nodes} are those of the problem, {node} is the first, and {on} names its host
+    advice: Text  # {nodes} are those of the problem, {node} is the first, and {host} is its host
     explains: str = ""  # the codes of its effects, which are left out if they are about its nodes
     alert: str = ""  # those that fire for it instead of the alert of its severity
     stops: bool = False  # its advice stops its nodes; if it has none, each node in turn
@@ -40,10 +42,22 @@ class Kind(NamedTuple):
     state: State = "ok"
     doctor: Literal["ok", "warn", "error"] = "warn"
 
-    @property
-    def general_advice(self) -> str:
-        """The advice for any subject."""
-        return self.advice.format(nodes="NODE", node="NODE", on="on its host: ")
+    def advice_for(self, nodes: Sequence[str] = ("NODE",), host: str = "its host") -> Advice:
+        """Return the advice about some nodes, of which the first is on `host`."""
+        on = host and f"on {host}: "
+        values = {"nodes": ",".join(nodes), "node": min(nodes, default=""), "host": host, "on": on}
+
+        def fill(text: str) -> str:
+            return text.format_map(values)
+
+        return Advice(
+            *(
+                fill(part)
+                if isinstance(part, str)
+                else part._replace(argv=(*map(fill, part.argv),), host=fill(part.host))
+                for part in parts_of(self.advice)
+            )
+        )
 
 
 _critical = partial(Kind, "critical")
@@ -53,19 +67,22 @@ _note = partial(Kind, "note")
 CODES = {
     # The quorum and the network
     "cluster-stopped": _note(
-        "No node of the cluster runs.", "zraft cluster up", state="stopped", explains="node-stopped"
+        "No node of the cluster runs.",
+        suggest("cluster up"),
+        state="stopped",
+        explains="node-stopped",
     ),
     "no-quorum": _critical(
         "No leader is in contact with a majority of the voters, so the cluster takes no writes.",
-        "bring back the nodes or links that the other problems name; zraft cluster wait --for"
-        " quorum",
+        "bring back the nodes or links that the other problems name; "
+        + suggest("cluster wait --for quorum"),
         state="no_quorum",
         alert="ZraftNoLeader",
         explains="no-contact cluster-stopped",
     ),
     "writes-stalled": _critical(
         "There is a leader, but its entries reach too few voters to be committed.",
-        "check the MTU of the leader's network; zraft logs tail -e 'snapshot.*,progress.*'",
+        "check the MTU of the leader's network; " + suggest("logs tail -e snapshot.*,progress.*"),
         state="no_quorum",
         explains="node-stuck no-contact",
     ),
@@ -88,7 +105,8 @@ CODES = {
     ),
     "no-contact": _warning(
         "A member is connected, but it and the leader do not hear each other in time.",
-        "look for lost packets, a wrong MTU or a lack of CPU; then zraft node restart {nodes}",
+        "look for lost packets, a wrong MTU or a lack of CPU; then "
+        + suggest("node restart {nodes}"),
         state="degraded",
         stops=True,
     ),
@@ -116,7 +134,8 @@ CODES = {
     ),
     "many-elections": _warning(
         "The leader has changed more than three times in 15 minutes, not counting handovers.",
-        "look for slow disks, busy hosts or lost packets: zraft logs tail -e 'election.*,leader.*'",
+        "look for slow disks, busy hosts or lost packets: "
+        + suggest("logs tail -e election.*,leader.*"),
         alert="ZraftManyElections",
     ),
     "timeouts-grown": _warning(
@@ -125,19 +144,21 @@ CODES = {
     ),
     "no-spare": _note(
         "The cluster has too few voters or hosts to survive the loss of one.",
-        "for more hosts: zraft cluster invite",
+        "for more hosts: " + suggest("cluster invite"),
         doctor="ok",
     ),
     "fault-injected": _note(
         "A fault of `zraft fault` is in force. What it may have caused is not listed.",
-        "zraft fault heal --all",
+        suggest("fault heal --all"),
         state="degraded",
     ),
     # Members
     "node-stuck": _warning(
         "A member answers its leader, but takes no entries.",
-        "check the MTU, and zraft logs tail -e 'snapshot.*,progress.*'; then zraft node restart"
-        " {nodes}",
+        "check the MTU, and "
+        + suggest("logs tail -e snapshot.*,progress.*")
+        + "; then "
+        + suggest("node restart {nodes}"),
         state="degraded",
         doctor="error",
         alert="ZraftNodeStuck",
@@ -146,71 +167,76 @@ CODES = {
     ),
     "node-behind": _warning(
         "A member has over 1,000 entries to apply, or has waited 15 minutes for a snapshot.",
-        "write less, or give it a faster host; zraft logs tail -e '*.outrun'",
+        "write less, or give it a faster host; " + suggest("logs tail -e *.outrun"),
         state="degraded",
     ),
     "members-changing": _note(
         "A change of the members is under way.",
-        "wait; zraft logs tail -e 'member.*' shows the steps",
+        "wait; " + suggest("logs tail -e member.*") + " shows the steps",
         doctor="ok",
     ),
     "not-a-member": _warning(
-        "A node runs, but its addition was interrupted.", "zraft node add {nodes}"
+        "A node runs, but its addition was interrupted.", suggest("node add {nodes}")
     ),
     "member-outdated": _warning(
         "A host runs an earlier member of that name, as after its disk was restored.",
-        "{on}zraft cluster down --here --purge; then join again with --replace {nodes}",
+        suggest("cluster down --here --purge", on="{host}")
+        + "; then join again with --replace {nodes}",
         explains="no-contact link-broken",
         stops=True,
     ),
     "removed-host": _warning(
         "The host of a removed member keeps trying to connect.",
-        "on that host: zraft cluster down --here",
+        suggest("cluster down --here", on="that host"),
     ),
     "unknown-key": _warning(
         "A machine keeps trying to connect with a key that the cluster does not know.",
-        "on that machine: zraft cluster status; stop its clients until it has a new key",
+        suggest("cluster status", on="that machine") + "; stop its clients until it has a new key",
     ),
     "access-outdated": _warning(
         "The other hosts have other keys than this machine lists, or have revoked its key.",
-        "on a host that is in the cluster: zraft host code; then zraft cluster renew CODE",
+        suggest("host code", on="a host that is in the cluster")
+        + "; then "
+        + suggest("cluster renew CODE"),
         explains="host-silent node-down learner-down",
     ),
     "address-shared": _warning(
         "Two members have one address. Only one can run, but both count towards the quorum.",
-        "zraft node list shows which one is lost",
+        suggest("node list") + " shows which one is lost",
     ),
     # Processes
     "host-silent": _warning(
         "Neither a host's nodes nor its supervisor answer. The host is down, is cut off, or hangs.",
         "start the host or repair its network, and check that it has kept its address;"
-        " then {on}zraft cluster up",
+        " then " + suggest("cluster up", on="{host}"),
         state="degraded",
         alert="ZraftVoterDown",
     ),
     "node-down": _warning(
         "A voter has no process, although it should run.",
-        "zraft logs tail {node} shows why; then zraft node start {nodes}",
+        suggest("logs tail {node}") + " shows why; then " + suggest("node start {nodes}"),
         state="degraded",
         alert="ZraftVoterDown",
     ),
     "node-hung": _warning(
         "A voter has a process that does not answer.",
-        "{on}look for a stalled disk (state D in ps) or a lack of CPU (top); if there is neither:"
-        " zraft node restart {nodes}",
+        "{on}look for a stalled disk (state D in ps) or a lack of CPU (top); if there is"
+        " neither: " + suggest("node restart {nodes}"),
         state="degraded",
         alert="ZraftVoterDown",
         stops=True,
     ),
     "learner-down": _warning(
         "A node without a vote is down, hangs, or is on a silent host.",
-        "once its host is up: zraft node restart {nodes}",
+        "once its host is up: " + suggest("node restart {nodes}"),
         state="degraded",
         stops=True,
     ),
     "node-crashing": _warning(
         "A node has crashed three times within an hour, since an operator last started it.",
-        "zraft logs tail {node} shows why; remove the cause, then zraft node restart {nodes}",
+        suggest("logs tail {node}")
+        + " shows why; remove the cause, then "
+        + suggest("node restart {nodes}"),
         explains="node-down learner-down node-starting no-contact link-broken client-port-closed"
         " gateway-down many-elections",
         stops=True,
@@ -218,24 +244,25 @@ CODES = {
     "node-bug": _warning(
         "Within the last hour, a node has crashed on a bug in zraft that casts no doubt on its"
         " data. Its supervisor restarts it.",
-        "zraft logs tail {node} -n 200 shows the traceback; report it, then clear this warning:"
-        " zraft node start {nodes}",
+        suggest("logs tail {node} -n 200")
+        + " shows the traceback; report it, then clear this warning: "
+        + suggest("node start {nodes}"),
     ),
     "node-stopped": _note(
         "An operator has stopped, killed or paused a node.",
-        "zraft node start {nodes}",
+        suggest("node start {nodes}"),
         state="degraded",
     ),
     "node-starting": _note(
         "A node restarts, loads its data, or catches up after its start.",
-        "zraft cluster wait --for converged",
+        suggest("cluster wait --for converged"),
         state="degraded",
         explains="no-quorum",
     ),
     "supervisor-down": _warning(
         "A host's supervisor does not answer. Nothing restarts its nodes, or serves its metrics.",
-        "{on}zraft cluster up; if the supervisor hangs, kill it first; if it runs, check the"
-        " firewall",
+        suggest("cluster up", on="{host}")
+        + "; if the supervisor hangs, kill it first; if it runs, check the firewall",
         explains="node-down learner-down gateway-down",
     ),
     "sockets-lost": _warning(
@@ -256,15 +283,15 @@ CODES = {
     ),
     "disk-full": _critical(
         "A disk has no room for the log, so its nodes stop.",
-        "free some space; then {on}zraft cluster up",
+        "free some space; then " + suggest("cluster up", on="{host}"),
         state="degraded",
         explains="node-down learner-down node-starting node-crashing disk-filling snapshot-failing"
         " node-stuck gateway-down supervisor-down",
     ),
     "disk-unwritable": _critical(
         "A disk refuses writes, as when an error has made its file system read-only.",
-        "dmesg shows why; repair or replace the disk, and mount it again;"
-        " then {on}zraft cluster up",
+        "dmesg shows why; repair or replace the disk, and mount it again; then "
+        + suggest("cluster up", on="{host}"),
         explains="node-down learner-down node-starting node-crashing snapshot-failing node-stuck"
         " gateway-down file-lost",
     ),
@@ -275,14 +302,14 @@ CODES = {
     ),
     "disk-slow": _warning(
         "Within a minute, three syncs or more, and over 1 % of all, took longer than a heartbeat.",
-        "stop what else loads that disk or the CPU, or use a faster disk;"
-        " to measure it, {on}zraft doctor",
+        "stop what else loads that disk or the CPU, or use a faster disk; to measure it, "
+        + suggest("doctor", on="{host}"),
         alert="ZraftSlowDisk",
         explains="timeouts-grown many-elections no-contact node-behind overloaded",
     ),
     "file-lost": _warning(
         "A file that a running node reads at its next start is deleted, or was found damaged.",
-        "zraft node stop {nodes}, then zraft node replace {nodes}",
+        suggest("node stop {nodes}") + ", then " + suggest("node replace {nodes}"),
         state="degraded",
         doctor="error",
         alert="ZraftNodeLostFile",
@@ -290,16 +317,16 @@ CODES = {
     ),
     "snapshot-failing": _warning(
         "A node's last snapshot has failed, so its log keeps growing.",
-        "remove that cause; then zraft snapshot take {nodes}",
+        "remove that cause; then " + suggest("snapshot take {nodes}"),
     ),
     "backup-old": _warning(
         "The last backup is more than 26 hours old.",
-        "zraft backup save FILE; then check the job that should have done so",
+        suggest("backup save FILE") + "; then check the job that should have done so",
         alert="ZraftBackupOld",
     ),
     "memory-low": _warning(
         "A node or its store has used 80 % of the memory that it may have.",
-        "add memory, or delete data: zraft kv delete --prefix PREFIX",
+        "add memory, or delete data: " + suggest("kv delete --prefix PREFIX"),
         alert="ZraftMemoryNearlyFull ZraftStoreOutgrowsMemory",
     ),
     "quota-too-large": _note(
@@ -320,23 +347,26 @@ CODES = {
     # The etcd API
     "gateway-down": _warning(
         "A node's etcd gateway does not run.",
-        "remove that cause; then zraft node start {nodes}",
+        "remove that cause; then " + suggest("node start {nodes}"),
         state="degraded",
     ),
     "gateway-hung": _warning(
         "An etcd gateway has a process that serves no connection. Its supervisor restarts it after"
         " a minute.",
-        "zraft node restart {nodes}",
+        suggest("node restart {nodes}"),
         stops=True,
     ),
     "gateway-crashing": _warning(
         "An etcd gateway runs, but has crashed three times within an hour.",
-        "zraft logs tail -e 'gateway.*' shows why; remove the cause, then zraft node start {nodes}",
+        suggest("logs tail -e gateway.*")
+        + " shows why; remove the cause, then "
+        + suggest("node start {nodes}"),
     ),
     "handshakes-failing": _warning(
         "An etcd gateway serves no client, and has had five failed TLS handshakes and no good one"
         " in 30 s.",
-        "check that the gateway and its clients trust each other's CA; zraft logs tail -e 'tls.*'",
+        "check that the gateway and its clients trust each other's CA; "
+        + suggest("logs tail -e tls.*"),
     ),
     "certificate-expiring": _warning(
         "A certificate is in the last tenth of its life, and has less than 30 days left.",
@@ -353,20 +383,22 @@ CODES = {
     ),
     "etcd-insecure": _note(
         "The etcd API checks no credentials, or takes them without TLS.",
-        "set up TLS as in docs/SECURITY.md, or close the port: zraft cluster up --etcd off",
+        "set up TLS as in docs/SECURITY.md, or close the port: " + suggest("cluster up --etcd off"),
         doctor="ok",
     ),
     # The state, and your code
     "store-filling": _warning(
         "The store has used 80 % of its quota.",
-        "zraft kv delete --prefix PREFIX, or revoke leases, or raise store.max_bytes;"
-        " for the sizes of SQLite databases: zraft sqlite list",
+        suggest("kv delete --prefix PREFIX")
+        + ", or revoke leases, or raise store.max_bytes; for the sizes of SQLite databases:"
+        " " + suggest("sqlite list"),
         alert="ZraftStoreNearlyFull",
     ),
     "store-full": _critical(
         "The store has reached its quota, and refuses writes that add data.",
-        "zraft kv delete --prefix PREFIX, or revoke leases, or raise store.max_bytes;"
-        " for the sizes of SQLite databases: zraft sqlite list",
+        suggest("kv delete --prefix PREFIX")
+        + ", or revoke leases, or raise store.max_bytes; for the sizes of SQLite databases:"
+        " " + suggest("sqlite list"),
         state="degraded",
     ),
     "states-differ": _critical(
@@ -386,34 +418,37 @@ CODES = {
     ),
     "migration-failed": _warning(
         "A migration has failed, so its database keeps the earlier schema. Its calls may wait.",
-        "correct the migration, then zraft cluster deploy",
+        "correct the migration, then " + suggest("cluster deploy"),
         explains="class-waiting",
         stops=True,
     ),
     "migration-awaited": _warning(
         "Calls of a database wait, because its new methods need a migration that has not run.",
-        "start every member with the new code; if one stays down: zraft cluster deploy --hold &&"
-        " zraft cluster deploy",
+        "start every member with the new code; if one stays down: "
+        + suggest("cluster deploy --hold")
+        + " && "
+        + suggest("cluster deploy"),
         stops=True,
         explains="builds-differ class-waiting",
     ),
     "deploy-held": _warning(
         "A deploy holds the commands of your code. If it has stalled, they fail until you finish"
         " it.",
-        "unless one is running: zraft cluster deploy",
+        "unless one is running: " + suggest("cluster deploy"),
         state="degraded",
         explains="builds-differ class-waiting",
         stops=True,
     ),
     "builds-differ": _warning(
         "The nodes run different builds of your code.",
-        "install the same code on every host, then zraft cluster deploy",
+        "install the same code on every host, then " + suggest("cluster deploy"),
         explains="class-waiting",
         stops=True,
     ),
     "class-waiting": _warning(
         "A new class or version is not in force, because some nodes lack it.",
-        "give every host the same classes, start any node that is down, then zraft cluster restart",
+        "give every host the same classes, start any node that is down, then "
+        + suggest("cluster restart"),
         stops=True,
     ),
     "voter-awaited": _critical(
@@ -423,13 +458,13 @@ CODES = {
     ),
     "results-differ": _warning(
         "A command has had different results on the nodes. Clients have seen only one of them.",
-        f"look for {DIVERGENCE_CAUSES}; remove the cause, then zraft cluster deploy",
+        f"look for {DIVERGENCE_CAUSES}; remove the cause, then " + suggest("cluster deploy"),
         explains="results-unchecked",
         stops=True,
     ),
     "results-unchecked": _warning(
         "A node could not check or reproduce the results of your code.",
-        "zraft cluster deploy",
+        suggest("cluster deploy"),
         stops=True,
     ),
     "classes-missing": _warning(
@@ -439,24 +474,28 @@ CODES = {
     ),
     "worker-missing": _warning(
         "A node with a database has no worker, so writes wait for long queries.",
-        "remove that cause, then zraft cluster deploy",
+        "remove that cause, then " + suggest("cluster deploy"),
         stops=True,
     ),
     "versions-differ": _warning(
         "The nodes run different versions of zraft, as in an unfinished upgrade.",
-        "on each host, install the new version and run zraft cluster up; then zraft cluster"
-        " restart --rolling",
+        "on each host, install the new version and run "
+        + suggest("cluster up")
+        + "; then "
+        + suggest("cluster restart --rolling"),
         stops=True,
     ),
     "sqlite-differs": _warning(
         "The nodes have different versions of SQLite, so their results may differ.",
-        "install the same version on every host, then zraft cluster deploy",
+        "install the same version on every host, then " + suggest("cluster deploy"),
         stops=True,
     ),
     "settings-differ": _warning(
         "A setting has different values on different hosts.",
-        "on each host with the wrong value: zraft cluster down --here, then zraft cluster up with"
-        " the right one",
+        suggest("cluster down --here", on="each host with the wrong value")
+        + ", then "
+        + suggest("cluster up")
+        + " with the right one",
         stops=True,
     ),
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from zraft.advice import Text, suggest
 from zraft.cluster.health.conditions import backlog_text, lacks_restored_state
 from zraft.cluster.health.failures import returned_warnings, strangers_text
 from zraft.cluster.health.problems.facts import Facts, Finding
@@ -81,10 +82,10 @@ def _quorum(facts: Facts) -> Iterator[Finding]:
         yield Finding("no-spare", [], text)
     elif 0 < len(voters) <= 2:
         text = f"with {plural(len(voters), 'voter')}, none may fail"
-        yield Finding("no-spare", [], text, advice="for more: zraft node add")
+        yield Finding("no-spare", [], text, advice="for more: " + suggest("node add"))
 
 
-def _way_back(facts: Facts) -> str:
+def _way_back(facts: Facts) -> Text:
     """Return better advice for a lost quorum than that of the table, if there is any."""
     rows = [facts.rows[name] for name in facts.silent]
     if (
@@ -92,11 +93,13 @@ def _way_back(facts: Facts) -> str:
         and all(row.desired == "down" for row in rows)
         and len(facts.quorum.answering) < facts.quorum.need
     ):
-        return f"zraft node start {' '.join(facts.silent)}"
+        return suggest("node start", *facts.silent)
     if is_alone(facts) and "listens" not in facts.silences.values():
         return (
-            "bring back the other hosts; if they have new addresses: zraft host find ADDRESS...;"
-            " if they were replaced: zraft cluster renew CODE"
+            "bring back the other hosts; if they have new addresses: "
+            + suggest("host find ADDRESS...")
+            + "; if they were replaced: "
+            + suggest("cluster renew CODE")
         )
     return ""
 
@@ -248,7 +251,7 @@ def _progress(facts: Facts) -> Iterator[Finding]:
                     code,
                     [name],
                     text,
-                    advice=f"zraft logs tail {leader.name} shows how far that is",
+                    advice=suggest("logs tail", leader.name) + " shows how far that is",
                 )
             else:
                 yield Finding("node-stuck", [name], text)

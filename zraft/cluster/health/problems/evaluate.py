@@ -59,19 +59,18 @@ def _explains(cause: Finding, effect: Finding) -> bool:
 def _problem(finding: Finding, facts: Facts) -> Problem:
     """Return a finding with its advice."""
     kind, nodes = CODES[finding.code], sorted(finding.nodes)
-    first = min(nodes, default="")
-    on = f"on {facts.hosts[first]}: " if first in facts.hosts else ""
-    advice = finding.advice or kind.advice.format(nodes=",".join(nodes), node=first, on=on)
+    host = facts.hosts.get(min(nodes, default=""), "")
+    advice = finding.advice or kind.advice_for(nodes, host)
     warning = _stop_warning(finding, facts)
     if warning:
-        advice = f"{warning}; {advice}"
+        advice = f"{warning}; " + advice
     return Problem(
         code=finding.code,
         severity=kind.severity,
         subject=finding.subject or ",".join(nodes) or "cluster",
         nodes=nodes,
-        text=facts.advisor.complete(finding.text),
-        advice=facts.advisor.complete(advice),
+        text=facts.advisor.render(finding.text),
+        advice=facts.advisor.render(advice),
     )
 
 

@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
 
+from zraft.advice import Advisor, Text
 from zraft.cluster.health.conditions import leader_status
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.health.silence import Silence, why_silent
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
-from zraft.topology.advice import Advisor
 
 
 class Finding(NamedTuple):
@@ -21,10 +21,10 @@ class Finding(NamedTuple):
 
     code: str
     nodes: Sequence[str]
-    text: str
+    text: Text
     # These replace what follows from its nodes, and from its row of the table.
     subject: str = ""
-    advice: str = ""
+    advice: Text = ""
     explains: str = ""
     stops: Sequence[str] | None = None  # the nodes that its advice stops
 
@@ -44,7 +44,7 @@ class Facts:
     accepting: Sequence[str] = ()  # the nodes whose loop has accepted a connection
     closed_ports: Sequence[str] = ()  # the nodes that answer, but not at their client port
     addresses: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # by port and node
-    shared_addresses: Sequence[str] = ()  # as sentences
+    shared_addresses: Sequence[Text] = ()
     own: Sequence[str] = ()  # this host's nodes
     silences: Mapping[str, Silence] = field(default_factory=dict)  # of the silent nodes
     refusal: Diagnosis | None = None  # why the other hosts refuse this machine, if that is known

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
+from zraft.advice import Text, joined, suggest
 from zraft.cluster.checks.gateways import INSECURE, PLAIN_PASSWORDS
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.disks import DISK_ERRORS
@@ -65,9 +66,10 @@ def _silent_nodes(facts: Facts) -> Iterator[Finding]:
     if not Electorate.newest(facts.statuses).is_quorum(hung):
         hung = []
     if hung:  # all nodes run the same entries
-        advice = (
-            f"zraft node restart {','.join(hung)}; if they hang again, a command may never return:"
-            " follow docs/operate/fatal-entries.md"
+        advice: Text = (
+            suggest("node restart", ",".join(hung))
+            + "; if they hang again, a command may never return: follow"
+            " docs/operate/fatal-entries.md"
         )
         text = f"{join_and(hung)}: running, but none answers"
         yield Finding("node-hung", hung, text, advice=advice)
@@ -88,7 +90,7 @@ def _silent_nodes(facts: Facts) -> Iterator[Finding]:
         yield Finding(code, names, text, advice=advice)
 
 
-def _silent_host_advice(name: str, facts: Facts) -> str:
+def _silent_host_advice(name: str, facts: Facts) -> Text:
     """Return how to tell the likely causes apart; nothing if the table's advice does."""
     host = facts.hosts.get(name, "its host")
     match facts.silences.get(name):
@@ -99,28 +101,29 @@ def _silent_host_advice(name: str, facts: Facts) -> str:
                 " lists this host"
             )
         case "refuses":
-            return f"on {host}: zraft cluster up; if it runs there, check the firewall"
+            return suggest("cluster up", on=host) + "; if it runs there, check the firewall"
         case "unresolved":
             return f"start that host, or correct its name's record; getent hosts {host}"
         case _:
             return ""
 
 
-def _diagnose(row: NodeRow, facts: Facts) -> tuple[str, str]:
+def _diagnose(row: NodeRow, facts: Facts) -> tuple[str, Text]:
     """Return the code for a silent node, and any better advice than that of the table."""
     name, last = row.name, row.current_exit
     if not row.is_asked:
         return "node-down", (
-            "on a host of the cluster, zraft cluster status shows why, and whether the nodes"
-            " refuse this machine's key"
+            "on a host of the cluster, "
+            + suggest("cluster status")
+            + " shows why, and whether the nodes refuse this machine's key"
         )
     if row.state == "unknown":
         return "host-silent", _silent_host_advice(name, facts)
     if row.state == "paused":
         code = "node-stopped" if row.desired == "paused" else "node-hung"
-        return code, f"zraft node resume {name}"
+        return code, suggest("node resume", name)
     if row.state == "foreign":
-        return "node-down", f"stop process {row.pid}, then zraft node start {name}"
+        return "node-down", f"stop process {row.pid}, then " + suggest("node start", name)
     if row.desired == "down" and (row.restart or last is None or last.expected):
         return "node-stopped", ""
     if row.progress or row.state in {"starting", "stopping"}:
@@ -128,7 +131,7 @@ def _diagnose(row: NodeRow, facts: Facts) -> tuple[str, str]:
     if row.state == "running":
         return "node-hung", ""
     if last is not None and last.code == EXIT_DATA:
-        return "node-down", "; ".join(lost_data_advice(name, facts.statuses))
+        return "node-down", joined("; ", lost_data_advice(name, facts.statuses))
     if has_changed_results(last):
         return "node-down", edit_advice(facts.advisor.cluster, has_leader=facts.leader is not None)
     return "node-down", ""
@@ -210,11 +213,12 @@ def _writes(facts: Facts) -> Iterator[Finding]:
 
 
 def _files(facts: Facts) -> Iterator[Finding]:
+    advice: Text
     whole = [one.name for one in facts.answers if can_start_again(one)]
     electorate = Electorate.newest(facts.statuses)
     has_copies = electorate.is_quorum(whole)
     target = "up" if facts.silent else "all"  # `all` fails at the first node that is down
-    rescue = f"stop no node before you have saved their state: zraft snapshot take {target}"
+    rescue = "stop no node before you have saved their state: " + suggest("snapshot take", target)
     if electorate.is_quorum([*whole, *facts.silent]):
         rescue += f"; then bring back {join_and(electorate.voting(facts.silent))}"
     slow_disks = {}
@@ -223,18 +227,22 @@ def _files(facts: Facts) -> Iterator[Finding]:
         if needs_restart(status):
             text, advice = (
                 f"{name} runs, but {lost_file_text(status)}",
-                f"zraft node restart {name}",
+                suggest("node restart", name),
             )
             yield Finding("file-lost", [name], text, advice=advice, stops=[name])
         elif has_lost_state(status) and (has_copies or name in whole):
             text = f"{name} runs, but {lost_file_text(status)}"
-            yield Finding("file-lost", [name], text, advice=f"zraft snapshot take {name}", stops=[])
+            yield Finding(
+                "file-lost", [name], text, advice=suggest("snapshot take", name), stops=[]
+            )
         elif status.lost_file:
             advice = "" if has_copies else rescue  # memory has the last copy
             if has_copies and facts.rows[name].state == "unknown" and facts.rows[name].is_asked:
                 advice = (  # the usual commands go through that supervisor
-                    "its supervisor must answer first; if that host's whole directory is deleted,"
-                    f" run zraft cluster down --here there, and join again with --replace {name}"
+                    "its supervisor must answer first; if that host's whole directory is"
+                    " deleted, run "
+                    + suggest("cluster down --here")
+                    + f" there, and join again with --replace {name}"
                 )
             yield Finding(
                 "file-lost",
@@ -301,7 +309,9 @@ def _gateways(facts: Facts) -> Iterator[Finding]:
         if gateway.state != "running":
             why = gateway.message.partition("\n")[0] or gateway.state
             is_new = gateway.state == "starting" and not gateway.message
-            advice = "wait until it has started: zraft cluster status --watch" if is_new else ""
+            advice = (
+                "wait until it has started: " + suggest("cluster status --watch") if is_new else ""
+            )
             yield Finding("gateway-down", [name], f"{which} does not serve: {why}", advice=advice)
         elif gateway.is_hung:
             yield Finding("gateway-hung", [name], f"{which} runs, but serves no connection")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from zraft.advice import suggest
 from zraft.cluster.checks.settings import value_text
 from zraft.cluster.health import objects, replicas
 from zraft.cluster.health.conditions import settled_index
@@ -41,8 +42,9 @@ def _divergence(facts: Facts) -> Iterator[Finding]:
             names,
             f"{join_and(names)} stopped with a state that differs from that of the others",
             "cluster",
-            advice=f"zraft logs tail -e 'digest.*' shows the entry; look for {DIVERGENCE_CAUSES};"
-            f" {divergence_advice(names, facts.statuses, facts.rows)}",
+            advice=suggest("logs tail -e digest.*")
+            + f" shows the entry; look for {DIVERGENCE_CAUSES};"
+            " " + divergence_advice(names, facts.statuses, facts.rows),
             explains="node-down learner-down node-crashing",
             stops=[],
         )
@@ -89,7 +91,7 @@ def _deploys(facts: Facts) -> Iterator[Finding]:
 
 def _results(facts: Facts) -> Iterator[Finding]:
     if status := next((one for one in facts.answers if one.awaited_voters), None):
-        text, advice = objects.awaited_text(status, facts.advisor)
+        text, advice = objects.awaited_text(status)
         yield Finding("voter-awaited", status.awaited_voters, text, advice=advice)
     for status in facts.answers:
         if status.odd_result:

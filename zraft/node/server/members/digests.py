@@ -34,6 +34,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from zraft.advice import suggest
 from zraft.core.messages import DigestPurpose, StateDigest
 from zraft.core.model import NOBODY, Configuration, MemberId, Reason
 from zraft.core.quorum import holds_quorum
@@ -303,9 +304,11 @@ def diverged_error(index: int, compared: int, *, exact: bool) -> DivergedError:
     error = DivergedError(index, compared, exact=exact)
     # Not in the class: a user's command may raise it, so its own text is replicated bytes.
     error.why += "; or a class, or a file that it reads, was edited without a deploy"
-    error.try_ = (
-        error.try_[0],  # which shows the entry
+    error.advice = (
+        error.advice[0],  # which shows the entry
         f"look for {DIVERGENCE_CAUSES}",
-        "zraft cluster status    names the way out, which depends on the nodes that are left",
+        suggest(
+            "cluster status", note="names the way out, which depends on the nodes that are left"
+        ),
     )
     return error

@@ -28,6 +28,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import NoReturn
 
+from zraft.advice import suggest
 from zraft.core.membership import is_member
 from zraft.core.messages import (
     AppendEntries,
@@ -43,7 +44,6 @@ from zraft.core.model import EntryId, MemberId
 from zraft.core.state import FAR_MS, RaftState
 from zraft.errors import ContradictedError, OutdatedDataError
 from zraft.events.spec import EventReporter
-from zraft.inputs.text import quoted
 from zraft.node.server.members.watermarks import WatermarkTable
 from zraft.storage.base import ASK_DOCTOR
 from zraft.storage.watermarks import WatermarkFile
@@ -216,7 +216,9 @@ class DataLossGuard:
             why=f"entry {committed.index} (term {committed.term}) is committed here, and {leader} "
             f"leads term {m.term} with another history (entry {entry.index}, term {entry.term}): "
             "a restored disk has voted. Save the writes before you replace this member",
-            try_=f"zraft doctor {quoted(self._directory)} --new-cluster NAME --accept-loss",
+            try_=suggest(
+                "doctor", self._directory, new_cluster="NAME", accept_loss=True, cluster=""
+            ),
         )
 
     def _hears_without_answer(self, message: Message, now_ms: int) -> bool:

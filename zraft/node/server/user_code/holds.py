@@ -24,6 +24,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from zraft.advice import suggest
 from zraft.core.model import NOBODY, Command, EntryId, EntryType, MemberId
 from zraft.core.quorum import holds_quorum
 from zraft.core.raft import Raft
@@ -135,7 +136,7 @@ class Holds:
         self._check_leads(what)
         if not self._replica.has_users_code:
             why = "the leader runs no class, and no state machine of yours"
-            raise ControlError(what, why=why, try_="zraft cluster restart")
+            raise ControlError(what, why=why, try_=suggest("cluster restart"))
         level = self._replica.level.number
         if level < WITH_HOLDS:
             why = f"that needs level {WITH_HOLDS}, and the cluster runs at level {level}"
@@ -180,7 +181,7 @@ class Holds:
 
     def _check_leads(self, what: str) -> None:
         if self._raft.state.leadership is None:
-            raise NotLeader(what, why="this node does not lead", try_="zraft cluster status")
+            raise NotLeader(what, why="this node does not lead", try_=suggest("cluster status"))
         if not self._can_append():
             raise _passing(what, "the leadership is changing")
 
@@ -297,6 +298,6 @@ class Holds:
 
 
 def _passing(what: str, why: str) -> ControlError:
-    error = ControlError(what, why=why, try_="zraft cluster status")
+    error = ControlError(what, why=why, try_=suggest("cluster status"))
     error.passes = True
     return error

@@ -8,6 +8,7 @@ from itertools import zip_longest
 
 import apsw
 
+from zraft.advice import suggest
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.backup.scratch import scratch_directory
 from zraft.errors import Conflict, NotFound
@@ -50,7 +51,7 @@ class Reversal:
         if not (period.next_commit or period.is_dropped):
             raise NotFound(
                 f'"{database.name}" has no commit at or after {format_time(time_us)}',
-                try_=f"zraft sqlite undo {database.name}    lists the recent commits",
+                try_=suggest("sqlite undo", database.name, note="lists the recent commits"),
             )
         self.commit = period.next_commit or period.last_commit
         self._exact_us = period.next_commit.time_us if period.next_commit else time_us
@@ -81,7 +82,7 @@ class Reversal:
                 f"that commit cannot be reversed; {NOTHING}",
                 why=str(obstacle),
                 try_=(
-                    f"zraft sqlite export {name} good.db --before {format_time(self._exact_us)}",
+                    suggest("sqlite export", name, "good.db", before=format_time(self._exact_us)),
                     "do that at once; then copy what you need from good.db, or import all of it",
                 ),
             ) from obstacle

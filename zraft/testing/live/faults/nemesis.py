@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from zraft import clock
+from zraft.advice import suggest
 from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError
 from zraft.protocol.node import CALL_FAULTS, FaultKind
@@ -191,7 +192,7 @@ def parse_nemeses(text: str, *, has_program: bool = False) -> list[str]:
             raise ControlError(
                 '--nemesis: faults at the client are for "zraft run"',
                 why="they test a program of yours",
-                try_="zraft run --nemesis client -- make test",
+                try_=suggest("run --nemesis client -- make test"),
             )
         if kind not in NEMESES and kind not in CLIENT_KINDS:
             more = [*CLIENT_KINDS, "client"] if has_program else []

@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from zraft._version import __version__
+from zraft.advice import suggest
 from zraft.call_faults.injections import Strike
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
@@ -51,6 +52,6 @@ def read_replay(given: Path) -> Replay:
             why=f'it has no {REPLAY}, which "zraft run" writes since 0.6.0'
             if given.is_dir()
             else "there is no such directory or file",
-            try_="zraft run --replay runs/NAME -- COMMAND",
+            try_=suggest("run --replay runs/NAME -- COMMAND"),
         )
     return read_document(path, Replay, "the plan")

@@ -22,8 +22,8 @@ from zraft.machine.authorized_keys import AddKey, RevokeKey
 from zraft.machine.levels import encode_level
 from zraft.protocol.entries import pack
 from zraft.storage.backups import open_backup
-from zraft.topology.advice import Advisor
 from zraft.topology.keys import read_key_pair
+from zraft.topology.paths import advisor_for
 
 SETTINGS = {"store": {"max_bytes": 8 << 30}, "testing": {"faults": "refused"}}
 REKEYED = new_entries(["127.0.0.1"])
@@ -185,7 +185,7 @@ def test_a_cluster_without_tcp_takes_its_key_and_port_from_a_hosts_file(tmp_path
     cluster = make_cluster(tmp_path / "state", nodes=1)
     hosts = new_entries(["127.0.0.1:22100"])
     link = cluster.place.directory
-    place = claim_address(link, hosts, "127.0.0.1", (), Advisor.of(link), pytest.fail)
+    place = claim_address(link, hosts, "127.0.0.1", (), advisor_for(link), pytest.fail)
     assert place == ("127.0.0.1", 22100)
     assert read_key_pair(link) == hosts.hosts[0].key_pair
 

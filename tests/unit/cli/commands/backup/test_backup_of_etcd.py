@@ -150,7 +150,7 @@ def test_import_names_the_command_for_a_snapshot(data, capsys):
     FILE.write_bytes(data)
     assert main(["kv", "import", "snapshot.db", "--dry-run"]) == 2
     said = capsys.readouterr().err
-    assert "zraft backup restore snapshot.db" in said
+    assert "zraft -C NAME backup restore snapshot.db" in said
     assert "UTF-8" not in said
 
 

@@ -14,4 +14,4 @@ def test_the_purge_names_its_cluster_however_that_was_chosen(
     monkeypatch.setenv("ZRAFT_HOME", str(tmp_path / "state"))
     monkeypatch.setenv("ZRAFT_CLUSTER", selected)
     assert main(("cluster", "down", *flags)) == 0
-    assert capsys.readouterr().out.endswith("delete: zraft cluster down --purge -C t\n")
+    assert capsys.readouterr().out.endswith("delete: zraft -C t cluster down --purge\n")

@@ -92,7 +92,7 @@ def test_a_pipe_or_an_odd_file_name_gives_no_odd_cluster_name(home, capsys):
     assert capsys.readouterr().out.startswith(f"{ACCESS.cluster}: ")
     (home / "prod (1).zraft").write_text(text)
     assert main(["cluster", "use", "prod (1).zraft"]) == 2
-    assert "zraft cluster use 'prod (1).zraft' -C NAME" in capsys.readouterr().err
+    assert "zraft -C NAME cluster use 'prod (1).zraft'" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("flags", "warns"), [(["-C", "prod"], False), ([], True)])
@@ -104,7 +104,7 @@ def test_a_piped_invitation_may_name_its_cluster(home, capsys, monkeypatch, flag
         raise Unavailable("it stops here")
 
     monkeypatch.setattr("zraft.cluster.provision.join.JoinOperation", record)
-    monkeypatch.setattr("sys.stdin", io.StringIO(f"echo {code} | zraft cluster join - -C prod\n"))
+    monkeypatch.setattr("sys.stdin", io.StringIO(f"echo {code} | zraft -C prod cluster join -\n"))
     assert main(["cluster", "join", "-", *flags]) == 6
     assert asked == [code]
     assert ("-C prod in the text has no effect" in capsys.readouterr().err) == warns
@@ -118,7 +118,7 @@ def test_an_invitation_names_its_cluster_and_keeps_its_code_from_other_users(hom
     with file.open("w") as stdout, redirect_stdout(stdout):
         file.chmod(0o644)
         assert main(["cluster", "invite"]) == 0
-    assert file.read_text() == "  echo CODE | zraft cluster join - -C prod\n"
+    assert file.read_text() == "  echo CODE | zraft -C prod cluster join -\n"
     assert file.stat().st_mode & 0o777 == 0o600
 
 

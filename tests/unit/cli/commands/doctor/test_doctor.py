@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.advice import rendered
 from tests.support.data_directories import DiskCluster, append, make_cluster, noop, put
 from zraft.cli.commands.node import membership
 from zraft.cli.main import main
@@ -208,11 +209,11 @@ def test_foreign_locks_lost_data_and_unreadable_clusters(cluster: DiskCluster) -
 def test_a_replacement_is_advised_only_while_a_majority_is_whole(cluster):
     shutil.rmtree(cluster.place.directory / "n3")
     (found,) = check_clusters(os.environ)
-    assert found.try_ == "zraft cluster up -C t, then zraft node replace n3 -C t"
+    assert rendered(found.try_) == "zraft -C t cluster up, then zraft -C t node replace n3"
     shutil.rmtree(cluster.place.directory / "n2")
     first, second = check_clusters(os.environ)
     assert first.try_ == second.try_
-    assert "no majority is left: zraft doctor" in first.try_
+    assert "no majority is left: zraft doctor" in rendered(first.try_)
 
 
 def test_a_node_that_stopped_for_two_histories_is_pointed_out(cluster, capsys, monkeypatch):
@@ -222,7 +223,7 @@ def test_a_node_that_stopped_for_two_histories_is_pointed_out(cluster, capsys, m
         "warn",
         "n1 stopped because there are two histories",
     )
-    assert f"zraft doctor {cluster.place.directory.resolve()}" in found.try_
+    assert f"zraft doctor {cluster.place.directory.resolve()}" in rendered(found.try_)
     idle = SimpleNamespace(replace_node=lambda *_, **__: None, remove_node=lambda *_, **__: None)
     monkeypatch.setattr(membership, "resolve_targets", lambda *_: SimpleNamespace(cluster=idle))
     monkeypatch.setattr(membership, "_show", lambda *_: 0)

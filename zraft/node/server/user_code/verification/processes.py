@@ -13,6 +13,7 @@ the deploy:
 
 from __future__ import annotations
 
+from zraft.advice import suggest
 from zraft.core.model import NOBODY, EntryId, MemberId
 from zraft.core.raft import Raft
 from zraft.errors import ConfigError, MissedDeployError
@@ -79,5 +80,5 @@ class Processes:
             raise ConfigError(
                 f"this node has missed the deploy of entry {rollout.index}",
                 why="it still has the code from before that. No data was lost",
-                try_="install the deployed code on this host, then: zraft cluster up",
+                try_="install the deployed code on this host, then: " + suggest("cluster up"),
             )

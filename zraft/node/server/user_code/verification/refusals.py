@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from zraft.advice import suggest
 from zraft.errors import ChangedResultError, ZraftError
 from zraft.machine.build import Build
 
-_UNDO = "to go back, undo the change, then: zraft cluster up"
-_DEPLOY = "to keep the change, while a majority of the nodes runs: zraft cluster deploy"
+_UNDO = "to go back, undo the change, then: " + suggest("cluster up")
+_DEPLOY = "to keep the change, while a majority of the nodes runs: " + suggest("cluster deploy")
 _VARIABLE = (
-    "no deploy changes a variable: zraft cluster down, and up with its old value; "
-    "then down again, and up with the new one"
+    "no deploy changes a variable: "
+    + suggest("cluster down")
+    + ", and up with its old value; then down again, and up with the new one"
 )
-_ACCEPT = (
-    "if the old code is lost, this lets earlier results change: zraft cluster up --accept-replay"
+_ACCEPT = "if the old code is lost, this lets earlier results change: " + suggest(
+    "cluster up --accept-replay"
 )
 _UNSEEN = (
     "The code and its libraries seem unchanged. So a data file, an environment variable or an "
@@ -45,7 +47,10 @@ def against_peer(
     return ChangedResultError(
         f"the code on this node gives {entries} another result than {peer} has",
         why=f"{cause}. This node has answered nothing from that result, and no data was lost",
-        try_=(f"to get that result, install what {peer} runs, then: zraft cluster up", _DEPLOY),
+        try_=(
+            f"to get that result, install what {peer} runs, then: " + suggest("cluster up"),
+            _DEPLOY,
+        ),
     )
 
 
@@ -62,7 +67,7 @@ def after_power_cut(index: int, name: str) -> ChangedResultError:
 def add_changes(error: ZraftError, build: Build, earlier: Build) -> None:
     """Add to a failed restore that an edit of `restore` or `digest` may be its cause."""
     error.why += f". Since this node last ran, {build.changes_since(earlier)}"
-    error.try_ = (
+    error.advice = (
         "if that has changed restore() or digest(), undo it: no data was lost",
-        *error.try_,
+        *error.advice,
     )
