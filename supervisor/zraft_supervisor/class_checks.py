@@ -8,7 +8,7 @@ from pathlib import Path
 import zmq
 
 from zraft import clock
-from zraft.cluster.lifecycle.class_check import ClassCheck
+from zraft.cluster.code.checks import ClassCheck
 from zraft.protocol.supervisor import CheckClasses, SupervisorReply
 from zraft.system.processes import open_pidfd
 

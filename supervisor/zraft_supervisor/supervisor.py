@@ -30,9 +30,8 @@ from zraft._version import __version__
 from zraft.advice import Advisor, suggest
 from zraft.cluster.backup.last_backup import record_backup
 from zraft.cluster.checks.refusals import check_same, check_same_id
-from zraft.cluster.connect.supervisors.record import recorded_config, supervisor_dir
+from zraft.cluster.connect.supervisors.record import has_users_code, recorded_config, supervisor_dir
 from zraft.cluster.faults.views import check_allowed
-from zraft.cluster.lifecycle.class_check import has_users_code
 from zraft.config import Logging
 from zraft.errors import (
     EXIT_LOCKED,

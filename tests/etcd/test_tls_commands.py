@@ -19,7 +19,7 @@ from zraft.cli.render.up import _etcd_text
 from zraft.cluster.checks.gateway_tls import certificates_in
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.doctor.environment import check_clusters
-from zraft.cluster.lifecycle.restarts import RestartResult, RollingRestart, kill_and_restart_all
+from zraft.cluster.restart.rolling import RestartResult, RollingRestart, kill_and_restart_all
 from zraft.errors import ConfigError, NotRunning
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import ActionResult

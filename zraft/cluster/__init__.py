@@ -5,8 +5,9 @@ backup/            snapshots; saving, verifying and restoring backups
 logs/              reading, merging and filtering event logs
 provision/         setting up clusters on several hosts: bootstrap, join, keys, services
 control            `Cluster`: starting, controlling and observing a cluster
-deploy/            changing the user's code in a running cluster
-lifecycle/         starting, restarting and listing clusters
+code/              checking and deploying the user's classes
+lifecycle/         starting, stopping and listing clusters
+restart/           restarting nodes, and waiting until they serve again
 faults/            injecting and healing faults
 members/           changes of membership and of leadership
 connect/           reaching a cluster and its hosts, and reading its state

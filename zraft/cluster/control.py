@@ -24,6 +24,9 @@ from zraft import clock
 from zraft._version import __version__
 from zraft.advice import suggest
 from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform
+from zraft.cluster.code.holding import DeployEvent
+from zraft.cluster.code.preflight import check_restart
+from zraft.cluster.code.rolling_deploy import Deploy, DeployResult
 from zraft.cluster.connect.advising import advising
 from zraft.cluster.connect.supervisors.launch import (
     LaunchOptions,
@@ -35,9 +38,6 @@ from zraft.cluster.connect.supervisors.ownership import find_owner
 from zraft.cluster.connect.supervisors.record import find_supervisor, supervisor_version
 from zraft.cluster.connect.supervisors.remote import Host, ask_hosts, host_of, other_hosts
 from zraft.cluster.connect.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
-from zraft.cluster.deploy.holding import DeployEvent
-from zraft.cluster.deploy.preflight import check_restart
-from zraft.cluster.deploy.rolling_deploy import Deploy, DeployResult
 from zraft.cluster.faults.faults import TRACK_MS, Faults
 from zraft.cluster.faults.renewal import stop_renewing
 from zraft.cluster.health.conditions import Leadership, check_conditions, leadership
@@ -50,13 +50,6 @@ from zraft.cluster.lifecycle.environments import (
     temporary_warnings,
 )
 from zraft.cluster.lifecycle.listing import ClusterSummary, list_clusters
-from zraft.cluster.lifecycle.lost_files import check_files, stop_warnings
-from zraft.cluster.lifecycle.restarts import (
-    RestartEvent,
-    RestartResult,
-    RollingRestart,
-    kill_and_restart_all,
-)
 from zraft.cluster.lifecycle.up import (
     Foreground,
     Settings,
@@ -69,6 +62,13 @@ from zraft.cluster.lifecycle.up import (
 from zraft.cluster.lifecycle.versions import check_versions
 from zraft.cluster.members.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.members.membership import MemberEvent, MemberResult, MembershipOperation
+from zraft.cluster.restart.lost_files import check_files, stop_warnings
+from zraft.cluster.restart.rolling import (
+    RestartEvent,
+    RestartResult,
+    RollingRestart,
+    kill_and_restart_all,
+)
 from zraft.errors import (
     EXIT_DATA,
     EXIT_LOCKED,
@@ -410,7 +410,7 @@ class Cluster(ClusterView):
             Unavailable: no leader, no quorum during a restart, or not in time (exit 6).
             ZraftError: a node did not start again, with that node's exit code.
         """
-        from zraft.cluster.deploy.trial import try_migrations  # few commands need it
+        from zraft.cluster.code.trial import try_migrations  # few commands need it
 
         def replace(name: str, is_learner: bool, timeout_ms: int) -> MemberResult:
             return self._members(timeout_ms).replace(

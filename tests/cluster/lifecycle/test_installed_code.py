@@ -6,7 +6,7 @@ import pytest
 
 from tests.cluster.supervised import home
 from tests.support.accounts import IN_MEMORY, Account, Project, make_environment
-from zraft.cluster.deploy.preflight import check_hosts
+from zraft.cluster.code.preflight import check_hosts
 from zraft.errors import ConfigError
 from zraft.protocol.supervisor import CheckClasses
 

@@ -11,8 +11,8 @@ from tests.cluster.in_process import run_in_process
 from tests.cluster.slow_machines import PLAN, Slow
 from tests.cluster.supervised import home
 from zraft.cluster.control import Cluster, UpFailed, UpSpec
-from zraft.cluster.lifecycle.catchup import wait_caught_up
-from zraft.cluster.lifecycle.restarts import kill_and_restart_all
+from zraft.cluster.restart.catchup import wait_caught_up
+from zraft.cluster.restart.rolling import kill_and_restart_all
 from zraft.protocol.node import TakeSnapshot
 from zraft.transport.deadlines import IdleTimeout
 

@@ -10,7 +10,7 @@ import zraft
 from tests.cluster.harness import read_events, wait_until
 from tests.cluster.lifecycle.test_displaced import cli, pids_of, wait_for_exit
 from tests.cluster.supervised import NAME, home
-from zraft.cluster.lifecycle import lost_files
+from zraft.cluster.restart import lost_files
 from zraft.storage.files import FREE_BYTES
 from zraft.storage.snapshots.files import kept_whole
 from zraft.storage.snapshots.reader import verify_snapshot

@@ -11,7 +11,7 @@ from tests.cluster.supervised import home, living
 from tests.releases.programs import ROOT
 from tests.releases.test_stored_data import User
 from zraft import clock
-from zraft.cluster.lifecycle import lost_files
+from zraft.cluster.restart import lost_files
 from zraft.protocol.node import TakeSnapshot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("history")]

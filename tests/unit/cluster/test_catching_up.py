@@ -11,9 +11,9 @@ from zraft import clock
 from zraft.cli.commands.cluster.join import JOIN_TIMEOUT_MS
 from zraft.cli.commands.node.membership import TIMEOUT_MS, ProgressPrinter
 from zraft.cli.output import Output
-from zraft.cluster.lifecycle.restarts import RollingRestart
 from zraft.cluster.members.membership import MemberEvent, MembershipOperation
 from zraft.cluster.provision.join import JoinOperation, JoinSpec
+from zraft.cluster.restart.rolling import RollingRestart
 from zraft.errors import Unavailable
 from zraft.protocol.node import Preparation
 

@@ -316,8 +316,8 @@ def failover(
 
 def _fail_over(cluster: Cluster, timeout_ms: int) -> int:
     """Kill the leader and start it again; return for how many nanoseconds writes had to wait."""
-    from zraft.cluster.lifecycle.catchup import wait_all_caught_up
     from zraft.cluster.members.failover import WriteProbe
+    from zraft.cluster.restart.catchup import wait_all_caught_up
 
     names = cluster.file.names
     leader = wait_all_caught_up(cluster, timeout_ms)

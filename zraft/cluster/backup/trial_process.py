@@ -1,4 +1,4 @@
-"""The child process of `zraft.cluster.deploy.trial`: it migrates a backup, and discards it."""
+"""The child process of `zraft.cluster.code.trial`: it migrates a backup, and discards it."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ import msgspec
 from zraft import clock
 from zraft.cluster.backup.backups import COPY_ATTEMPTS, copy_snapshot, origin_of
 from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
+from zraft.cluster.code.trial import TrialJob
 from zraft.cluster.connect.disks import disk_of
 from zraft.cluster.connect.host_settings import with_host_settings
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.connect.view import ClusterView
-from zraft.cluster.deploy.trial import TrialJob
 from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.machine.base import Ctx, stamp_of, stamped
 from zraft.machine.object_settings import load_with_build

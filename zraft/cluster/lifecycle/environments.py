@@ -15,6 +15,7 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.cluster.checks.gateways import check_gateways
+from zraft.cluster.code.checks import run_check
 from zraft.cluster.connect.supervisors.launch import (
     START_TIMEOUT_MS,
     LaunchOptions,
@@ -23,9 +24,12 @@ from zraft.cluster.connect.supervisors.launch import (
     is_newer,
     retire,
 )
-from zraft.cluster.connect.supervisors.record import find_supervisor, recorded_config
+from zraft.cluster.connect.supervisors.record import (
+    find_supervisor,
+    has_users_code,
+    recorded_config,
+)
 from zraft.cluster.connect.supervisors.variables import variables_to_keep
-from zraft.cluster.lifecycle.class_check import has_users_code, run_check
 from zraft.errors import ConfigError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import CheckClasses, HelloReply

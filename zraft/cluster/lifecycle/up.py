@@ -23,6 +23,7 @@ from zraft._version import __version__
 from zraft.advice import Text, suggest
 from zraft.cluster.checks.gateways import gateway_failure, gateway_warnings
 from zraft.cluster.checks.refusals import check_data_dir, check_nodes, check_platform, check_same
+from zraft.cluster.code.import_probe import review_import
 from zraft.cluster.connect.supervisors.launch import (
     LaunchOptions,
     SupervisorHandle,
@@ -40,7 +41,6 @@ from zraft.cluster.connect.supervisors.remote import (
     ask_hosts,
     other_hosts,
 )
-from zraft.cluster.connect.supervisors.variables import review_import
 from zraft.cluster.connect.survey import statuses_of
 from zraft.cluster.connect.view import DEFAULT_TIMEOUT_MS, ClusterView
 from zraft.cluster.health.conditions import leader_status, unmet
@@ -57,8 +57,8 @@ from zraft.cluster.health.quorum import Electorate
 from zraft.cluster.lifecycle.aliases import check_own_supervisor, started_as
 from zraft.cluster.lifecycle.environments import move_here, temporary_warnings
 from zraft.cluster.lifecycle.listing import list_clusters
-from zraft.cluster.lifecycle.readiness import wait_for_level, wait_for_objects, wait_for_replay
 from zraft.cluster.lifecycle.versions import check_versions_at
+from zraft.cluster.restart.readiness import wait_for_level, wait_for_objects, wait_for_replay
 from zraft.errors import (
     EXIT_CONFIG,
     EXIT_DATA,

@@ -24,11 +24,11 @@ import msgspec
 from zraft import clock
 from zraft.advice import suggest
 from zraft.cluster.checks.gateways import settings_for_host
+from zraft.cluster.code.import_probe import review_import
 from zraft.cluster.connect.credentials import JoinCode
 from zraft.cluster.connect.ports import address_towards, can_bind, free_block
 from zraft.cluster.connect.supervisors.launch import service_host
 from zraft.cluster.connect.supervisors.ownership import find_orphans
-from zraft.cluster.connect.supervisors.variables import review_import
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.control import Cluster
 from zraft.cluster.health.conditions import Statuses, leader_status, preparation_text, unmet

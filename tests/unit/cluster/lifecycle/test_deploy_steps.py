@@ -5,7 +5,7 @@ import pytest
 
 from tests.unit.cluster.lifecycle.scripted import Scripted
 from zraft import clock
-from zraft.cluster.deploy.rolling_deploy import Deploy
+from zraft.cluster.code.rolling_deploy import Deploy
 from zraft.cluster.members.membership import MemberResult
 from zraft.errors import ConfigError, ControlError, DivergedError, StorageError, Unavailable
 from zraft.machine.build import Build
@@ -103,9 +103,7 @@ class Deployed(Scripted):
 
 @pytest.fixture(autouse=True)
 def no_handover(monkeypatch):
-    monkeypatch.setattr(
-        "zraft.cluster.lifecycle.restarts.RollingRestart._hand_over", lambda *_: None
-    )
+    monkeypatch.setattr("zraft.cluster.restart.rolling.RollingRestart._hand_over", lambda *_: None)
 
 
 def test_a_node_that_cannot_replay_is_replaced_under_the_hold_and_not_restarted_again():
@@ -151,7 +149,7 @@ def test_the_commands_are_held_again_if_the_leader_has_released_them_too_early()
 
 
 def test_nothing_is_held_while_two_of_three_voters_are_not_connected(monkeypatch):
-    monkeypatch.setattr("zraft.cluster.deploy.rolling_deploy.GRACE_MS", 50)
+    monkeypatch.setattr("zraft.cluster.code.rolling_deploy.GRACE_MS", 50)
     cluster = Deployed(3)
     cluster.change("n1", peers=[PeerStatus("n2", connected=False)])
     with pytest.raises(Unavailable, match="n1 and n2 are not connected, so restarting n3"):

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.unit.cluster.lifecycle.test_deploy_steps import CHECKED, Deployed
-from zraft.cluster.deploy import image_deploy
-from zraft.cluster.deploy.host_checks import check_replicas, check_same_classes
-from zraft.cluster.deploy.trial import try_migrations
-from zraft.cluster.lifecycle.readiness import wait_for_objects
+from zraft.cluster.code import image_deploy
+from zraft.cluster.code.host_checks import check_replicas, check_same_classes
+from zraft.cluster.code.trial import try_migrations
+from zraft.cluster.restart.readiness import wait_for_objects
 from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.machine.holds import MAX_HOLD_MS
 from zraft.protocol.node import (

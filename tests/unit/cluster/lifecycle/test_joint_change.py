@@ -3,9 +3,9 @@
 import pytest
 
 from tests.unit.cluster.lifecycle.test_deploy_steps import Deployed
-from zraft.cluster.lifecycle.restarts import RollingRestart
 from zraft.cluster.members.membership import would_lose_quorum
 from zraft.cluster.provision.announcement import Announcement
+from zraft.cluster.restart.rolling import RollingRestart
 from zraft.errors import Unavailable
 from zraft.protocol.node import PeerStatus
 from zraft.protocol.supervisor import NodeRow
@@ -14,7 +14,7 @@ from zraft.protocol.supervisor import NodeRow
 @pytest.fixture
 def cluster(monkeypatch):
     """n5 leads. n3 and n4 are taking the places of n1 and n2."""
-    monkeypatch.setattr("zraft.cluster.deploy.rolling_deploy.GRACE_MS", 1)
+    monkeypatch.setattr("zraft.cluster.code.rolling_deploy.GRACE_MS", 1)
     cluster = Deployed(5)
     cluster.everywhere(voters=["n3", "n4", "n5"], outgoing=["n1", "n2", "n5"])
     return cluster

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from zraft.cluster.lifecycle.catchup import CatchUpResult, with_late_failures
+from zraft.cluster.restart.catchup import CatchUpResult, with_late_failures
 from zraft.protocol.supervisor import ActionResult, LastExit, NodeRow
 
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.statuses import answer
-from zraft.cluster.lifecycle import lost_files
+from zraft.cluster.restart import lost_files
 from zraft.errors import ForeignDataError
 from zraft.machine.snapshot_checks import LOSES_STATE, MAY_LACK_STATE
 

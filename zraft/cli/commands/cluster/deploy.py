@@ -22,8 +22,8 @@ from zraft.system.interrupts import exit_on_signals
 from zraft.transport.deadlines import Deadline, IdleTimeout
 
 if TYPE_CHECKING:
+    from zraft.cluster.code.image_deploy import StepResult
     from zraft.cluster.control import Cluster, DeployEvent, DeployResult, RestartEvent
-    from zraft.cluster.deploy.image_deploy import StepResult
 
 FINISH_MS = IdleTimeout(600_000)
 REOPEN_MS = 1_000
@@ -110,7 +110,7 @@ def deploy(
 
 def _run_step(run: CommandContext, name: str) -> int:
     """Run --check, --prepare or --finish."""
-    from zraft.cluster.deploy.image_deploy import ImageDeploy
+    from zraft.cluster.code.image_deploy import ImageDeploy
     from zraft.cluster.lifecycle.versions import check_versions
 
     told: set[str] = set()
@@ -174,8 +174,8 @@ def _open_unless_first_start(run: CommandContext, deadline: Deadline) -> Cluster
 
 
 def _unchecked(run: CommandContext, deadline: Deadline) -> StepResult:
-    from zraft.cluster.deploy.host_checks import REPLICAS_VARIABLE
-    from zraft.cluster.deploy.image_deploy import StepResult
+    from zraft.cluster.code.host_checks import REPLICAS_VARIABLE
+    from zraft.cluster.code.image_deploy import StepResult
 
     run.out.warning(UNCHECKED)
     if REPLICAS_VARIABLE in run.environ:  # the chart has been installed before

@@ -82,7 +82,7 @@ def _warn_of_other_environment(run: CommandContext) -> None:
 
 def _rolling(run: CommandContext) -> int:
     from zraft.cluster.control import Cluster
-    from zraft.cluster.lifecycle.restarts import RollingRestart
+    from zraft.cluster.restart.rolling import RollingRestart
 
     cluster = Cluster.open(run.cluster, run.environ)
     timeout_ms = run.timeout_ms(TIMEOUT_MS)

@@ -25,7 +25,7 @@ from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
-    from zraft.cluster.lifecycle.catchup import CatchUpResult
+    from zraft.cluster.restart.catchup import CatchUpResult
     from zraft.protocol.supervisor import Action, ActionResult, Progress
 
 app = noun(
@@ -268,7 +268,7 @@ def _do(
 
 def _warn_of_lost_files(run: CommandContext, goal: ResolvedTargets) -> list[str]:
     """Warn of the nodes that would not start again, and return their names."""
-    from zraft.cluster.lifecycle.lost_files import stop_warnings
+    from zraft.cluster.restart.lost_files import stop_warnings
 
     answering = [node.name for node in goal.nodes if node.up and node.name in goal.names]
     warnings = stop_warnings(goal.cluster, answering)
@@ -393,7 +393,7 @@ def resume(run: CommandContext, targets: Targets, seed: Seed = None) -> int:
 
 
 def _repair(run: CommandContext, action: Action, goal: ResolvedTargets) -> int:
-    from zraft.cluster.lifecycle.catchup import wait_caught_up, with_late_failures
+    from zraft.cluster.restart.catchup import wait_caught_up, with_late_failures
 
     begun_ms = clock.monotonic_ms()
     caught = []

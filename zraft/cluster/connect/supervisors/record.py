@@ -23,7 +23,7 @@ from zraft.cluster.connect.supervisors.ownership import (
     read_load_state,
 )
 from zraft.cluster.health.memory import node_memory
-from zraft.config import Config
+from zraft.config import BUILT_IN_MACHINE, Config
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
 from zraft.protocol.supervisor import NodeRecord, NodeRow, ProcessState, StateFile
 from zraft.system import processes
@@ -72,6 +72,12 @@ def recorded_config(cluster: ClusterFile) -> Config:
                 "otherwise undo the last change to that file",
             ),
         ) from error
+
+
+def has_users_code(cluster: ClusterFile) -> bool:
+    """Return whether this host's nodes load anything but the built-in store."""
+    machine = recorded_config(cluster).machine
+    return machine.name != BUILT_IN_MACHINE or bool(machine.objects)
 
 
 def find_supervisor(directory: Path) -> RunningSupervisor | None:

@@ -14,17 +14,12 @@ from collections.abc import Mapping
 from importlib.util import find_spec
 from pathlib import Path
 
-import msgspec
-
-from zraft.cluster.checks.import_probe import probe_import
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.config import Machine
 from zraft.errors import ZraftError
-from zraft.system.import_guard import guard
 from zraft.topology.paths import read_cluster_file
 
 _OF_INSTALLATION = ("PYTHON", "LD_", "DYLD_", "XDG_", "ZRAFT_")
-_READ_AT_START = ("TZ", "LANG", "HOME", "TMPDIR", "SQLITE_TMPDIR")
 
 
 def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
@@ -48,40 +43,6 @@ def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
     return {**environ, "PYTHONPATH": os.pathsep.join(entries)} if entries else dict(environ)
 
 
-def review_import(section: Mapping[str, object], environ: Mapping[str, str]) -> list[str]:
-    """Take back the variables that this command's import has set, if nodes set them too.
-
-    Call this with the settings' section `machine`, before a supervisor starts. Returns warnings of
-    all that differs in a node's import.
-    """
-    try:
-        settings = msgspec.convert(section, Machine)
-    except msgspec.ValidationError:  # the supervisor refuses these, and says why
-        return []
-    if settings == Machine():
-        return []
-    earlier = guard.earlier_values
-    names = sorted(name for name in earlier if name in environ and not _is_read_at_start(name))
-    original = {**environ} | {name: earlier[name] for name in names}
-    given = {name: value for name, value in original.items() if value is not None}
-    report = probe_import(settings, child_environment(given))
-    kept = [name for name in names if not report.has_set(name, environ[name])]
-    for name in {*names} - {*kept}:
-        if name in given:
-            os.environ[name] = given[name]
-        else:
-            os.environ.pop(name, None)
-    if not kept:
-        return report.warnings
-    warning = (
-        f"importing your classes sets {', '.join(kept)} here, but a trial in /, where nodes run,"
-        " did not set the same before its first use. Nodes get these values only if this command"
-        " starts their supervisor, and no deploy changes them. If they come from a file, load it"
-        " first and by an absolute path; then stop and start the cluster"
-    )
-    return [*report.warnings, warning]
-
-
 def variables_to_keep(directory: Path, pid: int, environ: Mapping[str, str]) -> dict[str, str]:
     """Return a supervisor's variables that `environ` lacks, if results may depend on them."""
     import psutil
@@ -93,13 +54,9 @@ def variables_to_keep(directory: Path, pid: int, environ: Mapping[str, str]) -> 
     except (ZraftError, psutil.Error):
         return {}
     lacking = sorted(theirs.keys() - environ.keys())
-    return {name: theirs[name] for name in lacking if not _is_of_installation(name)}
+    return {name: theirs[name] for name in lacking if not is_of_installation(name)}
 
 
-def _is_of_installation(name: str) -> bool:
+def is_of_installation(name: str) -> bool:
+    """Return whether a variable says where Python, zraft or its clusters are."""
     return name.startswith(_OF_INSTALLATION) and name != "ZRAFT_BUILD_TAG"
-
-
-def _is_read_at_start(name: str) -> bool:
-    """Return whether a node's own import would set a variable too late."""
-    return name in _READ_AT_START or name.startswith("LC_") or _is_of_installation(name)

@@ -37,10 +37,10 @@ from zraft.cluster.health.conditions import (
 from zraft.cluster.health.failures import has_failed
 from zraft.cluster.health.objects import is_migrating, long_entry_text
 from zraft.cluster.health.quorum import Electorate, awaiting_snapshot
-from zraft.cluster.lifecycle.catchup import late_failure
-from zraft.cluster.lifecycle.lost_files import check_files
-from zraft.cluster.lifecycle.readiness import wait_for_replay
 from zraft.cluster.members.leadership import transfer
+from zraft.cluster.restart.catchup import late_failure
+from zraft.cluster.restart.lost_files import check_files
+from zraft.cluster.restart.readiness import wait_for_replay
 from zraft.errors import ZraftError
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import ALIVE, Action, ActionResult

@@ -6,10 +6,10 @@ from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from zraft.advice import Advisor, suggest
+from zraft.cluster.connect.supervisors.record import has_users_code
 from zraft.cluster.connect.supervisors.remote import Host, host_of
 from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
-from zraft.cluster.lifecycle.class_check import has_users_code
 from zraft.errors import ConfigError, ZraftError
 from zraft.machine.build import Build
 from zraft.protocol.node import ControlFailure

@@ -17,11 +17,14 @@ from pathlib import Path
 
 import msgspec
 
+from zraft.cluster.connect.supervisors.variables import child_environment, is_of_installation
 from zraft.config import Machine
 from zraft.errors import ZraftError
+from zraft.system.import_guard import guard
 from zraft.system.signals import end_with_parent
 
 TIMEOUT_S = 30
+_READ_AT_START = ("TZ", "LANG", "HOME", "TMPDIR", "SQLITE_TMPDIR")
 
 
 class ImportReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,9 +63,48 @@ def probe_import(settings: Machine, environ: Mapping[str, str]) -> ImportReport:
     return ImportReport()
 
 
+def review_import(section: Mapping[str, object], environ: Mapping[str, str]) -> list[str]:
+    """Take back the variables that this command's import has set, if nodes set them too.
+
+    Call this with the settings' section `machine`, before a supervisor starts. Returns warnings of
+    all that differs in a node's import.
+    """
+    try:
+        settings = msgspec.convert(section, Machine)
+    except msgspec.ValidationError:  # the supervisor refuses these, and says why
+        return []
+    if settings == Machine():
+        return []
+    earlier = guard.earlier_values
+    names = sorted(name for name in earlier if name in environ and not _is_read_at_start(name))
+    original = {**environ} | {name: earlier[name] for name in names}
+    given = {name: value for name, value in original.items() if value is not None}
+    report = probe_import(settings, child_environment(given))
+    kept = [name for name in names if not report.has_set(name, environ[name])]
+    for name in {*names} - {*kept}:
+        if name in given:
+            os.environ[name] = given[name]
+        else:
+            os.environ.pop(name, None)
+    if not kept:
+        return report.warnings
+    warning = (
+        f"importing your classes sets {', '.join(kept)} here, but a trial in /, where nodes run,"
+        " did not set the same before its first use. Nodes get these values only if this command"
+        " starts their supervisor, and no deploy changes them. If they come from a file, load it"
+        " first and by an absolute path; then stop and start the cluster"
+    )
+    return [*report.warnings, warning]
+
+
+def _is_read_at_start(name: str) -> bool:
+    """Return whether a node's own import would set a variable too late."""
+    return name in _READ_AT_START or name.startswith("LC_") or is_of_installation(name)
+
+
 def _run_child(encoded_settings: str, project: str, reply_fd: str, parent: str) -> None:
-    from zraft.cluster.checks.import_watch import ImportWatch  # only the child needs these
-    from zraft.cluster.checks.variable_watch import VariableWatch
+    from zraft.cluster.code.import_watch import ImportWatch  # only the child needs these
+    from zraft.cluster.code.variable_watch import VariableWatch
     from zraft.machine.object_settings import load_with_build
 
     if not end_with_parent(int(parent)):

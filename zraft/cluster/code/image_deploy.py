@@ -16,11 +16,8 @@ import msgspec
 
 from zraft import clock
 from zraft.advice import joined, suggest
-from zraft.cluster.connect.contexts import may_ask_supervisors
-from zraft.cluster.connect.host_settings import classes_by_host, with_host_settings
-from zraft.cluster.connect.supervisors.record import recorded_config
-from zraft.cluster.connect.view import ClusterView, NotYet
-from zraft.cluster.deploy.holding import (
+from zraft.cluster.code.checks import run_check
+from zraft.cluster.code.holding import (
     UNDO_MS,
     DeployEvent,
     HoldingOperation,
@@ -29,13 +26,16 @@ from zraft.cluster.deploy.holding import (
     check_snapshots,
     follows,
 )
-from zraft.cluster.deploy.host_checks import REPLICAS_VARIABLE, check_replicas, check_same_classes
-from zraft.cluster.deploy.preflight import compare_working_copy
-from zraft.cluster.deploy.trial import try_migrations
+from zraft.cluster.code.host_checks import REPLICAS_VARIABLE, check_replicas, check_same_classes
+from zraft.cluster.code.preflight import compare_working_copy
+from zraft.cluster.code.trial import try_migrations
+from zraft.cluster.connect.contexts import may_ask_supervisors
+from zraft.cluster.connect.host_settings import classes_by_host, with_host_settings
+from zraft.cluster.connect.supervisors.record import recorded_config
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import Statuses, leader_status, members, unmet
 from zraft.cluster.health.failures import cannot_replay, has_diverged, has_stopped_for_its_code
 from zraft.cluster.health.objects import failed_migrations
-from zraft.cluster.lifecycle.class_check import run_check
 from zraft.config import Machine
 from zraft.errors import ConfigError, ControlError, Unavailable, ZraftError
 from zraft.machine.build import Build

@@ -22,8 +22,7 @@ from collections.abc import Callable, Collection
 import msgspec
 
 from zraft.advice import Advice, Text, suggest
-from zraft.cluster.connect.view import ClusterView, NotYet
-from zraft.cluster.deploy.holding import (
+from zraft.cluster.code.holding import (
     UNDO_MS,
     HoldingOperation,
     Progress,
@@ -33,7 +32,8 @@ from zraft.cluster.deploy.holding import (
     is_half_replaced,
     needs_start,
 )
-from zraft.cluster.deploy.preflight import AskHosts, check_deploy, check_hosts
+from zraft.cluster.code.preflight import AskHosts, check_deploy, check_hosts
+from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
     Statuses,
     has_stable_members,
@@ -54,8 +54,8 @@ from zraft.cluster.health.objects import (
     object_states,
 )
 from zraft.cluster.health.quorum import Electorate, missing_links
-from zraft.cluster.lifecycle.restarts import ActFunction, RollingRestart
 from zraft.cluster.members.membership import MemberResult
+from zraft.cluster.restart.rolling import ActFunction, RollingRestart
 from zraft.errors import ConfigError, ControlError, Unavailable, ZraftError
 from zraft.machine.build import Build
 from zraft.protocol.node import NodeStatus

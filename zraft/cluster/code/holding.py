@@ -19,9 +19,9 @@ from zraft.cluster.health.failures import (
     has_failed,
 )
 from zraft.cluster.health.objects import awaited_text, is_migrating, long_entry_text
-from zraft.cluster.lifecycle.restarts import RestartEvent
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.members.membership import has_member
+from zraft.cluster.restart.rolling import RestartEvent
 from zraft.errors import EXIT_DATA, Steps, StorageError, Unavailable
 from zraft.machine.build import Build
 from zraft.machine.snapshot_checks import Finding, finding_of

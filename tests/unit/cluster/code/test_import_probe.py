@@ -5,7 +5,7 @@ import os
 import pytest
 
 from tests.support.shops import source
-from zraft.cluster.checks.import_probe import probe_import
+from zraft.cluster.code.import_probe import probe_import
 from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.config import Machine
 

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from zraft.advice import suggest
-from zraft.cluster.checks.import_watch import ImportWatch
+from zraft.cluster.code.bytecode import drop_stale_bytecode
+from zraft.cluster.code.import_watch import ImportWatch
+from zraft.cluster.code.kept_lines import lines_to_keep
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.connect.view import ClusterView, load_access_file
-from zraft.cluster.lifecycle.bytecode import drop_stale_bytecode
-from zraft.cluster.lifecycle.kept_lines import lines_to_keep
 from zraft.config import Machine
 from zraft.errors import ConfigError, LevelError
 from zraft.inputs.text import printable
