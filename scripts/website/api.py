@@ -119,8 +119,7 @@ CONSTRUCTED = {"zraft.Client", "zraft.AsyncClient", "zraft.CommandError"}
 """The classes whose constructors programs call. zraft makes the other objects."""
 
 SQLITE_ABOUT = (
-    "The interface of `sqlite3`, for a database in the cluster ([guide](../build/sqlite.md), "
-    "[details](../reference/sqlite-details.md))."
+    "The interface of `sqlite3`, for a database in the cluster ([guide](../build/sqlite.md))."
 )
 
 

@@ -13,10 +13,11 @@ import pytest
 from tests.cluster.machines import CODE
 from tests.cluster.reader import Reader
 from tests.hosts.network import hosts
+from tests.support.manual import python_blocks, section
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
-GUIDE = (Path(__file__).parents[2] / "docs/build/sqlite.md").read_text("utf-8")
+GUIDE = section("build/sqlite.md", "Move a project to three hosts", subsections=True)
 ADD_USER = "from django.contrib.auth.models import User; User.objects.create(username={!r})"
 
 
@@ -46,7 +47,7 @@ def users_in(path):
 
 def test_the_guide_from_top_to_bottom_and_then_without_a_host(tmp_path):
     to_import, from_setting = GUIDE.split("## 4. ")
-    django, sqlalchemy, plain, _visit = re.findall(r"(?s)```python\n(.*?)```", from_setting)
+    django, sqlalchemy, plain, _visit = python_blocks(from_setting, 4)
     with hosts(3, {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}) as made:
         reader = ReaderOnHosts(tmp_path, made)
         reader.type("python -m django startproject project .; python manage.py migrate")

@@ -133,7 +133,7 @@ def test_the_recipe_for_flask(db, other):
     import flask
 
     app = flask.Flask(__name__)
-    exec(recipe("sqlite-frameworks.md", "wsgi_app"), {"app": app, "zraft": zraft})
+    exec(recipe("Faster pages", "wsgi_app"), {"app": app, "zraft": zraft})
 
     @app.route("/", methods=["GET", "POST"])
     def view():
@@ -149,7 +149,7 @@ def test_the_recipe_for_fastapi(db, other, path):
     import fastapi
 
     app, seen = fastapi.FastAPI(), []
-    exec(recipe("sqlite-frameworks.md", "call_next"), {"app": app, "zraft": zraft})
+    exec(recipe("Faster pages", "call_next"), {"app": app, "zraft": zraft})
 
     @app.api_route("/sync", methods=["GET", "POST", "HEAD"])
     def view():

@@ -2,7 +2,6 @@
 
 import re
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 from sqlalchemy import create_engine, event, text
@@ -11,16 +10,17 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 import zraft.sqlite
 from tests.cluster.sqlite.engines import DRIVERS, with_engine
 from tests.cluster.sqlite.orms import is_turn_taken, run_sql
+from tests.support.manual import section
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
-PAGES = Path(__file__).parents[3] / "docs/reference"
+TITLE = "Keep an application's SQLite database in a cluster"
 AUTOCOMMIT = {"isolation_level": "AUTOCOMMIT"}
 
 
-def recipe(page, words):
-    """Return the only block of Python on a page that has these words."""
-    blocks = re.findall(r"```python\n(.*?)```", (PAGES / page).read_text(), re.DOTALL)
+def recipe(heading, words):
+    """Return the only block of Python under a heading that has these words."""
+    blocks = re.findall(r"```python\n(.*?)```", section("build/sqlite.md", heading), re.DOTALL)
     (block,) = (block for block in blocks if words in block)
     return block
 
@@ -28,10 +28,10 @@ def recipe(page, words):
 @pytest.mark.parametrize("isolation_level", ["", None])
 def test_the_pages_transactions_are_stored(name, isolation_level):
     first = {}
-    exec(recipe("sqlite-details.md", "apple").replace('"shop"', repr(name)), first)
+    exec(recipe(TITLE, "apple").replace('"shop"', repr(name)), first)
     first["db"].close()
     with closing(zraft.sqlite.connect(name, isolation_level=isolation_level)) as db:
-        exec(recipe("sqlite-details.md", "BEGIN IMMEDIATE"), {"db": db})
+        exec(recipe("One writer at a time", "BEGIN IMMEDIATE"), {"db": db})
     assert run_sql(name, "SELECT * FROM items") == [("apple",), ("item 2",)]
 
 
@@ -48,7 +48,7 @@ def test_the_pages_update_with_a_lock_is_stored(name):
     event.listen(Item, "load", lambda *_: had_turn.append(is_turn_taken(name)))
     run_sql(name, "CREATE TABLE items AS SELECT 1 AS id, 0 AS count")
     names = {"create_engine": create_engine, "Session": Session, "Item": Item}
-    exec(recipe("sqlite-frameworks.md", "with_for_update").replace("shop", name), names)
+    exec(recipe("Read, then write", "with_for_update").replace("shop", name), names)
     names["engine"].dispose()
     assert (had_turn, run_sql(name, "SELECT count FROM items")) == ([True], [(1,)])
 
@@ -57,7 +57,7 @@ def with_listener(driver, name, work, **options):
     """Call `work` with a connection of an engine that has the page's listener."""
 
     def run(engine):
-        exec(recipe("sqlite-frameworks.md", "BEGIN IMMEDIATE"), {"event": event, "engine": engine})
+        exec(recipe("Read, then write", "BEGIN IMMEDIATE"), {"event": event, "engine": engine})
         with engine.connect() as connection:
             work(connection)
 
