@@ -56,8 +56,8 @@ TOPICS = {
     ),
     "machines": Topic(
         "Objects and state machines",
-        "Replicate [a class](../build/objects.md), or "
-        "[a state machine](../build/state-machines.md) of your own.",
+        "Replicate [a class](../build/classes.md), or "
+        "[a state machine](../build/classes.md#write-a-custom-state-machine) of your own.",
         "machine",
         "Replicated Database command query Ctx DatabaseConnection DatabaseCursor AsyncProxy",
     ),

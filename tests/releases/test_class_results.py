@@ -122,6 +122,6 @@ def test_at_the_newest_level_zraft_stays_within_the_guides_margin():
             value = msgspec.msgpack.decode(result)[1]
             depths += {"room": [value], "rooms": value}.get(name, [])
     assert len(depths) > 2 * len(ON_FIELDS) + len(ON_TABLES)
-    page = (ROOT / "docs/reference/class-details.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/build/classes.md").read_text(encoding="utf-8")
     assert f"Keep a command {MARGIN} frames or more below the limit" in page
     assert max(abs(depth - RECURSION_LIMIT) for depth in depths) < MARGIN

@@ -16,6 +16,7 @@ import pytest
 from tests.cluster.harness import STEADY, live_cluster, read_events, wait_until
 from tests.cluster.in_process import call_as_process, run_in_process
 from tests.cluster.supervised import home
+from tests.support.manual import section
 from zraft import Client, PermissionDenied
 from zraft.cli.main import main
 from zraft.cluster.connect.contexts import use_access
@@ -217,16 +218,22 @@ def test_the_prompt_outlives_an_error_and_recalls_a_whole_statement_the_next_tim
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("page", ["databases.md", "shell.md"])
-def test_the_samples_of_a_guide_print_what_it_shows(page, tmp_path):
-    guide = (ROOT / "docs/build" / page).read_text("utf-8")
+@pytest.mark.parametrize(
+    ("page", "heading", "commands"),
+    [
+        ("databases.md", "Databases: replicated SQLite", 12),
+        ("classes.md", "Call a class from the command line", 7),
+    ],
+)
+def test_the_samples_of_a_guide_print_what_it_shows(page, heading, commands, tmp_path):
+    guide = section(f"build/{page}", heading, subsections=True)
     programs = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
     names = re.findall(r"\$ python (\S+)", guide)
     for name, program in zip(names, programs, strict=True):
         (tmp_path / name).write_text(program)
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     examples = EXAMPLE.findall(guide)
-    assert len(examples) > 5
+    assert len(examples) == commands
     # Not every machine has SQLite's own shell.
     sqlite = (
         "import sqlite3, sys; db = sqlite3.connect(sys.argv[1], isolation_level=None)\n"

@@ -4,7 +4,6 @@ import ast
 import re
 import subprocess
 import sys
-from pathlib import Path
 from textwrap import indent
 
 import pytest
@@ -21,7 +20,7 @@ pytestmark = pytest.mark.cluster
 
 OBJECTS = [Inventory]  # for the fixture `shared`
 
-GUIDES = Path(__file__).parents[3] / "docs" / "build"
+STATE_MACHINES = "Write a custom state machine"
 STATED_RESULT = re.compile(
     r"""(?m)^( *)(?!\w+ = )(\S.*)  # (True|False|None|\d+|b?".*"|b'.*'|[\[(].*[\])])$"""
 )
@@ -130,7 +129,11 @@ def test_recipes(client):
 @pytest.mark.slow
 def test_watched_queries(client, capsys):
     client.proxy(Inventory).add("apple", 10)
-    run(samples("watched-queries", 2), client=client, Inventory=Inventory)
+    run(
+        samples("classes", 2, "Watched queries: get notified when an object changes"),
+        client=client,
+        Inventory=Inventory,
+    )
     assert capsys.readouterr().out == "10\n"
 
 
@@ -191,7 +194,7 @@ def test_the_classes_in_place_of_pysyncobjs(name, tmp_path):
 @pytest.mark.thorough
 def test_objects(tmp_path):
     """The first program also gets the other classes of the page, and then makes its other calls."""
-    page = (GUIDES / "objects.md").read_text("utf-8")
+    page, _ = read("build/classes.md").split("## Watched queries: ")
     checked = re.sub(r"(?m)^( *)(\w.*\))  # (.*)$", r"\1assert \2 == \3", page)
     first, *blocks = python_blocks(checked, 16)
     classes = [block for block in blocks if re.search("(?m)^class ", block)]
@@ -209,12 +212,12 @@ def test_objects(tmp_path):
 
 
 def test_the_smallest_state_machine():
-    run(re.search(r"(?s)class Total.*", samples("state-machines", 3))[0], zraft=zraft)
+    run(re.search(r"(?s)class Total.*", samples("classes", 3, STATE_MACHINES))[0], zraft=zraft)
 
 
 @pytest.mark.thorough
 def test_state_machines(tmp_path, monkeypatch):
     monkeypatch.setenv("ZRAFT_HOME", str(tmp_path))
     with zraft.start(Bank, nodes=2) as cluster, pytest.raises(zraft.InvalidCommand) as refusal:
-        run(samples("state-machines", 3).replace('"bank"', repr(cluster.name)))
+        run(samples("classes", 3, STATE_MACHINES).replace('"bank"', repr(cluster.name)))
     assert refusal.value.why.endswith("ada has only 70")
