@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from tests.apps.life_cycle import go_through_life
-from tests.releases.programs import ROOT
 from tests.support.accounts import make_environment
+from tests.support.manual import section
 from tests.support.shops import source
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -70,7 +70,7 @@ def test_a_namespace_package_behind_a_current_symlink(project):
 
 
 def test_the_project_of_the_guide(project):
-    guide = (ROOT / "docs/build/existing-project.md").read_text()
+    guide = section("build/deploying-code.md", "Add zraft to an existing project")
     for name, text in re.findall(r"```\w+\n# (\S+)\n(.*?)```", guide, re.DOTALL):
         project.write(name, text)
     project.write("shop/__init__.py", "")

@@ -1,17 +1,15 @@
 """The tutorial, the first page on Python and the guide to deploys work as they are written."""
 
 import re
-from pathlib import Path
 
 import pytest
 
 from tests.cluster.harness import wait_until
 from tests.cluster.reader import new_reader
-from tests.support.manual import python_blocks, section
+from tests.support.manual import python_blocks, read, section
 from tests.support.ports import own_address
 
-GUIDE = Path(__file__).parents[3] / "docs/build"
-TUTORIAL = (GUIDE / "tutorial.md").read_text("utf-8")
+TUTORIAL = read("build/tutorial.md")
 EVERYDAY = (
     "Connect to a cluster",
     "Put, get and delete a key",
@@ -52,7 +50,13 @@ def test_the_everyday_calls_return_what_their_comments_say():
 @pytest.mark.cluster
 @pytest.mark.thorough
 def test_a_class_is_edited_rolled_back_and_given_a_version():
-    text = (GUIDE / "changing-a-class.md").read_text("utf-8").partition("## Upgrade Python")[0]
+    headings = (
+        "Edit and deploy",
+        "Add, rename or remove a field or a method",
+        "Roll back a deploy",
+        "Zero-downtime changes: version a command",
+    )
+    text = "".join(section("build/deploying-code.md", heading) for heading in headings)
     before, status, after = text.rpartition("    $ zraft cluster status\n")
     with new_reader() as reader:
         try:

@@ -406,13 +406,15 @@ CODES = {
     ),
     "command-running": _critical(
         "Nodes have been in one entry for over a second, and their other requests wait.",
-        "if it does not end, a restart will not help: follow docs/operate/fatal-entries.md",
+        "if it does not end, a restart will not help:"
+        " follow docs/build/deploying-code.md#fatal-entries",
         state="degraded",
         explains="node-behind timeouts-grown overloaded",
     ),
     "migration-running": _warning(
         "Nodes run the long migration of a deploy, and their other requests wait.",
-        "if it does not end, a restart will not help: follow docs/operate/fatal-entries.md",
+        "if it does not end, a restart will not help:"
+        " follow docs/build/deploying-code.md#fatal-entries",
         state="degraded",
         explains="node-behind timeouts-grown deploy-held overloaded",
     ),

@@ -69,7 +69,7 @@ def _silent_nodes(facts: Facts) -> Iterator[Finding]:
         advice: Text = (
             suggest("node restart", ",".join(hung))
             + "; if they hang again, a command may never return: follow"
-            " docs/operate/fatal-entries.md"
+            " docs/build/deploying-code.md#fatal-entries"
         )
         text = f"{join_and(hung)}: running, but none answers"
         yield Finding("node-hung", hung, text, advice=advice)

@@ -1,6 +1,6 @@
 """Follows which votes and verified digests a power cut may have taken from a member.
 
-That is the only way in which a result may change (docs/reference/class-details.md). This goes by
+That is the only way in which a result may change (docs/build/deploying-code.md). This goes by
 what the simulator has done itself, and never asks a node what it has recorded.
 """
 
