@@ -16,14 +16,14 @@ from zraft.core.roles import _last_log_time_ms
 from zraft.core.state import RaftState
 from zraft.machine.base import CommandError, Steps
 from zraft.machine.kv import watch as kv_watch
-from zraft.machine.kv.commands import Set, Watch
+from zraft.machine.kv.commands import Set, Step, Watch
 from zraft.machine.kv.history import History
 from zraft.machine.kv.keyspace import Keyspace
 from zraft.machine.kv.leases import LeaseKind, Leases
 from zraft.machine.kv.quota import Write
 from zraft.machine.kv.results import FULL, KeyValue
 from zraft.machine.kv.store import KV
-from zraft.machine.kv.txn import Fields, Plan, check_set, do_set
+from zraft.machine.kv.txn import Fields, check_set, do_set
 from zraft.node.server.writes.lessor import Lessor
 from zraft.protocol.client import KeptAlive
 
@@ -126,7 +126,7 @@ def refuse_before_trimming(keys: Keyspace, history: History, writes: Sequence[Wr
 # Transactions
 
 
-def check_nothing(keys: Keyspace, path: Plan) -> None:
+def check_nothing(keys: Keyspace, steps: list[Step]) -> None:
     """Skip the up-front validation of a transaction."""
 
 
