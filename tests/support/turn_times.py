@@ -1,7 +1,8 @@
 """Finds the turns of real nodes that are long enough to cost a leader its term.
 
 An election would show them too, but a busy machine also starts elections. So a test gives its
-cluster long timeouts, and this measures turns in processor time instead.
+cluster long timeouts, and this measures turns in processor time instead. An inner turn
+counts as the end of one turn and the start of the next.
 """
 
 from zraft.config import Timing
@@ -12,15 +13,27 @@ import sys, time
 if "zraft.node" in sys.orig_argv:
     from zraft.node.loop import Loop
 
-    def turn(loop, usual=Loop.turn):
-        began_ns = time.thread_time_ns()
-        usual(loop)
+    began_ns = 0
+
+    def note():
+        global began_ns
         took_ms = (time.thread_time_ns() - began_ns) // 1_000_000
         if took_ms >= {least_ms}:
             with open({file!r}, "a") as file:
                 print(took_ms, file=file)
+        began_ns = time.thread_time_ns()
 
-    Loop.turn = turn
+    def turn(loop, usual=Loop.turn):
+        global began_ns
+        began_ns = time.thread_time_ns()
+        usual(loop)
+        note()
+
+    def run_inner_turn(loop, usual=Loop.run_inner_turn):
+        usual(loop)
+        note()
+
+    Loop.turn, Loop.run_inner_turn = turn, run_inner_turn
 """
 NOTED_MS = 2
 

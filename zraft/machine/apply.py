@@ -50,7 +50,7 @@ INTERRUPTED = f"{DEFECT} was interrupted: "
 """The same, for a query that took too long."""
 
 LONG_QUERY = "the query is too long for the node's own process"
-"""The refusal after which a node repeats a database's query in its worker. No client gets it."""
+"""The refusal after which a node repeats a query as a long one. No client gets it."""
 LONG_ANSWER = LONG_QUERY.encode()
 
 NO_CHANGES = "this state machine has no changes to wait for"

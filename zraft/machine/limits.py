@@ -9,6 +9,7 @@ from functools import cache, cached_property
 from types import FrameType
 from typing import TypeVar
 
+from zraft import clock
 from zraft.machine.interruptions import QueryTimeout, interrupter
 
 T = TypeVar("T")
@@ -23,6 +24,8 @@ QUERY_LIMIT_S = 10.0
 
 GRACE_S = 1.0
 """How long a query that is past its limit may take to reach a safe place, and to clean up."""
+
+TICK_S = 0.01  # of processor time
 
 _MAX_LIMIT = 2**31 - 1
 
@@ -105,7 +108,15 @@ class QueryTimer:
         """Whether the running query has exceeded the limit."""
         self.is_running = False
         """Whether the timer may raise now. An inner turn suspends that."""
+        self.on_tick: Callable[[FrameType | None], None] = lambda _frame: None
+        """Called every `TICK_S` during a query, and during `tick`."""
         self._limit_s = 0.0
+        self._due_ns = 0  # of the next request or strike
+
+    @property
+    def is_enabled(self) -> bool:
+        """Whether this process has the timer. The simulator's has not."""
+        return self._limit_s > 0
 
     @property
     def reason(self) -> str:
@@ -121,8 +132,9 @@ class QueryTimer:
         """Call a function; QueryTimeout if it exceeds the limit."""
         if not self._limit_s:
             return function(*arguments)
+        self._due_ns = clock.thread_time_ns() + int(self._limit_s * 1e9)
         self.is_running = True
-        signal.setitimer(signal.ITIMER_VIRTUAL, self._limit_s, GRACE_S)
+        signal.setitimer(signal.ITIMER_VIRTUAL, TICK_S, TICK_S)
         try:
             return function(*arguments)
         finally:
@@ -132,9 +144,16 @@ class QueryTimer:
                 self.has_expired = False
                 interrupter.end()
 
+    def tick(self, *, is_on: bool) -> None:
+        """Start or stop the ticks for commands, which have no limit."""
+        if self._limit_s:
+            signal.setitimer(signal.ITIMER_VIRTUAL, TICK_S * is_on, TICK_S)
+
     def _interrupt(self, _number: int, frame: FrameType | None) -> None:
-        if not self.is_running:
+        self.on_tick(frame)
+        if not self.is_running or (now_ns := clock.thread_time_ns()) < self._due_ns:
             return
+        self._due_ns = now_ns + int(GRACE_S * 1e9)
         if self.has_expired:
             raise QueryTimeout(self.reason)
         self.has_expired = True

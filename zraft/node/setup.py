@@ -73,9 +73,10 @@ class NodePlan(NamedTuple):
         return any(hasattr(kind, "_zraft_durable") for kind in kinds)
 
     @property
-    def has_durable_state(self) -> bool:
-        """Whether the state machine, or a class beside the store, keeps its state on disk."""
-        return any(hasattr(kind, "_zraft_durable") for kind in (type(self.machine), *self.objects))
+    def takes_inner_turns(self) -> bool:
+        """Whether the node runs a class, or a state machine that keeps its state on disk."""
+        machine = self.machine
+        return bool(self.objects) or hasattr(machine, "kind") or hasattr(machine, "_zraft_durable")
 
     def name_of(self, member: MemberId) -> str:
         """Return a member's name, or its id in hex digits if it has none."""

@@ -96,6 +96,7 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
     """Runs a `Database`. Until the log names its first version, queries see new tables."""
 
     sqlite_version = sqlite3.sqlite_version
+    times_own_queries = True
 
     def __init__(self, kind: Any) -> None:
         """Check the class; ConfigError if it cannot be replicated."""

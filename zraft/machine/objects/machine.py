@@ -27,6 +27,7 @@ signature needs no hold: like another body, it shows in the digest if it changes
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -61,6 +62,7 @@ from zraft.machine.objects.exact_views import CallAborted
 from zraft.machine.objects.fields import new_rows, write
 from zraft.machine.objects.initial import own_rows, record_initial
 from zraft.machine.objects.instances import touched
+from zraft.machine.objects.long_loops import long_loops
 from zraft.machine.objects.older_rules import RuleBook
 from zraft.machine.objects.plain_calls import RETURNED_HEAD, head_of
 from zraft.machine.objects.rows import Rows
@@ -107,6 +109,8 @@ _decode_chunk = msgspec.msgpack.Decoder(tuple[str, dict[bytes, bytes]]).decode
 
 class ObjectMachine:
     """Runs a class. Implements `StateMachine`, `RestoresInSteps`, `Levelled` and `Versioned`."""
+
+    times_own_queries = False  # otherwise `long_loops` does
 
     def __init__(self, kind: type) -> None:
         """Start with the fields of a new object; ConfigError if the class cannot be replicated."""
@@ -209,13 +213,19 @@ class ObjectMachine:
         method = plan.method
         state = new_record(CallState, (ctx, version, self._rules.is_exact))
         warns = self._rules.warns_of_dicts and takes_warnings
+        long_loops.is_in_method = True
         try:
-            return self._run(state, method, arguments, result_codec, warns=warns)
+            if writes or self.times_own_queries:
+                return self._run(state, method, arguments, result_codec, warns=warns)
+            query = partial(self._run, state, method, arguments, result_codec, warns=warns)
+            return long_loops.run_query(f"{self.kind.__name__}.{method.name}", query)
         except CallAborted as refusal:
             defect = CommandError(f"{UNDONE}{method.name} {refusal}")
             defect.__cause__ = refusal.__cause__
             self._report(ctx, defect.with_traceback(refusal.__traceback__))
             raise defect from defect.__cause__
+        finally:
+            long_loops.is_in_method = False
 
     def _prepare(self, name: str, version: int) -> Plan | None:
         """Return a new plan for the calls of a method, or None if that method is not in force."""
@@ -249,6 +259,8 @@ class ObjectMachine:
             if not isinstance(error, Exception):  # raising it would end the caller's program
                 raise CallAborted(f"raised {type(error).__name__}") from error
             return calls.explain_error(self._raised(state.ctx, method, error), error, self._level)
+        finally:
+            long_loops.is_on_trial = False  # a second run would only find the same result
         plain_dicts = made_dicts(self._book.equal_fields, touched(instance)) if warns else []
         returned = self._returned(result, value, plain_dicts)
         for field, rows, changed in self._changes(method, instance):

@@ -7,7 +7,7 @@ import pytest
 from tests.support.server_bench import ServerBench
 from tests.unit.node.server.test_long_queries import BESIDE, Nodes
 from zraft.machine.kv.commands import encode_get
-from zraft.node.server.user_code.databases.long_reads import PROBE_MS
+from zraft.node.server.user_code.long_reads import PROBE_MS
 from zraft.protocol.client import Consistency, Request
 from zraft.protocol.entries import pack
 from zraft.protocol.follow_ups import FollowUp

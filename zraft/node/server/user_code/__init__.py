@@ -23,6 +23,8 @@ Changed code:
 Slow code:
 
     query_queue        runs queries in time slices
+    class_queries       runs the long queries of classes, at the end of a turn
+    long_reads          the clients' reads that wait for a long query
     long_calls         interrupts a long call for inner turns
     inner_turns        what such a turn does
     early_renewals     answers committed renewals while a long entry delays their turn

@@ -9,6 +9,7 @@ from zraft.machine.base import Ctx, StateMachine
 from zraft.machine.failures import SuspectRefusal, is_suspect
 from zraft.machine.holds import Rollout
 from zraft.machine.kv.store import KV
+from zraft.machine.limits import query_timer
 from zraft.machine.replica import Replica
 from zraft.node.server.applying import Applier, report_apply_error
 from zraft.node.server.environment import Environment
@@ -20,6 +21,7 @@ from zraft.node.server.routing import RequestRouter
 from zraft.node.server.server import Server
 from zraft.node.server.snapshots.transfers import SnapshotSender
 from zraft.node.server.user_code.busy_followers import BusyFollowers
+from zraft.node.server.user_code.class_queries import ClassQueries, watch_loops
 from zraft.node.server.user_code.class_versions import ClassUpgrader
 from zraft.node.server.user_code.code_ahead import CodeAhead
 from zraft.node.server.user_code.early_renewals import EarlyRenewals
@@ -28,6 +30,7 @@ from zraft.node.server.user_code.gate import RequestGate
 from zraft.node.server.user_code.holds import Holds
 from zraft.node.server.user_code.inner_turns import InnerTurns
 from zraft.node.server.user_code.long_calls import LongCalls
+from zraft.node.server.user_code.long_reads import LongReads
 from zraft.node.server.user_code.ports import UserCodePorts
 from zraft.node.server.user_code.query_queue import QueryQueue
 from zraft.node.server.user_code.snapshots import SettledSnapshotter
@@ -36,7 +39,6 @@ from zraft.node.server.user_code.verification.verifier import ResultVerifier
 
 if TYPE_CHECKING:  # these import SQLite, and a node without a database starts faster without it
     from zraft.node.server.user_code.databases.long_queries import LongQueries
-    from zraft.node.server.user_code.databases.long_reads import LongReads
     from zraft.node.server.user_code.databases.scans import TableScans
 
 
@@ -67,13 +69,17 @@ def make_server_with_user_code(
 
     # Requests
     calls = LongCalls(raft, replica, ports.inner_turns, env.clock_ns)
-    long_queries = _make_long_queries(env, replica, ports, calls, snapshots, settler.is_settled)
+    class_queries = ClassQueries(replica, calls)
+    long_queries = _make_long_queries(
+        env, replica, ports, class_queries, snapshots, settler.is_settled
+    )
+    add_long_query = (long_queries or class_queries).add
     deferring_env = env._replace(replies=settler.replies)
-    pending = Pending(deferring_env, replica, None if long_queries is None else long_queries.add)
+    pending = Pending(deferring_env, replica, add_long_query)
     hooks = RequestHooks(
         RequestGate(raft, replica, versions, holds, pending, settler, code_ahead),
         QueryQueue(replica, pending.outcomes, env.clock_ns, limits),
-        _make_long_reads(replica, pending, long_queries),
+        LongReads(replica, pending, add_long_query),
     )
     routing = RequestRouter(deferring_env, replica, versions, pending, hooks)
 
@@ -107,13 +113,14 @@ def make_server_with_user_code(
         holds=holds,
         code_ahead=code_ahead,
         query_queue=hooks.query_queue,
+        class_queries=class_queries,
         inner_turns=inner_turns,
         busy_followers=busy_followers,
         early_renewals=early_renewals,
         scans=scans,
         long_queries=long_queries,
     )
-    return Server(
+    server = Server(
         env,
         replica,
         routing=routing,
@@ -123,6 +130,9 @@ def make_server_with_user_code(
         levels=versions,
         user_code=user_code,
     )
+    if ports.inner_turns is not None and query_timer.is_enabled:
+        watch_loops(server)
+    return server
 
 
 def _make_replica(
@@ -186,7 +196,7 @@ def _make_long_queries(
     env: Environment,
     replica: Replica,
     ports: UserCodePorts,
-    calls: LongCalls,
+    in_node: ClassQueries,
     snapshots: SettledSnapshotter,
     is_settled: Callable[[], bool],
 ) -> LongQueries | None:
@@ -199,17 +209,7 @@ def _make_long_queries(
         replica,
         ports.worker,
         env.report,
-        calls=calls,
+        in_node=in_node,
         is_settled=is_settled,
         between_runs=snapshots.on_settled,
     )
-
-
-def _make_long_reads(
-    replica: Replica, pending: Pending, long_queries: LongQueries | None
-) -> LongReads | None:
-    if long_queries is None:
-        return None
-    from zraft.node.server.user_code.databases.long_reads import LongReads
-
-    return LongReads(replica, pending, long_queries.add)

@@ -15,6 +15,7 @@ from typing import TypeVar
 
 from zraft.core.raft import Raft
 from zraft.machine.inner_turns import inner_turns
+from zraft.machine.limits import query_timer
 from zraft.machine.replica import Replica
 from zraft.node.server.turn import inner_turn_ms
 from zraft.node.server.user_code.ports import InnerTurnPort
@@ -58,9 +59,11 @@ class LongCalls:
         self._began_ns = self.clock_ns()
         self.due_ns = self._began_ns + self._turn_ns
         inner_turns.host = self
+        query_timer.tick(is_on=True)
         try:
             return function(*arguments)
         finally:
+            query_timer.tick(is_on=False)
             inner_turns.host = None
             if self.failure is not None:
                 context = self.failure.__context__

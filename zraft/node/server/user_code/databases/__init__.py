@@ -3,5 +3,4 @@
 checkpoints    snapshots that leave out the machines' files
 scans          keeps a leader from sending damaged tables
 long_queries   runs a database's long queries in the worker, one at a time
-long_reads     the clients' reads that wait for those runs
 """

@@ -33,7 +33,7 @@ from zraft.machine.objects.addressed import decode_addressed
 from zraft.machine.replica import Replica
 from zraft.machine.sections import MACHINE
 from zraft.node.server.ports import QueryWaiter
-from zraft.node.server.user_code.long_calls import LongCalls
+from zraft.node.server.user_code.class_queries import ClassQueries
 from zraft.node.server.user_code.ports import WorkerPort
 from zraft.protocol.client import LONG_QUERIES_WAIT, QUERY_GAVE_WAY, Code
 
@@ -75,7 +75,7 @@ class LongQueries:
         worker: WorkerPort,
         report: EventReporter,
         *,
-        calls: LongCalls,
+        in_node: ClassQueries,
         is_settled: Callable[[], bool],
         between_runs: Callable[[int], None],
     ) -> None:
@@ -87,7 +87,7 @@ class LongQueries:
         self._replica = replica
         self._worker = worker
         self._report = report
-        self._calls = calls
+        self._in_node = in_node
         self._is_settled = is_settled
         self._between_runs = between_runs
         self._queue: dict[_Query, _Asked] = {}  # in order of arrival
@@ -124,6 +124,9 @@ class LongQueries:
         if not self._replica.runs_users_code:
             name, call, _ = decode_addressed(request)
             query = _Query(name, call)
+        if query.name not in self._runners:
+            self._in_node.add(request, waiter)
+            return
         if query not in self._queue and len(self._queue) >= MAX_QUEUED:
             self._refused.append(waiter)
             return
@@ -225,14 +228,10 @@ class LongQueries:
         return query, asked
 
     def _run_here(self, now_ms: int) -> None:
-        """Run a query with inner turns: the node votes meanwhile, but applies nothing."""
         _, asked = self._take_next(now_ms)
-        if asked.waiters:
-            self._runs_here = True
-            code, result = self._calls.call(self._replica.query, asked.request)
-            self._runs_here = False
-            ended_ms = now_ms + self._calls.elapsed_ms
-            _end(asked.waiters, code, result, self._replica.applied.index, ended_ms)
+        self._runs_here = True
+        self._in_node.run(asked.request, asked.waiters, now_ms)
+        self._runs_here = False
 
     def _finish(self, run: _Run, answer: Answer, now_ms: int) -> None:
         run.pin.end()
