@@ -139,10 +139,10 @@ def test_an_interrupted_import_says_how_far_it_came_and_can_be_repeated(zraft, c
 
     with monkeypatch.context() as patch:
         patch.setattr(importing, "batches", failing)
-        assert "128 of 300 keys" in zraft("kv", "import", stdin=many(300), expect=6).stderr
-    assert len(contents(client)) == 128
-    zraft("kv", "import", stdin=many(300))
-    assert len(contents(client)) == 300
+        assert "512 of 700 keys" in zraft("kv", "import", stdin=many(700), expect=6).stderr
+    assert len(contents(client)) == 512
+    zraft("kv", "import", stdin=many(700))
+    assert len(contents(client)) == 700
 
 
 def test_keys_that_shared_a_lease_share_a_new_one(zraft, client):

@@ -33,6 +33,7 @@ from zraft.client.values.arguments import ReadLevel
 from zraft.errors import ControlError, InvalidCommand, Unsupported
 from zraft.inputs.files import STDIN, name_of, read_pieces
 from zraft.machine.kv.commands import (
+    MAX_ALL_OPERATIONS,
     MAX_OPERATIONS,
     MAX_REVISION,
     Put,
@@ -277,7 +278,7 @@ def batches(records: Iterable[Record]) -> Iterator[list[Record]]:
     size_bytes = 0
     for record in records:
         record_bytes = len(record.key) + len(record.value)
-        is_full = len(batch) == MAX_OPERATIONS or size_bytes + record_bytes > MAX_BATCH_BYTES
+        is_full = len(batch) == MAX_ALL_OPERATIONS or size_bytes + record_bytes > MAX_BATCH_BYTES
         if batch and (is_full or record.key in batch):
             yield list(batch.values())
             batch, size_bytes = {}, 0
@@ -326,7 +327,8 @@ class BatchWriter:
             Set(key, value, self._leases[lease]) if lease else Put(key, value)
             for key, value, lease, _ in batch
         ]
-        self._kv.transact(Txn([], puts))
+        starts = range(0, len(puts), MAX_OPERATIONS)  # nested, a transaction takes more of them
+        self._kv.transact(Txn([], [Txn([], puts[at : at + MAX_OPERATIONS]) for at in starts]))
 
     def _still_leased(self, batch: list[Record]) -> list[Record]:
         leases = sorted({record.lease for record in batch} - {0})

@@ -144,10 +144,10 @@ def test_keys_with_leases_follow_the_choice(choice, left_ms, skipped):
 
 
 def test_batches_keep_the_order_and_fit_into_transactions():
-    small = [Record(b"%d" % number, b"") for number in range(130)]
+    small = [Record(b"%d" % number, b"") for number in range(514)]
     records = [*small, small[-1], Record(b"large", bytes(1_000_000)), small[0]]
     found = list(batches(records))
-    assert [len(batch) for batch in found] == [128, 2, 1, 1, 1]
+    assert [len(batch) for batch in found] == [512, 2, 1, 1, 1]
     assert [record for batch in found for record in batch] == records
 
 
