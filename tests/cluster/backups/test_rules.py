@@ -5,6 +5,7 @@ import errno
 import os
 import shutil
 import stat
+import threading
 from itertools import pairwise
 from pathlib import Path
 
@@ -112,6 +113,21 @@ def test_a_fetch_has_each_key_as_the_store_has_it(live, kv, dest, time):
         assert copy.round().number == 2
     assert_is_current(live, dest)
     assert {500_000, 900_000} <= {*fetch(dest).ttls_ms.values()}
+
+
+def test_a_fetch_asks_for_several_records_at_once(live, kv, copy, dest, monkeypatch):
+    for number in range(3):
+        kv.put("k", str(number))
+        copy.round()
+    all_ask, get = threading.Barrier(3, timeout=60), Folder.get
+
+    def get_together(self, path):
+        if not path.endswith(".zbak"):
+            all_ask.wait()
+        yield from get(self, path)
+
+    monkeypatch.setattr(Folder, "get", get_together)
+    assert_is_current(live, dest)
 
 
 def test_a_fetch_has_no_session_that_would_run_a_fetched_write_again(live, kv, dest, time):

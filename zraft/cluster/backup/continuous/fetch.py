@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from pathlib import Path
@@ -35,6 +37,8 @@ from zraft.inputs.times import format_time
 from zraft.storage.backups import Backup, check_unused, open_backup, read_sections, write_backup
 from zraft.storage.files import OS_FILES, DiskStep, sync_rename
 from zraft.storage.scratch import Scratch
+
+READS_AT_ONCE = 32  # a day has thousands of records, and each takes a round trip to S3
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -181,10 +185,12 @@ def _changes(
     """Return the sum of the records."""
     saved = {row[0] for rows in store_reader(read_sections(backup)).items() for row in rows}
     changes = Changes(files[-1].revision)
-    for before, file in pairwise(files):
+    for (before, file), data in zip(
+        pairwise(files), _contents(destination, files[1:]), strict=True
+    ):
         report.progress(f"record {file.number:,} of {len(files) - 1:,}")
         try:
-            record = decode_record(b"".join(destination.get(file.path)))
+            record = decode_record(data)
         except DecodeError as error:
             raise _Unusable(file.number, "damaged", error.what) from error
         except VersionError as error:
@@ -199,6 +205,16 @@ def _changes(
             else:  # a queue makes millions of such keys in a day
                 changes.rows.pop(key, None)
     return changes
+
+
+def _contents(destination: Destination, files: list[ChainFile]) -> Iterator[bytes]:
+    """Yield the files in order. Only their first pieces are read ahead, to spare the memory."""
+    with ThreadPoolExecutor(READS_AT_ONCE) as pool:
+        for start in range(0, len(files), READS_AT_ONCE):
+            streams = [destination.get(file.path) for file in files[start : start + READS_AT_ONCE]]
+            firsts = pool.map(lambda stream: next(stream, b""), streams)
+            for first, rest in zip(firsts, streams, strict=True):
+                yield b"".join([first, *rest])
 
 
 def _fold(backup: Backup, changes: Changes, path: Path, report: Reporter) -> None:
