@@ -26,5 +26,6 @@ deploy      how long a deploy holds the commands of a class
 snapshots   the effect of a large snapshot on writes
 cpu         processor time, and the speed of the simulator
 sqlite/     reads, commits, whole pages and large databases of zraft.sqlite
+tasks/      cold reads, large writes and long loops, beside another release
 compare/    the generated tables of the manual's benchmarks; comparisons with other commits
 """
