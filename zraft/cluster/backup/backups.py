@@ -406,6 +406,8 @@ def replay(
             else:
                 ahead = None if writing else _with_files_beyond(index, member, origin)
                 replica = ahead or _new_replica(origin)
+            for database in replica.durables.databases if replica.durables else ():
+                database.refused_indices = file.refused
             configuration = member.configuration
             if meta is not None and path is not None:
                 _restore(replica, meta, _counted(read_chunks(path, meta), "read", progress), path)

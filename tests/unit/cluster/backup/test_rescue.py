@@ -1,5 +1,6 @@
 """A rescue takes whole tables, even if the log has lost the entries that made them."""
 
+import shutil
 import sqlite3
 import struct
 from contextlib import closing
@@ -23,6 +24,7 @@ from zraft.machine.objects.calls import encode_call
 from zraft.machine.objects.classes import newest_methods
 from zraft.machine.replica import Replica
 from zraft.storage.backups import BackupOrigin
+from zraft.storage.settled import NO_VERIFIED_DIGEST, VerifiedDigestFile
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.state_directories import StateDirectories
 
@@ -106,6 +108,17 @@ def test_a_log_from_the_first_entry_on_is_preferred_to_damaged_tables(tmp_path):
     directory = lose_log(tmp_path, kept=4, checkpoint_at=None)
     damage(directory)
     assert rescue(directory, 4) == (4, ["note-a"])
+
+
+def test_a_command_that_the_member_has_refused_stays_refused(tmp_path, monkeypatch):
+    cluster = make_cluster(tmp_path / "old", nodes=1)
+    directory = fill(cluster, "n1", kept=5, checkpoint_at=None)
+    shutil.rmtree(directory / "state")
+    monkeypatch.setitem(Notes.schema, 2, "UPDATE notes SET text = upper(text)")
+    with closing(VerifiedDigestFile(directory, cluster.member("n1").identity)) as file:
+        file.refused = range(5, 6)
+        file.replace(NO_VERIFIED_DIGEST, {})
+    assert rescue(directory, 5) == (5, ["note-a"])
 
 
 def test_a_wrong_list_of_free_pages_erases_no_row_in_a_rescue(tmp_path):
