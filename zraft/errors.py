@@ -45,7 +45,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Iterable, Sequence
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from zraft._pickling import PicklableError
 from zraft.advice import Advisor, Text, suggest
@@ -86,8 +86,10 @@ class ZraftError(PicklableError):
     def __init__(self, what: str, *, why: str = "", try_: Steps = ()) -> None:
         self.what = what
         self.why = why
-        self.try_: tuple[str, ...] = ()
-        self.advice = (try_,) if isinstance(try_, Text) else try_
+        steps = (try_,) if isinstance(try_, Text) else (*try_,)
+        self.try_: tuple[str, ...] = (*map(self.__advisor__.render, steps),)
+        if steps != self.try_:
+            self.advice = steps
         super().__init__(what)
 
     @property
@@ -102,7 +104,7 @@ class ZraftError(PicklableError):
 
     def render_advice(self, advisor: Advisor) -> None:
         """Make the commands in `try_` act on a cluster, unless another one was given before."""
-        if not self.__advisor__.cluster:
+        if advisor.cluster and not self.__advisor__.cluster:
             self.__advisor__ = advisor
         self.try_ = (*filter(None, map(self.__advisor__.render, self.advice)),)
 
@@ -111,6 +113,11 @@ class ZraftError(PicklableError):
         error = ZraftError(what, why=why, try_=try_)
         error.render_advice(self.__advisor__)
         return error
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A process with the last release may unpickle it, and lacks the classes of advice.
+        *made, state = super().__reduce__()
+        return *made, {key: one for key, one in state.items() if not key.startswith("__advi")}
 
     def __str__(self) -> str:
         parts = [self.what]

@@ -353,10 +353,10 @@ def test_down_keeps_the_data_and_nothing_starts_by_reading(zraft: Shell) -> None
     zraft.run("kv", "put", "slept", "well")
     text = zraft.run("cluster", "down").stdout.decode()
     assert "kept in" in text
-    assert "zraft cluster up" in text
+    assert "zraft -C t cluster up" in text
     done = zraft.run("cluster", "status", expect=3)
     assert re.search(r"\nn3    (\S+  )?down", done.stdout.decode())  # perhaps after its host
-    assert "zraft cluster up" in done.stderr.decode()
+    assert "zraft -C t cluster up" in done.stderr.decode()
     assert zraft.error("kv", "get", "slept", expect=3)["code"] == "not_running"
     assert "supervisor.stopped" in zraft.run("logs", "tail", "-n", "400").stdout.decode()
     assert "cluster.toml" in zraft.run("config", "show", "--origin").stdout.decode()

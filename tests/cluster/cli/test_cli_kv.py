@@ -274,7 +274,7 @@ def test_a_watch_from_a_compacted_revision_suggests_the_present_values(zraft, cl
     client.kv.put("w/a", "1")
     client.kv.compact(client.kv.put("w/a", "2").revision)
     failed = zraft("kv", "watch", "w/", "--rev", 1, expect=4)
-    assert "try: zraft kv watch w/ --initial " in failed.stderr
+    assert "try: zraft -C t kv watch w/ --initial " in failed.stderr
 
 
 def test_the_suggested_watch_continues_with_the_same_command(zraft, client, tmp_path):
@@ -291,13 +291,13 @@ def test_the_suggested_watch_continues_with_the_same_command(zraft, client, tmp_
 @pytest.mark.parametrize(
     ("line", "code", "advice"),
     [
-        ("kv get tmp/", 4, "try: zraft kv get tmp/ --prefix"),
+        ("kv get tmp/", 4, "try: zraft -C t kv get tmp/ --prefix"),
         ("kv rm tmp/*", 4, " kv delete tmp/ --prefix"),
         ("kv rm --prefix tmp/*", 0, "no wildcard"),
         ("kv ls tmp/*", 0, "no wildcard"),
         ("kv count tmp/*", 0, "no wildcard"),
         ("kv export tmp/*", 0, "no wildcard"),
-        ("kv export all.jsonl", 0, "zraft kv export --file all.jsonl"),
+        ("kv export all.jsonl", 0, "zraft -C t kv export --file all.jsonl"),
         ("kv txn", 2, "has no --ttl"),
     ],
 )
@@ -374,7 +374,7 @@ def test_a_value_cannot_steer_a_terminal(zraft, monkeypatch):
         ("kv import --format xml", "zraft, etcdctl, consul"),
         ("kv import --leased-keys keep", "skip, permanent"),
         ("kv del a", "zraft kv delete KEY"),
-        ("lease grant 60", "zraft lease grant 60s"),
+        ("lease grant 60", "zraft -C t lease grant 60s"),
         ("lease timetolive 1f", "zraft lease show"),
     ],
 )

@@ -70,7 +70,7 @@ def test_a_database_moves_out_and_in_and_nothing_is_lost_without_yes(zraft, tmp_
     assert zraft("sqlite", "export", "moved", "a.db", "--field", "size_bytes") == "8192\n"
     zraft("sqlite", "shell", "moved", "UPDATE t SET a = 2")
     for words in (["export", "moved", "a.db"], ["import", "moved", "a.db"], ["drop", "moved"]):
-        assert f"zraft sqlite {' '.join(words)} --yes" in zraft("sqlite", *words, expect=2)
+        assert f"zraft -C t sqlite {' '.join(words)} --yes" in zraft("sqlite", *words, expect=2)
     assert rows(zraft, "moved", "SELECT a FROM t") == [[2]]
     assert zraft("sqlite", "import", "copy", "a.db", "--field", "replaced") == "false\n"
     assert zraft("sqlite", "import", "moved", "a.db", "--yes", "--field", "replaced") == "true\n"
@@ -150,16 +150,18 @@ def test_a_script_ends_at_an_error_or_without_its_commit_and_rolls_back(zraft):
 
 def test_each_shell_points_to_the_other(zraft):
     zraft("sqlite", "shell", "shop", "CREATE TABLE t (a)")
-    assert "zraft sqlite shell shop " in zraft("sql", "shop", "SELECT 1", expect=2)
-    assert "zraft sqlite shell NAME" in zraft("sql", "my-shop", expect=2)
-    assert "zraft sqlite list" in zraft("sql", "list", "SELECT 1", expect=2)
-    assert "try: zraft sql Tables" in zraft("sqlite", "shell", "Tables", ".tables", expect=4)
-    assert "try: zraft sql Tables" in zraft("sqlite", "export", "tables", "a.db", expect=4)
-    assert "zraft sql " not in zraft("sqlite", "shell", "shpo", ".tables", expect=4)
+    assert "zraft -C t sqlite shell shop " in zraft("sql", "shop", "SELECT 1", expect=2)
+    assert "zraft -C t sqlite shell NAME" in zraft("sql", "my-shop", expect=2)
+    assert "zraft -C t sqlite list" in zraft("sql", "list", "SELECT 1", expect=2)
+    assert "try: zraft -C t sql Tables" in zraft("sqlite", "shell", "Tables", ".tables", expect=4)
+    assert "try: zraft -C t sql Tables" in zraft("sqlite", "export", "tables", "a.db", expect=4)
+    assert "zraft -C t sql " not in zraft("sqlite", "shell", "shpo", ".tables", expect=4)
 
 
 def test_the_shell_says_how_to_get_a_dump(zraft):
-    assert "try: zraft sqlite export NAME" in zraft("sqlite", "shell", "any", ".dump t", expect=2)
+    assert "try: zraft -C t sqlite export NAME" in zraft(
+        "sqlite", "shell", "any", ".dump t", expect=2
+    )
     assert "export" not in zraft("sqlite", "shell", "any", ".mode csv", expect=2)
 
 
@@ -235,7 +237,7 @@ def test_no_node_and_no_other_command_tries_to_import_apsw(tmp_path):
         reader.type(f"python -c '{load_all}'")
         reader.type("zraft run -n 1 -- sh -c 'zraft kv put sqlite/a/h 1 && zraft cluster status'")
         assert not (tmp_path / "apsw.py.imported").exists()
-        reader.type("zraft sqlite list  # fails")
+        reader.type("zraft -C t sqlite list  # fails")
         assert (tmp_path / "apsw.py.imported").exists()
 
 
@@ -249,7 +251,7 @@ def test_a_user_who_may_read_one_database_sees_only_that(zraft, live, environ, t
     (tmp_path / "far.zraft").write_text(zraft("key", "add", "far", "--user", "ada"))
     zraft("cluster", "use", "far.zraft", environ=far)
     ada = partial(zraft, "sqlite", environ=far)
-    assert "zraft sqlite list NAME" in ada("list", expect=2)
+    assert "zraft -C far sqlite list NAME" in ada("list", expect=2)
     assert "8192 bytes" in ada("list", "own")
     assert ada("shell", "own", "SELECT * FROM t", "-o", "plain") == "1\n"
     ada("export", "own", "a.db")

@@ -61,7 +61,7 @@ def test_a_partition_is_said_shown_listed_replaced_and_healed(zraft: Shell) -> N
     text = Shell(zraft.live).run("fault", "partition", "leader+1").stdout.decode()
     first = text.split()[0]
     assert text.startswith(f"{first} partition {{")
-    assert f"heal: zraft fault heal {first}" in text
+    assert f"heal: zraft -C t fault heal {first}" in text
     assert f"leader {old} is in the minority; expect a new leader among" in text
 
     def replaced() -> str | None:

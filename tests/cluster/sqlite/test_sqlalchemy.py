@@ -87,7 +87,7 @@ def test_rule_16_the_name_stays_as_written(engine_for, name):
 
 def test_the_name_of_a_file_works_only_once_the_cluster_has_it(engine_for):
     engine = engine_for("app.db")
-    with pytest.raises(exc.ProgrammingError, match=r"zraft sqlite import app app\.db"):
+    with pytest.raises(exc.ProgrammingError, match=r"zraft -C \S+ sqlite import app app\.db"):
         value(engine)
     run_sql("app.db", "CREATE TABLE t AS SELECT 'imported' AS v")
     assert value(engine) == "imported"
