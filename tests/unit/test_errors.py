@@ -62,7 +62,10 @@ def test_every_error_survives_pickle_and_copy():
         error.add_note("a note")
         for again in (pickle.loads(pickle.dumps(error)), copy.copy(error)):  # noqa: S301
             assert (type(again), again.args, str(again)) == (kind, error.args, str(error))
-            assert vars(again) == vars(error)
+            # A copy has its advice as the text in `try_`.
+            assert vars(again) == {
+                key: one for key, one in vars(error).items() if key != "__advice__"
+            }
 
 
 def test_a_failed_start_is_pickled_without_the_handle_of_its_supervisor():
