@@ -13,10 +13,10 @@ import zmq
 from msgspec.structs import replace
 
 from zraft import clock
-from zraft.advice import Advisor
+from zraft.advice import Advisor, Text
 from zraft.cluster.connect.survey import Survey, unresolved_members
 from zraft.cluster.health.problems.codes import Problem
-from zraft.cluster.health.problems.evaluate import judge
+from zraft.cluster.health.problems.evaluate import evaluate
 from zraft.cluster.health.problems.facts import Facts
 from zraft.errors import EXIT_IO
 from zraft.events.spec import EventReporter
@@ -39,7 +39,7 @@ MISSES = 2
 
 @dataclass(slots=True)
 class _Episode:
-    problem: Problem
+    problem: Problem[Text]
     since_ms: int
     elapsed_s: int = 0  # until its last sighting
     sightings: int = 0
@@ -60,7 +60,7 @@ class ProblemLog:
 
     def update(self, facts: Facts, now_ms: int, observer: str) -> None:
         """Take the facts of a round on the host `observer`."""
-        health = judge(facts)
+        health = evaluate(facts)
         unseen = [name for name in facts.silent if facts.rows[name].state == "unknown"]
         present = {(p.code, p.subject): p for p in health.problems if p.severity != "note"}
         explained = {(effect.code, effect.subject) for effect in health.effects}
@@ -75,7 +75,7 @@ class ProblemLog:
                     severity=problem.severity,
                     subject=problem.subject,
                     text=problem.text,
-                    advice=problem.advice,
+                    advice=Advisor(facts.cluster).render(problem.advice),
                     observer=observer,
                     elapsed_s=episode.elapsed_s,
                 )
@@ -107,7 +107,7 @@ class Monitor:
         """`directory` and `name` are the cluster's."""
         self.deadline_ms = clock.now_ms() + REST_MS
         self._directory = directory
-        self._advisor = Advisor(name)
+        self._name = name
         self._fleet = fleet
         self._log = ProblemLog(report)
         self._report = report
@@ -144,7 +144,7 @@ class Monitor:
                 self._sockets.close()
             elif survey is not None:
                 _check_descriptors()
-                self._log.update(survey.finish(0, self._advisor), now_ms, self._host)
+                self._log.update(survey.finish(0, self._name), now_ms, self._host)
                 self._failure = ""
             elif now_ms >= self._due_ms or not self._log.is_quiet:
                 self._survey, self._due_ms = self._begin(), now_ms + QUIET_MS

@@ -138,7 +138,8 @@ def test_a_member_may_move_to_the_address_of_a_lost_one():
             assert duplicate in site.zraft(number, "cluster status")
         assert duplicate in site.zraft(0, "doctor")
         site.zraft(0, "node remove n3 --yes")
-        assert site.hosts[0].json("cluster", "status")["address_warnings"] == []
+        problems = site.hosts[0].json("cluster", "status")["problems"]
+        assert "address-shared" not in [one["code"] for one in problems]
 
 
 @pytest.mark.thorough

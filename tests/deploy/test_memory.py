@@ -237,7 +237,8 @@ def test_a_node_that_the_kernel_kills_is_reported(cgroups):
         os.kill(up["nodes"][0]["pid"], signal.SIGKILL)
         host.zraft("cluster", "wait")
         status = host.json("cluster", "status")
-        assert "n1 ran out of memory, and was restarted" in status["memory_warnings"][-1]
+        (text,) = (one["text"] for one in status["problems"] if one["code"] == "out-of-memory")
+        assert re.fullmatch("n1 ran out of memory.*, and was restarted", text)
         with closing(Cluster.open("default", host.environ)) as cluster:
             sample = HostSample("default", 50, cluster.table(), cluster.statuses())
         metrics = {one.name: one.samples for one in HostCollector(sample).collect()}

@@ -49,7 +49,8 @@ def test_a_deploy_on_a_follower_keeps_the_result_that_three_hosts_computed_diffe
         b.zraft("cluster deploy", timeout_s=WAIT_S)
         c.zraft("call Shop.sell --timeout 60s")
         assert c.zraft("call Shop.fees") == "[7, 1]\n"
-        assert c.json("cluster status")["code_warnings"] == []
+        codes = {one["code"] for one in c.json("cluster status")["problems"]}
+        assert codes.isdisjoint({"voter-awaited", "results-differ", "results-unchecked"})
 
 
 @pytest.mark.parametrize("way_out", ["start", "correct", "remove"])

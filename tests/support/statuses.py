@@ -9,12 +9,14 @@ import msgspec
 
 from zraft.advice import Advisor
 from zraft.cli.output import Output
-from zraft.cli.render.status import print_status, status_document
+from zraft.cli.shared.status import print_status, status_with_faults
+from zraft.cluster.health.problems.evaluate import evaluate
 from zraft.cluster.health.problems.facts import Facts
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
+ADVISOR = Advisor("default", is_default=True)
 
 
 HOSTS = {name: f"10.0.0.{name[1:]}" for name in NAMES}
@@ -70,23 +72,37 @@ def row(name: str, **fields: Any) -> NodeRow:
 
 
 def facts_of(statuses=None, rows=None, **more):
-    """Return the facts of five nodes, at second 1,000 of the wall clock."""
+    """Return the facts of five nodes, at second 1,000 of the wall clock and 20 of the host."""
     return Facts(
         statuses={name: answer(name) for name in NAMES} | (statuses or {}),
         rows={name: row(name) for name in NAMES} | (rows or {}),
-        **{"advisor": Advisor("default", is_default=True), "wall_ms": 1_000_000, **more},
+        **{"cluster": "default", "wall_ms": 1_000_000, "mono_ns": 20 * 10**9, **more},
     )
 
 
+class Document(dict):
+    """The JSON of the status of some facts. `shown` prints that status."""
+
+    def __init__(self, facts):
+        self.status = status_with_faults(facts)
+        super().__init__(msgspec.to_builtins(self.status, enc_hook=ADVISOR.render))
+
+
 def document(statuses=None, rows=None, **more):
-    """Return their document, at second 20 of the host."""
-    return status_document(facts_of(statuses, rows, **more), mono_ns=20_000_000_000)
+    return Document(facts_of(statuses, rows, **more))
 
 
-def shown(doc: dict[str, Any], mode: Any = "table", *, is_terminal: bool = False) -> str:
+def problems_of(facts):
+    """Return the problems as the user reads them."""
+    return [one.rendered(ADVISOR) for one in evaluate(facts).problems]
+
+
+def shown(doc: Document, mode: Any = "table", *, is_terminal: bool = False) -> str:
     """Return the text without colour."""
     stdout = io.StringIO()
     stdout.isatty = lambda: is_terminal
-    out = Output(stdout=stdout, stderr=io.StringIO(), environ={"NO_COLOR": "1"}, mode=mode)
-    print_status(doc, out)
+    out = Output(
+        stdout=stdout, stderr=io.StringIO(), environ={"NO_COLOR": "1"}, mode=mode, advisor=ADVISOR
+    )
+    print_status(doc.status, out)
     return stdout.getvalue()

@@ -118,6 +118,7 @@ VERBS = ("call", "sql", "lock", "elect", "run", "trace", "explain", "doctor", "v
 MODULES = {
     "cluster": (
         "cluster.up",
+        "cluster.status",
         "cluster.lifecycle",
         "cluster.restart",
         "cluster.deploy",
@@ -326,7 +327,7 @@ def _welcome() -> int:
     name = environ.get("ZRAFT_CLUSTER") or "default"
     is_selected = environ.get("ZRAFT_CLUSTER") or not environ.get("ZRAFT_ACCESS_FILE")
     if is_selected and (_state_root() / name / "cluster.toml").exists():
-        from zraft.cli.commands.cluster.lifecycle import short_status
+        from zraft.cli.commands.cluster.status import short_status
         from zraft.cli.output import displayed
 
         sys.stdout.write(displayed(short_status(name, environ), keeps_lines=True))

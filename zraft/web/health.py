@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from zraft.cluster.health.conditions import MAX_BEHIND, closed_gateways
-from zraft.cluster.health.readiness import node_trouble
+from zraft.cluster.health.conditions import backlog, closed_gateways, lacks_restored_state
+from zraft.cluster.health.objects import long_entry_text
+from zraft.cluster.health.quorum import is_in_contact
+from zraft.cluster.health.stuck import stuck_ms, stuck_text
+from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
 from zraft.web.poller import HostSample
-
-__all__ = ["MAX_BEHIND", "Health", "live", "node_trouble", "ready"]
 
 
 class Health(NamedTuple):
@@ -43,6 +44,23 @@ def ready(host: HostSample) -> Health:
         if host.rows[name].desired == "up"
     }
     return Health(bool(says) and set(says.values()) == {"ready"}, says)
+
+
+def node_trouble(status: NodeStatus | None, leader: NodeStatus | None = None) -> str:
+    """Return why a node can't serve yet; empty if it can. Each reason is also a problem."""
+    if status is None:
+        return "does not answer"
+    if text := long_entry_text(status):
+        return text
+    if status.leader is None:
+        return "knows no leader"
+    if not is_in_contact(status):
+        return "hears no majority" if status.role == "leader" else "does not hear its leader"
+    if elapsed_ms := stuck_ms(status, leader):
+        return stuck_text(elapsed_ms)
+    if lacks_restored_state(status):
+        return "has a snapshot to load"
+    return f"{behind} entries behind" if (behind := backlog(status)) else ""
 
 
 def _gateway_trouble(row: NodeRow) -> str:

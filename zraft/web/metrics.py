@@ -20,7 +20,7 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
-from zraft.cluster.health.problems.evaluate import judge
+from zraft.cluster.health.problems.evaluate import evaluate
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.health.quorum import failure_tolerance, is_in_contact
 from zraft.cluster.health.stuck import stuck_ms
@@ -259,7 +259,7 @@ class HostCollector(Collector):
             "1 for each problem of the cluster that this host sees.",
             labels=("cluster", "code", "severity", "subject"),
         )
-        problems = [] if self._facts is None else judge(self._facts).problems
+        problems = [] if self._facts is None else evaluate(self._facts).problems
         for labels in sorted({(one.code, one.severity, one.subject) for one in problems}):
             family.add_metric((self._cluster, *labels), 1)
         return family

@@ -26,10 +26,11 @@ from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from zraft import clock
+from zraft.advice import Advisor
 from zraft.client.aio.client import AsyncClient
 from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.cluster.control import Cluster
-from zraft.cluster.health.problems.evaluate import judge
+from zraft.cluster.health.problems.evaluate import evaluate
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Merger
 from zraft.cluster.logs.remote import open_logs
@@ -128,10 +129,10 @@ class DashboardRoutes:
         if self._right(request) is None:
             return _refusal()
         try:
-            health = judge(await self._facts.get())
+            health = evaluate(await self._facts.get())
         except ZraftError as error:
             return _json({"problems": [], "unchecked": [f"not checked: {error.what}"]})
-        problems = msgspec.to_builtins(health.problems)
+        problems = msgspec.to_builtins(health.problems, enc_hook=Advisor(self._link.name).render)
         return _json({"problems": problems, "unchecked": [*map(str, health.unchecked)]})
 
     async def _contents(self, request: Request) -> Response:

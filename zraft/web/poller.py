@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft import clock
-from zraft.advice import Advisor
 from zraft.cluster.backup.last_backup import backup_age_ms
 from zraft.cluster.connect.supervisors.record import rows_without_supervisor
 from zraft.cluster.connect.view import ASK_MS, ClusterView, survey
@@ -83,7 +82,7 @@ class HostPoller:
                 readable.
         """
         cluster = read_cluster_file(directory)
-        self._advisor = Advisor(link.name)
+        self._name = link.name
         self._environ = environ
         self._goals = StartGoals()
         self._nodes, self._all, supervisor = (
@@ -105,7 +104,7 @@ class HostPoller:
 
     def _survey(self) -> Facts:
         self._all = self._current(self._all)
-        return dataclasses.replace(survey(self._all), advisor=self._advisor)
+        return dataclasses.replace(survey(self._all), cluster=self._name)
 
     def _sample(self) -> HostSample:
         self._nodes = self._current(self._nodes)

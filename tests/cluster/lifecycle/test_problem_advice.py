@@ -18,7 +18,7 @@ from zraft import Cluster, clock
 from zraft.advice import Advisor
 from zraft.cluster.connect.view import survey
 from zraft.cluster.health.problems.codes import CODES
-from zraft.cluster.health.problems.evaluate import judge
+from zraft.cluster.health.problems.evaluate import evaluate
 from zraft.protocol.supervisor import AddMember
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -56,10 +56,10 @@ def follow_effect(live, code):
 
     def effect():
         clock.pause(200)
-        effects = judge(survey(live.cluster)).effects
+        effects = evaluate(survey(live.cluster)).effects
         return next((one for one in effects if one.code == code), None)
 
-    advice = wait_until(code, effect, timeout_ms=60_000).advice
+    advice = wait_until(code, effect, timeout_ms=60_000).rendered(live.cluster.advisor).advice
     run(live, "fault heal --all")
     for _, command in commands_in(advice):
         run(live, command)

@@ -448,8 +448,9 @@ def test_a_rolling_restart_migrates_and_the_cluster_outlives_a_long_command(tmp_
         source = f"from tests.support import databases\nclass Sql(databases.Sql): schema = {schema}"
         (tmp_path / "migrating.py").write_text(source)
 
-    def status():
-        return json.loads(site.run("cluster", "status", "--json"))
+    def codes():
+        problems = json.loads(site.run("cluster", "status", "--json"))["problems"]
+        return {one["code"] for one in problems}
 
     install()
     with pytest.MonkeyPatch.context() as patch:
@@ -461,7 +462,7 @@ def test_a_rolling_restart_migrates_and_the_cluster_outlives_a_long_command(tmp_
             slow = f"{numbers} UPDATE t SET data = data + (SELECT max(i) FROM n)"
             install(f"{slow}; CREATE UNIQUE INDEX once ON t (data)")
             site.run("cluster", "restart")
-            wait_until("it fails", lambda: status()["database_warnings"] or None)
+            wait_until("it fails", lambda: "migration-failed" in codes() or None)
             site.cluster.wait("up=3", "converged")
             with site.cluster.client(timeout=3) as client, pytest.raises(zraft.Busy):
                 client.proxy(Sql).add("in between")
@@ -472,7 +473,7 @@ def test_a_rolling_restart_migrates_and_the_cluster_outlives_a_long_command(tmp_
             site.sql.add("after")
             assert site.sql.ask("SELECT data FROM t WHERE id < 3") == 2 * [(3_000_001,)]
             site.cluster.wait("converged")
-            assert status()["database_warnings"] == []
+            assert codes().isdisjoint({"migration-failed", "sqlite-differs", "worker-missing"})
 
 
 @pytest.mark.thorough

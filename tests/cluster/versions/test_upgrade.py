@@ -99,7 +99,9 @@ def test_a_rolling_upgrade_with_a_class_and_a_database_raises_no_alarm(tmp_path)
 
         assert "warning" not in printed
         status = project.json("cluster status")
-        assert (status["code_warnings"], len(status["builds"]) <= 1) == ([], True)
+        codes = {one["code"] for one in status["problems"]}
+        assert codes.isdisjoint({"voter-awaited", "results-differ", "results-unchecked"})
+        assert len(status["builds"]) <= 1
         assert {node["incarnation"] for node in status["nodes"]} == {2}
         lines = project.run("logs tail --json -n 100000 --level warning").splitlines()
         events = {json.loads(line)["event"] for line in lines}

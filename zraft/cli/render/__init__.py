@@ -1,7 +1,5 @@
 """Results as text and as JSON documents. Nothing here defines a command.
 
-status       `cluster status`: querying the nodes, the document and the table
-problems     the problems in it
 up           `cluster up`: progress, summary and next steps
 backups      a backup's contents, and what a restore has changed
 chains       the log and the listing of a continuous backup

@@ -1,6 +1,7 @@
 """What the commands of several nouns use. No module here defines a command.
 
 connect         opening a client, request ids of writes, and diagnosis of failures
+status          getting and printing the status of a cluster
 values          parsing and printing of keys, values and lease ids
 users           requests about users and roles, and printing of rights
 before          the option `--before`

@@ -199,31 +199,25 @@ def _resolve_at(run: CommandContext, at: str, file: ClusterFile) -> str:
 def explain(run: CommandContext, error: Unavailable | OutcomeUnknown) -> None:
     """Add the cluster's current status to an error; a stopped cluster becomes NotRunning."""
     from zraft.cli.render.faults import one_line
-    from zraft.cli.render.status import observe
+    from zraft.cli.shared.status import observe
     from zraft.cluster.control import Cluster
     from zraft.cluster.health.quorum import count_text
 
     try:
-        document = observe(Cluster.open(run.cluster, run.environ), timeout_ms=300)
+        status = observe(Cluster.open(run.cluster, run.environ), timeout_ms=300)
     except ControlError:  # a client key is not allowed to request the status
         return
-    if document["status"] == "stopped" and isinstance(error, Unavailable):
+    if status.status == "stopped" and isinstance(error, Unavailable):
         raise _stopped(run) from None
-    quorum, contact = document["quorum"], document["contact"]
-    facts = [error.why] if error.why else []
-    is_stuck = any(node["stuck_ms"] for node in document["nodes"])
-    if (answering := len(contact["answering"])) < quorum["need"]:
-        count = count_text(answering, quorum["voters"], len(document["nodes"]))
-        facts.append(f"{count} answer, but a quorum needs {quorum['need']}")
-    elif contact["verdict"] == "lost" or (is_stuck and not quorum["ok"]):
-        facts.append(contact["why"])
-    elif not quorum["ok"]:
-        facts.append("no leader has a majority right now")
-    told = {"no-quorum", "writes-stalled"}
-    critical = (one for one in document["problems"] if one["severity"] == "critical")
-    facts += [one["text"] for one in critical if one["code"] not in told]
-    if document["faults"]:
-        faults = ", ".join(one_line(fault) for fault in document["faults"])
-        facts.append(f"active faults: {faults}")
+    facts, quorum = [error.why] if error.why else [], status.quorum
+    if (answering := len(status.contact.answering)) < quorum.need:
+        count = count_text(answering, quorum.voters, len(status.nodes))
+        facts.append(f"{count} answer, but a quorum needs {quorum.need}")
+    elif not quorum.ok:
+        facts.append(status.contact.why)
+    critical = (one for one in status.problems if one.severity == "critical")
+    facts += [one.text for one in critical if one.code not in {"no-quorum", "writes-stalled"}]
+    if status.faults:
+        facts.append(f"active faults: {', '.join(map(one_line, status.faults))}")
         error.advice = (*error.advice, suggest("fault heal --all"))
     error.why = "; ".join(facts)

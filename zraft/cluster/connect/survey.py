@@ -7,22 +7,21 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Sequence
+from itertools import combinations
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from zraft import clock
-from zraft.advice import Advisor
 from zraft.cluster.checks.gateways import TlsFacts
 from zraft.cluster.connect.contexts import may_ask_supervisors
 from zraft.cluster.connect.supervisors.record import find_supervisor, rows_without_supervisor
 from zraft.cluster.connect.supervisors.remote import TABLE_MS, Host, other_hosts, silent_row
-from zraft.cluster.health.addresses import duplicate_warnings
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.health.silence import NOT_ASKED, Silence
 from zraft.protocol.node import ControlFailure, GetStatus, NodeReply, NodeStatus
 from zraft.protocol.supervisor import GetTable, NodeRow, SupervisorReply, TableReply
-from zraft.topology.addresses import EndpointKind, split_endpoint
+from zraft.topology.addresses import EndpointKind, host_and_port, split_endpoint
 from zraft.topology.paths import ClusterFile
 from zraft.transport.control import ControlSockets, error_of
 from zraft.transport.tcp import is_tcp, is_unresolved
@@ -74,7 +73,7 @@ class Survey:
         endpoints = self._endpoints(kind).items()
         return {name: split_endpoint(one)[0].partition("://")[2] for name, one in endpoints}
 
-    def finish(self, timeout_ms: int, advisor: Advisor) -> Facts:
+    def finish(self, timeout_ms: int, cluster: str) -> Facts:
         """Wait this long for the nodes. With 0, wait for nothing, and take what has arrived.
 
         Raises:
@@ -114,7 +113,8 @@ class Survey:
         return Facts(
             statuses=statuses,
             rows={name: self._with_tls(rows[name]) for name in statuses},
-            advisor=advisor,
+            cluster=cluster,
+            mono_ns=clock.monotonic_ns(),
             wall_ms=clock.wall_time_ns() // 1_000_000,
             hosts=self._file.hosts,
             unsupervised=[one.name for one in self._file.members if one.name not in reported],
@@ -128,7 +128,7 @@ class Survey:
                 one.name for one in self._file.members if lacks_sockets and rows[one.name].pid
             ],
             addresses={kind: self._addresses(kind) for kind in ("ctl", "client", "peer")},
-            shared_addresses=duplicate_warnings(self._file),
+            shared_addresses=_shared_addresses(self._file),
         )
 
     def _silence(self, endpoint: str) -> Silence:
@@ -144,6 +144,17 @@ class Survey:
         if row.etcd is None or row.recent_crashes is not None or not self._file.member(row.name):
             return row
         return replace(row, etcd=TlsFacts().add_to(row.etcd, self._file))
+
+
+def _shared_addresses(file: ClusterFile) -> list[str]:
+    """Return a sentence about each pair of members with a port in common."""
+    places = {member.name: file.address(member.name).at(file.numbers) for member in file.members}
+    places |= {member.name: file.reach(member) for member in file.elsewhere}
+    return [
+        f"{one} and {other} are both at {host_and_port(place.host, place.first_port)}"
+        for (one, place), (other, other_place) in combinations(sorted(places.items()), 2)
+        if place.overlaps(other_place)
+    ]
 
 
 def statuses_of(answers: dict[str, NodeReply | None]) -> dict[str, NodeStatus | None]:

@@ -175,12 +175,12 @@ class ClusterView:
         """
         return statuses_of(self.ask_all(self.file.names, GetStatus(), timeout_ms=timeout_ms))
 
-    def problems(self, *, timeout_ms: int = 1_000) -> list[Problem]:
+    def problems(self, *, timeout_ms: int = 1_000) -> list[Problem[str]]:
         """Return what `cluster status` warns of, the most severe first. Raises as `statuses`."""
-        from zraft.cluster.health.problems.evaluate import judge  # few commands need it
+        from zraft.cluster.health.problems.evaluate import evaluate  # few commands need it
 
         self.reload()  # the membership may have changed
-        return judge(survey(self, timeout_ms)).problems
+        return [one.rendered(self.advisor) for one in evaluate(survey(self, timeout_ms)).problems]
 
     def whoami(self, name: str, *, timeout_ms: int = 1_000) -> WhoamiReply:
         """Return a node's identity. Raises as `ask` does."""
@@ -361,9 +361,7 @@ class ClusterView:
             raise Unavailable(
                 "there is no leader, and there can be none without a quorum",
                 why=with_reason(why, rows.values()),
-                try_=RESCUE
-                if needs_rescue(statuses, rows)
-                else revival_advice(self.name, down, rows),
+                try_=RESCUE if needs_rescue(statuses, rows) else revival_advice(down, rows),
             )
 
     def need_help(self, statuses: Statuses, deadline: Deadline) -> set[str]:
@@ -444,7 +442,7 @@ def survey(view: ClusterView, timeout_ms: int = 1_000) -> Facts:
     """Gather the facts about a cluster's health. Raises as `ClusterView.statuses`."""
 
     def ask() -> Facts:
-        return Survey(view._sockets, view.directory, view.file).finish(timeout_ms, view.advisor)
+        return Survey(view._sockets, view.directory, view.file).finish(timeout_ms, view.name)
 
     facts = ask()
     voters = {name for status in facts.answers for name in status.voters}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Literal
@@ -16,7 +15,7 @@ from zraft.cluster.health.failures import (
     can_replace,
 )
 from zraft.cluster.health.problems.codes import CODES, Problem
-from zraft.cluster.health.problems.evaluate import judge
+from zraft.cluster.health.problems.evaluate import evaluate
 from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.health.quorum import Electorate, Statuses
 from zraft.errors import ZraftError
@@ -32,7 +31,7 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
     verdict: Verdict
     says: str
     try_: Text = msgspec.field(default="", name="try")
-    problem: Problem | None = None
+    problem: Problem[str] | None = None
 
 
 def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
@@ -43,22 +42,23 @@ def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
             facts = survey(view)
     except ZraftError as error:
         return [_warning(link.name, f"progress not checked: {error.what}")]
-    return [*cluster_checks(dataclasses.replace(facts, advisor=Advisor(link.name)))]
+    return [*cluster_checks(facts)]
 
 
 def cluster_checks(facts: Facts) -> Iterator[Check]:
     """Yield a check for each problem and for what could not be checked, and one for the quorum."""
-    health, quorum, cluster = judge(facts), facts.quorum, facts.advisor.cluster
+    health, quorum, cluster = evaluate(facts), facts.quorum, facts.cluster
     name = f"cluster {cluster}"
     # An error sets the exit code, whatever has caused it.
     errors = [one for one in health.effects if CODES[one.code].doctor == "error"]
-    for one in (*health.problems, *errors):
+    for problem in (*health.problems, *errors):
+        one = problem.rendered(Advisor(cluster))
         verdict = CODES[one.code].doctor
         yield Check(name=name, verdict=verdict, says=one.text, try_=one.advice, problem=one)
     yield from (_warning(cluster, str(one)) for one in health.unchecked)
     if not facts.answers:
         yield _warning(cluster, "progress not checked: no node answers")
-    if quorum.verdict == "ok" and all(one.check != "progress" for one in health.unchecked):
+    if quorum.verdict == "ok":
         count = len(quorum.group)
         says = f"{count} of {quorum.voters} voters make progress, {quorum.spare} more may fail"
         if all(one.severity != "critical" for one in health.problems):

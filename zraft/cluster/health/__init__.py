@@ -1,7 +1,7 @@
 """What the statuses of the nodes add up to.
 
+status      `Status`, the result of `cluster status`
 problems/   the named problems that every view shows; the other files measure for it
-readiness   whether one node can serve
 replicas    comparisons of the nodes' states, versions and settings
 voters      how many voters may fail, in words
 silence     why a node does not answer, in words
@@ -11,9 +11,7 @@ diagnosis   a sentence with its advice
 conditions  the conditions of `cluster wait`, evaluated on node statuses
 quorum      every question about a majority: who counts, who is enough, how many may fail
 stuck       whether a member lacks entries and takes none
-addresses   members that share an address
 memory      whether the store fits the nodes' memory
-timeouts    whose election timeouts have grown, and why
 failures    explanations of why a node is not serving
 objects     which classes beside the store are in force, and what the others wait for
 """

@@ -12,36 +12,13 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 import msgspec
 
 from zraft.advice import suggest
-from zraft.cluster.health.quorum import Electorate, Statuses, assess_quorum, electorates, majority
+from zraft.cluster.health.quorum import Electorate, assess_quorum
+from zraft.cluster.health.quorum import Statuses as Statuses  # noqa: PLC0414
 from zraft.core.model import LEAP
 from zraft.errors import ControlError
 from zraft.inputs.units import rounded_size
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow, ProcessState
-
-__all__ = [
-    "MAX_BEHIND",
-    "WORDS",
-    "Leadership",
-    "Statuses",
-    "backlog",
-    "catch_up_index",
-    "check_conditions",
-    "electorates",
-    "has_stable_members",
-    "last_contacts",
-    "last_heard",
-    "leader_status",
-    "leadership",
-    "lost_quorum",
-    "majority",
-    "may_recover",
-    "members",
-    "preparation_text",
-    "settled_index",
-    "unmet",
-    "written_text",
-]
 
 ETCD = "etcd"
 """The one condition that is about this host's processes: see `closed_gateways`."""

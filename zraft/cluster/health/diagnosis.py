@@ -10,8 +10,3 @@ class Diagnosis(NamedTuple):
 
     text: str
     advice: Text
-
-    @property
-    def line(self) -> Text:
-        """Both in one line."""
-        return f"{self.text}; " + self.advice

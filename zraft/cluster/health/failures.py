@@ -9,19 +9,12 @@ from zraft.cluster.health.conditions import lost_quorum
 from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.quorum import Statuses, assess_quorum, can_start_again, has_lost_state
 from zraft.errors import EXIT_CONFIG, EXIT_DATA, ChangedResultError, DivergedError, LevelError
-from zraft.protocol.node import DIVERGENCE_CAUSES, NodeStatus
+from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
 
 _WHAT_IS_LEFT = suggest(
     "doctor DIR...", cluster="", note="with the directories of all nodes: what is left"
 )
-COMPARE_LOGS = (
-    "if a disk was restored: "
-    + suggest("doctor DIR...", cluster="")
-    + f"; else look for {DIVERGENCE_CAUSES}, and see: "
-    + suggest("logs tail -e digest.*")
-)
-"""The advice for states that differ: two histories, other settings, or a faulty state machine."""
 RESCUE = (
     suggest("cluster down")
     + ", which prints DIR; "
@@ -58,12 +51,10 @@ def needs_rescue(statuses: Statuses, rows: Mapping[str, NodeRow]) -> bool:
     No start rebuilds their rows, and a replacement needs a quorum. Beside other classes, we cannot
     know that it is the database which differs.
     """
-    has_one_class = all(len(status.loaded_objects) <= 1 for status in statuses.values() if status)
-    return _has_database(statuses) and has_one_class and _lacks_sound_quorum(statuses, rows)
-
-
-def _has_database(statuses: Statuses) -> bool:
-    return any(status.sqlite_version for status in statuses.values() if status)
+    answers = [*filter(None, statuses.values())]
+    has_one_class = all(len(status.loaded_objects) <= 1 for status in answers)
+    has_database = any(status.sqlite_version for status in answers)
+    return has_database and has_one_class and _lacks_sound_quorum(statuses, rows)
 
 
 def _lacks_sound_quorum(statuses: Statuses, rows: Mapping[str, NodeRow]) -> bool:
@@ -77,13 +68,6 @@ def divergence_advice(names: list[str], statuses: Statuses, rows: Mapping[str, N
         return "neither a start nor a deploy can help, so make a new cluster: " + RESCUE
     if _lacks_sound_quorum(statuses, rows):  # a start rebuilds a state that is in memory
         start = suggest("node start", ",".join(names))
-        if _has_database(statuses):
-            return (
-                "if that entry calls a class in memory, remove the cause, then "
-                + start
-                + "; if it calls a database, neither start nor deploy, but make a new cluster: "
-                + RESCUE
-            )
         return "remove the cause, then " + start + "; only if that does not help: " + RESCUE
     if any(status.build for status in statuses.values() if status):
         return "remove the cause, then " + suggest("cluster deploy")  # which replaces those nodes
@@ -100,7 +84,7 @@ def has_changed_results(last: LastExit | None) -> bool:
     return last is not None and last.reason == ChangedResultError.code
 
 
-def edit_advice(cluster: str, *, has_leader: bool) -> Text:
+def edit_advice(cluster: str | None = None, *, has_leader: bool) -> Text:
     """Return how to keep an edit for which nodes have stopped. A deploy needs a leader."""
     deploy = suggest("cluster deploy", cluster=cluster)
     if has_leader:
@@ -149,9 +133,7 @@ def start_commands(names: Iterable[str], rows: Mapping[str, NodeRow]) -> list[Te
     return [suggest(f"node {verb}", ",".join(nodes)) for verb, nodes in by_verb.items()]
 
 
-def revival_advice(
-    cluster: str, down: Iterable[str], rows: Mapping[str, NodeRow]
-) -> tuple[Text, ...]:
+def revival_advice(down: Iterable[str], rows: Mapping[str, NodeRow]) -> tuple[Text, ...]:
     """Return what may restore a quorum. A start does not help against lost data or an edit."""
     exits = {name: rows[name].current_exit if name in rows else None for name in sorted(down)}
     edited = {name for name, last in exits.items() if has_changed_results(last)}
@@ -159,9 +141,9 @@ def revival_advice(
     startable = [name for name in exits if name not in edited | lost]
     advice = start_commands(startable, rows)
     if any(last is not None and last.out_of_memory for last in exits.values()):
-        advice.insert(0, more_memory_advice(cluster))
+        advice.insert(0, more_memory_advice())
     if edited:
-        advice.append(edit_advice(cluster, has_leader=False))
+        advice.append(edit_advice(has_leader=False))
     if lost:
         advice.append(_WHAT_IS_LEFT)
     return tuple(advice)
@@ -200,22 +182,6 @@ def lost_file_text(status: NodeStatus) -> str:
 def last_copy_text(name: str) -> str:
     """Return the warning about a node that stopped because its leader lacked committed writes."""
     return f"{name} stopped because there are two histories, and may hold the last copy of writes"
-
-
-def strangers_text(status: NodeStatus) -> str:
-    """Return the warning about a node that unknown keys keep trying to reach."""
-    return (
-        f"{status.name} keeps refusing an unknown key from {', '.join(status.strangers)}; "
-        "if its host was put back to an image, the cluster may have gone on without it"
-    )
-
-
-def returned_warnings(statuses: Iterable[NodeStatus]) -> list[str]:
-    """Return a warning for each removed node whose host keeps trying to connect."""
-    return [
-        f"{name} was removed, but its host keeps trying to connect; it is refused, and does no harm"
-        for name in sorted({name for status in statuses for name in status.returned})
-    ]
 
 
 def with_reason(why: str, rows: Iterable[NodeRow]) -> str:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from zraft.advice import Text, suggest
-from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.quorum import Statuses
 from zraft.config import BUILT_IN_MACHINE, Config
 from zraft.protocol.node import NodeStatus
@@ -75,37 +74,33 @@ def _is_outgrown(memory: NodeMemory, quota_bytes: int, store_bytes: int) -> bool
 
 def shortage(memory: NodeMemory, quota_bytes: int, store_bytes: int = 0) -> str:
     """Return why a node may run out of memory, and what helps; empty if it has enough."""
-    return str(find_shortage(memory, quota_bytes, store_bytes) or "")
+    return "; ".join(find_shortage(memory, quota_bytes, store_bytes) or ())
 
 
-def find_shortage(memory: NodeMemory, quota_bytes: int, store_bytes: int) -> Diagnosis | None:
+def find_shortage(memory: NodeMemory, quota_bytes: int, store_bytes: int) -> tuple[str, str] | None:
     """Return the same in two parts."""
     fitting = memory.fitting_quota_bytes
     limit = f"the memory limit of {_mib(memory.limit_bytes)} ({memory.source})"
     if not fitting:
-        return Diagnosis(f"{limit} leaves no room for data", "add memory")
+        return (f"{limit} leaves no room for data", "add memory")
     room = f"{limit} has room for {_mib(fitting)}"
     lower = f'set store.max_bytes to "{_mib(fitting)}"'
     if _is_outgrown(memory, quota_bytes, store_bytes):
-        return Diagnosis(
+        return (
             f"the store holds {_mib(store_bytes)}, and {room}",
             f"add memory, or delete keys now, compact the history, and {lower}",
         )
     if memory.used_bytes > NEARLY * memory.room_bytes:  # the quota does not count classes
-        return Diagnosis(
-            f"{_mib(memory.used_bytes)} are in use, and {limit} leaves a node"
-            f" {_mib(memory.room_bytes)}",
-            "add memory, or delete data now",
-        )
+        used, left = _mib(memory.used_bytes), _mib(memory.room_bytes)
+        text = f"{used} are in use, and {limit} leaves a node {left}"
+        return text, "add memory, or delete data now"
     # Five nodes with the default quota exceed most laptops, and never come near it.
     if quota_bytes > fitting and memory.source != MACHINE:
-        return Diagnosis(
-            f"the store may grow to {_mib(quota_bytes)}, but {room}", f"add memory, or {lower}"
-        )
+        return (f"the store may grow to {_mib(quota_bytes)}, but {room}", f"add memory, or {lower}")
     return None
 
 
-def more_memory_advice(cluster: str) -> Text:
+def more_memory_advice(cluster: str | None = None) -> Text:
     """Return the way out for a node that has died. It inherits its supervisor's limits."""
     return (
         "raise the memory limit, and restart the container or service; without one: "

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct
 
 from zraft.advice import Advisor, joined, suggest
 from zraft.cluster.health.diagnosis import Diagnosis
@@ -13,7 +14,7 @@ LONG_ENTRY_MS = 1_000
 """A node that has been in one entry for this long counts as unable to serve."""
 
 
-class ObjectState(NamedTuple):
+class ObjectState(Struct, frozen=True):
     """One class, according to the nodes that answer."""
 
     name: str
@@ -39,29 +40,9 @@ class ObjectState(NamedTuple):
         return f"{self.name} {state}{goal}: {nodes} must start or restart with the same classes"
 
 
-def database_warnings(answers: Sequence[NodeStatus]) -> list[str]:
-    """Return sentences about failed migrations, mixed versions of SQLite and missing workers."""
-    return [*failed_migrations(answers), *sqlite_warnings(answers), *worker_warnings(answers)]
-
-
 def failed_migrations(answers: Sequence[NodeStatus]) -> list[str]:
     """Return a sentence about each migration that has failed."""
     return sorted({text for status in answers for text in status.failed_migrations})
-
-
-def sqlite_warnings(answers: Sequence[NodeStatus]) -> Iterator[str]:
-    """Yield a sentence if the nodes have different versions of SQLite."""
-    versions = {status.name: status.sqlite_version for status in answers if status.sqlite_version}
-    if len({*versions.values()}) > 1:
-        listed = ", ".join(f"{name} has {version}" for name, version in versions.items())
-        yield f"the versions of SQLite differ, and so may results: {listed}"
-
-
-def worker_warnings(answers: Sequence[NodeStatus]) -> Iterator[str]:
-    """Yield a sentence for each reason why nodes have no worker."""
-    for problem in sorted({status.worker_problem for status in answers} - {""}):
-        names = ", ".join(status.name for status in answers if status.worker_problem == problem)
-        yield f"no worker on {names}, so writes wait for long queries: {problem}"
 
 
 def long_entry_text(status: NodeStatus) -> str:

@@ -137,11 +137,6 @@ def count_text(have: int, voters: int, nodes: int) -> str:
     return f"{have} of {voters} {'nodes' if voters == nodes else 'voters'}"
 
 
-def electorates(leader: NodeStatus, statuses: Statuses) -> list[list[str]]:
-    """Return the sets of voters that each need a majority: one, or two during a change."""
-    return [[*voters] for voters in Electorate.of(leader, statuses).sets]
-
-
 def quorum_answers(statuses: Statuses) -> bool:
     """Return whether the nodes that answer are a quorum, whether or not they reach each other."""
     answering = [name for name, status in statuses.items() if status is not None]

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from zraft.advice import Text, suggest
 from zraft.cluster.checks.settings import by_key
 from zraft.cluster.health.quorum import Statuses
 from zraft.inputs.text import join_and
@@ -30,7 +29,7 @@ class StateComparison(Struct, frozen=True):
     equal: bool
     compared: str
     hash: str | None
-    hashes: dict[str, str | None]
+    hashes: dict[str, str]
 
 
 class StoreUsage(Struct, frozen=True):
@@ -50,6 +49,14 @@ class ClassVersions(Struct, frozen=True):
     in_force: int
     newest: int
     waits_for: list[str]
+
+    @property
+    def text(self) -> str:
+        """Which version runs, and what the next one waits for."""
+        text = f"version {self.in_force}"
+        if self.waits_for:
+            text += f"; upgrade {join_and(self.waits_for)} to reach version {self.newest}"
+        return text
 
 
 class Levels(Struct, frozen=True):
@@ -100,7 +107,7 @@ def compare_states(answers: Sequence[NodeStatus]) -> StateComparison:
     if not at:
         return StateComparison(index=None, equal=True, compared="nothing", hash=None, hashes={})
     index = max(differing, default=max(at, key=lambda index: (len(at[index]), index)))
-    hashes = {status.name: status.state_hash for status in at[index]}
+    hashes = {status.name: status.state_hash or "" for status in at[index]}
     equal = not differing
     return StateComparison(
         index=index,
@@ -133,20 +140,6 @@ def store_usage(answers: Sequence[NodeStatus]) -> StoreUsage:
     )
 
 
-def store_text(store: StoreUsage, level: int) -> Text | None:
-    """Return a warning if the store is nearly full, or None."""
-    if not store.nearly_full:
-        return None
-    used = 100 * (store.bytes - store.reclaimable_bytes) // store.max_bytes
-    from zraft.machine.levels import WITH_KEY_TTL  # slow to load, and rarely needed
-
-    if level >= WITH_KEY_TTL:  # space is reclaimed without a compaction
-        return f"the store is {used} % full"
-    return f"the store is {used} % full, with deleted keys until: " + suggest(
-        "kv compact", store.revision
-    )
-
-
 def class_versions(answers: Sequence[NodeStatus]) -> ClassVersions | None:
     """Return the version of a replicated class, and which nodes lack the newest one."""
     newest = max((status.newest_class_version for status in answers), default=0)
@@ -159,14 +152,6 @@ def class_versions(answers: Sequence[NodeStatus]) -> ClassVersions | None:
     )
 
 
-def class_text(version: ClassVersions) -> str:
-    """Return which version of a replicated class runs, and what the next one waits for."""
-    text = f"version {version.in_force}"
-    if version.waits_for:
-        text += f"; upgrade {join_and(version.waits_for)} to reach version {version.newest}"
-    return text
-
-
 def levels(answers: Sequence[NodeStatus]) -> Levels:
     """Return the level of the replicated state, and whose version keeps it from rising."""
     newest = max((status.newest_level for status in answers), default=None)
@@ -175,14 +160,6 @@ def levels(answers: Sequence[NodeStatus]) -> Levels:
         newest=newest,
         waits_for={s.name: s.version for s in answers if s.newest_level != newest},
     )
-
-
-def level_text(level: Levels) -> str | None:
-    """Return a sentence about nodes with older versions; None if there are none."""
-    if not level.waits_for:
-        return None
-    older = join_and([f"{name} ({version})" for name, version in level.waits_for.items()])
-    return f"level {level.in_force}; upgrade {older} to reach level {level.newest}"
 
 
 def compare_settings(answers: Sequence[NodeStatus]) -> SettingsComparison:

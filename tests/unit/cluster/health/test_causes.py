@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.statuses import NAMES, shown
+from tests.support.statuses import NAMES, Document, problems_of, shown
 from tests.unit.cluster.health.test_problems import (
     LEARNER,
     SITUATIONS,
@@ -16,9 +16,7 @@ from tests.unit.cluster.health.test_problems import (
     silent,
 )
 from zraft.advice import Advisor
-from zraft.cli.render.status import status_document
 from zraft.cluster.health.problems.codes import CODES
-from zraft.cluster.health.problems.evaluate import judge
 from zraft.cluster.health.stops import stop_warning
 from zraft.protocol.supervisor import LastExit, Validity
 
@@ -27,11 +25,11 @@ STOPS = r"(?<!on that host: )zraft (-C \S+ )?(node (stop|restart)|cluster (down|
 
 
 def problem(code, **situation):
-    return next(one for one in judge(facts(**situation)).problems if one.code == code)
+    return next(one for one in problems_of(facts(**situation)) if one.code == code)
 
 
 def text_of(**situation):
-    return shown(status_document(facts(**situation), mono_ns=0), is_terminal=True)
+    return shown(Document(facts(**situation)), is_terminal=True)
 
 
 @pytest.mark.parametrize(
@@ -114,7 +112,7 @@ def test_advice_that_stops_a_needed_voter_says_so_first():
     warned = set()
     for situation in (*SITUATIONS.values(), *mixtures(300)):
         found = facts(**situation | {"down": ["n3", "n4"]})
-        for one in judge(found).problems if found.quorum.verdict == "ok" else ():
+        for one in problems_of(found) if found.quorum.verdict == "ok" else ():
             is_working = not one.nodes or {*one.nodes} & {*found.quorum.group}
             # The nodes that await a voter serve nothing.
             if is_working and re.search(STOPS, one.advice) and one.code != "voter-awaited":
@@ -180,7 +178,7 @@ DIVERGED = {"every": {"build": "a"}, "n1": {"state_hash": "ab"}}
 def test_states_that_are_not_settled_may_differ():
     assert "call any command" in problem("states-differ", **DIVERGED).advice
     situation = DIVERGED | {"n1": {"state_hash": "ab", "settled_index": 1}}
-    assert judge(facts(**situation)).problems == []
+    assert problems_of(facts(**situation)) == []
 
 
 def test_a_dispute_names_the_command_and_the_voter_to_start():

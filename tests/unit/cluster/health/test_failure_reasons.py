@@ -24,7 +24,7 @@ def test_a_crash_without_stderr_is_named_by_its_signal(expected, why):
 def test_a_node_that_stopped_for_an_edit_is_not_told_to_start_again():
     last = LastExit(pid=7, code=78, reason=ChangedResultError.code)
     rows = {"n1": NodeRow(name="n1", desired="up", state="fatal", last_exit=last)}
-    start, undo = (rendered(one, "shop") for one in revival_advice("shop", ["n1", "n2"], rows))
+    start, undo = (rendered(one, "shop") for one in revival_advice(["n1", "n2"], rows))
     assert start == "zraft -C shop node start n2"
     assert undo.startswith("undo the edit")
     assert "then: zraft -C shop cluster deploy; if the old code is lost" in undo

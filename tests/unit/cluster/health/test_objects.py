@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from zraft.cluster.health.objects import database_warnings, object_states
+from zraft.cluster.health.objects import object_states
 
 
 def node(fingerprint, **loaded):
@@ -13,30 +13,6 @@ def node(fingerprint, **loaded):
 
 def texts(**statuses):
     return [state.text for state in object_states(statuses)]
-
-
-def database_node(name, version="3.40.1", worker_problem=""):
-    return SimpleNamespace(
-        name=name, sqlite_version=version, failed_migrations=[], worker_problem=worker_problem
-    )
-
-
-def test_nodes_without_a_worker_are_named_with_the_reason():
-    answers = [database_node(name, worker_problem="why") for name in ("n1", "n3")]
-    assert database_warnings([*answers, database_node("n2")]) == [
-        "no worker on n1, n3, so writes wait for long queries: why"
-    ]
-
-
-def test_mixed_versions_of_sqlite_are_named():
-    def warnings(**versions):
-        return database_warnings(
-            [database_node(name, version) for name, version in versions.items()]
-        )
-
-    assert warnings(n1="3.40.1", n2="3.40.1", n3="") == []
-    (warning,) = warnings(n1="3.40.1", n2="3.46.0")
-    assert warning.endswith("n1 has 3.40.1, n2 has 3.46.0")
 
 
 def test_a_class_names_the_nodes_that_keep_it_out_of_the_log():

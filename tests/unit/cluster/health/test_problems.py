@@ -10,15 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.advice import commands_in
-from tests.support.statuses import HOSTS, NAMES, answer, facts_of, row, shown
+from tests.support.statuses import HOSTS, NAMES, Document, answer, facts_of, problems_of, row, shown
 from zraft.advice import Advisor
 from zraft.cli.commands.explain import all_topics
-from zraft.cli.render.status import status_document
 from zraft.cluster.doctor.checkup import cluster_checks
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.problems.codes import CODES
-from zraft.cluster.health.problems.evaluate import judge
-from zraft.cluster.health.readiness import node_trouble
+from zraft.cluster.health.problems.evaluate import evaluate
 from zraft.protocol.node import (
     FaultStatus,
     GrownTimeouts,
@@ -28,6 +26,7 @@ from zraft.protocol.node import (
     RunningEntry,
 )
 from zraft.protocol.supervisor import GatewayRow, LastExit, NodeMemory, Validity
+from zraft.web.health import node_trouble
 from zraft.web.metrics import HostCollector
 from zraft.web.poller import HostSample
 from zraft_supervisor.monitor import ProblemLog
@@ -91,7 +90,7 @@ def silent(state, **fields):
 
 
 def named(situation):
-    return [(one.code, one.subject) for one in judge(facts(**situation)).problems]
+    return [(one.code, one.subject) for one in problems_of(facts(**situation))]
 
 
 HOLD = HoldStatus(index=5, elapsed_ms=9000, is_ready=True)
@@ -201,7 +200,7 @@ def logged(*rounds):
 @pytest.mark.parametrize("code", CODES)
 def test_one_cause_is_one_problem_in_every_view(code):
     found = facts(**SITUATIONS[code])
-    problem, *beside = judge(found).problems
+    problem, *beside = problems_of(found)
     assert problem.code == code
     if code == "remote-ports-closed":  # scripts for 0.10.0 find the code of each port
         assert [(one.code, one.subject) for one in beside] == [
@@ -209,12 +208,14 @@ def test_one_cause_is_one_problem_in_every_view(code):
         ]
     else:
         assert beside == []
-    status = status_document(found, mono_ns=0)
+    status = Document(found)
     lines = f"{code}: {problem.text}\n        try: {problem.advice}\n"
     assert lines in shown(status, is_terminal=True)
     assert f"\n{problem.severity} {lines}" in shown(status)
     assert len(shown(status, "plain").splitlines()) == len(NAMES)
-    assert next(cluster_checks(found)).problem == problem
+    assert next(cluster_checks(found)).problem == evaluate(found).problems[0].rendered(
+        Advisor("default")
+    )
     families = HostCollector(HostSample("c", 50, {}, {}), found).collect()
     ((*others, sample),) = (one.samples for one in families if one.name == "zraft_problem")
     assert len(others) == len(beside)
@@ -264,7 +265,7 @@ def test_a_cause_hides_nothing_on_other_nodes_or_of_other_kinds():
 def test_earlier_crashes_hide_no_present_problem_and_no_better_advice():
     assert ("link-broken", "n1:n2") in named({"row1": {"recent_crashes": 3}, "cut": [("n2", "n1")]})
     lost = silent("fatal", recent_crashes=3, last_exit=LastExit(pid=1, code=65))
-    assert [one.advice for one in judge(facts(**lost)).problems] == [
+    assert [one.advice for one in problems_of(facts(**lost))] == [
         "zraft -C default node replace n1"
     ]
 
@@ -272,7 +273,7 @@ def test_earlier_crashes_hide_no_present_problem_and_no_better_advice():
 def test_states_still_differ_after_the_node_has_stopped_for_that():
     stopped = silent("fatal", last_exit=LastExit(pid=1, code=70, reason="diverged"))
     assert named(stopped) == named(SITUATIONS["states-differ"]) == [("states-differ", "cluster")]
-    assert judge(facts(**stopped)).problems[0].advice.endswith("zraft -C default node replace n1")
+    assert problems_of(facts(**stopped))[0].advice.endswith("zraft -C default node replace n1")
 
 
 def test_nodes_that_accept_connections_do_not_hang_although_their_replies_are_lost():
@@ -286,7 +287,7 @@ def test_nodes_that_accept_connections_do_not_hang_although_their_replies_are_lo
 )
 def test_a_start_of_all_nodes_is_a_note_and_their_crash_is_critical(state, restarts, severity):
     rows = {"state": state, "restarts": restarts, "pid": None if state == "fatal" else 7}
-    assert judge(facts(down=NAMES, rows=rows)).problems[0].severity == severity
+    assert problems_of(facts(down=NAMES, rows=rows))[0].severity == severity
 
 
 @pytest.mark.parametrize(
@@ -299,12 +300,12 @@ def test_the_wait_for_a_snapshot_is_a_note_only_for_a_while(stuck_ms, code):
 
 def test_a_hold_is_as_old_as_any_node_knows():
     found = facts(every={"hold": HOLD}, n1={"hold": replace(HOLD, elapsed_ms=1000)})
-    assert judge(found).problems[0].text.endswith("for 9s")
+    assert problems_of(found)[0].text.endswith("for 9s")
 
 
 def test_a_single_node_gets_a_note_but_no_line_in_warnings():
     alone = dataclasses.replace(facts_of(), statuses={"n5": answer("n5", voters=["n5"])})
-    status = status_document(alone, mono_ns=0)
+    status = Document(alone)
     assert [one["severity"] for one in status["problems"]] == ["note"]
 
 
@@ -334,7 +335,7 @@ def mixtures(count):
 def test_whatever_coincides_trouble_has_a_name():
     for mixed in mixtures(2000):
         found = facts(**mixed)
-        health = judge(found)
+        health = evaluate(found)
         is_unready = any(node_trouble(one, found.leader) for one in found.statuses.values())
         assert health.problems or not (health.effects or is_unready), mixed
         is_error = any(one.lost_file or one.stuck_ms for one in found.answers)
@@ -385,3 +386,30 @@ def test_the_runbook_and_explain_have_every_code():
     assert [entry for entry in map(runbook_entry, CODES) if entry not in page] == []
     kinds = {topic.name: topic.kind for topic in all_topics()}
     assert {kinds[code] for code in CODES} == {"problem"}
+
+
+def texts(code, **situation):
+    return [one.text for one in problems_of(facts(**situation)) if one.code == code]
+
+
+@pytest.mark.parametrize(
+    ("sync_ms", "round_trip_ms", "cause"),
+    [(400, 3, "a sync takes up to 400ms"), (2, 400, "a round trip takes 400ms")],
+)
+def test_grown_timeouts_name_the_nodes_and_the_cause(sync_ms, round_trip_ms, cause):
+    found = facts(n1={"grown_timeouts": GrownTimeouts(2400, 4800, sync_ms, round_trip_ms)})
+    (text,) = Document(found)["timeout_warnings"]
+    assert text.endswith(f"of n1 have grown to 2400–4800ms, because no majority is fast: {cause}")
+
+
+def test_nodes_without_a_worker_are_named_with_the_reason():
+    assert texts("worker-missing", every={"worker_problem": "why"}, n1={"worker_problem": ""}) == [
+        "no worker on n2, n3, n4, n5, so writes wait for long queries: why"
+    ]
+
+
+def test_mixed_versions_of_sqlite_are_named():
+    every = {"sqlite_version": "3.40.1"}
+    assert texts("sqlite-differs", every=every, n1={"sqlite_version": ""}) == []
+    (text,) = texts("sqlite-differs", every=every, n1={"sqlite_version": "3.46.0"})
+    assert "n1 has 3.46.0, n2 has 3.40.1" in text

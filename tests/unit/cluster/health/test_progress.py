@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from tests.support.advice import rendered
 from tests.support.statuses import NAMES, answer, document, facts_of, row, shown
 from tests.unit.web.test_web import host
-from zraft.advice import Advisor
 from zraft.cluster.doctor import checkup
 from zraft.cluster.doctor.checkup import cluster_checks
 from zraft.cluster.health.conditions import preparation_text, unmet
@@ -44,7 +43,7 @@ def cluster(*, own=(), seen=(), down=(), **fields):
 
 
 def checks_of(statuses):
-    return cluster_checks(facts_of(statuses, advisor=Advisor("c")))
+    return cluster_checks(facts_of(statuses, cluster="c"))
 
 
 def doctor(statuses):
@@ -270,7 +269,8 @@ def test_without_a_leader_an_unconfirmed_configuration_is_no_change():
     statuses = cluster(config_committed=False)
     doc = document(statuses)
     assert "membership changing" in shown(doc)
-    assert "membership changing" not in shown(doc | {"leader": None})
+    doc.status.leader = None
+    assert "membership changing" not in shown(doc)
 
 
 @pytest.mark.parametrize(("member_id", "is_earlier"), [("0a", False), ("0b", True), ("", False)])

@@ -4,11 +4,9 @@ from collections import deque
 
 import pytest
 
-from zraft.cluster.health.timeouts import timeout_warnings
 from zraft.core.messages import LatencyProbe
 from zraft.core.model import Settings
 from zraft.node.server.members.timeouts import AdaptiveTimeouts, Delay, grown_timeout_for
-from zraft.protocol.node import GrownTimeouts
 from zraft.testing.rafttest.one_core import SingleCore
 
 SHORT = (150, 300)
@@ -196,17 +194,3 @@ def test_patience_is_bounded_and_leaves_long_settings_alone():
     assert grown_timeout_for(Delay(60_000), 150) == 9600
     assert grown_timeout_for(Delay(400), 1500) == 0
     assert grown_timeout_for(Delay(60_000), 6000) == 0
-
-
-def test_status_names_the_nodes_and_the_cause():
-    class Status:
-        def __init__(self, name, *fields):
-            self.name = name
-            self.grown_timeouts = GrownTimeouts(*fields) if fields else None
-
-    assert timeout_warnings([Status("n1")]) == []
-    (disks,) = timeout_warnings([Status("n1", 2400, 4800, 400, 3), Status("n2")])
-    assert "of n1 have grown to 2400–4800ms" in disks
-    assert disks.endswith("no majority is fast: a sync takes up to 400ms")
-    (links,) = timeout_warnings([Status("n1", 1200, 2400, 2, 400)])
-    assert links.endswith("no majority is fast: a round trip takes 400ms")

@@ -2,7 +2,8 @@
 
 group       the command group, and the options that its commands share
 up          `cluster up`
-lifecycle   `cluster status`, `list`, `wait` and `down`
+status      `cluster status`
+lifecycle   `cluster list`, `wait` and `down`
 restart     `cluster restart`, rolling or all nodes together
 deploy      `cluster deploy`: change the code of the classes
 join        `cluster invite`, `join` and `use`: add hosts and remote clients

@@ -1,4 +1,4 @@
-"""`zraft cluster status | list | wait | down`: inspect, wait for and stop clusters.
+"""`zraft cluster list | wait | down`: list, wait for and stop clusters.
 
 `zraft.cluster.control` does the work. This module reads flags, asks for confirmation before it
 deletes anything, and prints the result.
@@ -7,140 +7,24 @@ deletes anything, and prints the result.
 from __future__ import annotations
 
 import os
-import sys
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zraft import clock
 from zraft.advice import Advice, suggest
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, app
+from zraft.cli.commands.cluster.status import report_strays
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms
-from zraft.cli.errors import EXIT_DEGRADED, EXIT_NO_QUORUM, EXIT_OK
+from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
-from zraft.cli.output import Cell, Output, join_and
+from zraft.cli.output import Cell, join_and
 from zraft.cli.render.tables import print_fitted
 from zraft.cli.render.up import home_short
 from zraft.errors import NotRunning
 
 if TYPE_CHECKING:
     from zraft.cluster.control import DownResult
-
-WATCH_MS = 1_000
-
-
-def short_status(name: str, environ: Mapping[str, str]) -> str:
-    """Return a few lines about a cluster, for `zraft` without arguments. Never fails."""
-    from zraft.cli.render.status import headline, observe
-    from zraft.cluster.control import Cluster
-    from zraft.errors import ZraftError
-
-    out = Output(stdout=sys.stdout, stderr=sys.stderr, environ=environ)
-    try:
-        document = observe(cluster := Cluster.open(name, environ), timeout_ms=300)
-    except ZraftError as error:
-        return f"cluster {name}: {error.what}\n\n"
-    if document["status"] == "stopped":
-        return cluster.advisor.render(
-            f"{headline(document, out)} (start it: " + suggest("cluster up") + ")\n\n"
-        )
-    nodes = "  ".join(
-        f"{node['name']} {node['role'] or node['state']}" for node in document["nodes"]
-    )
-    return f"{headline(document, out)}\n{nodes}\n\n"
-
-
-# -------------------------------------------------------------------------------------- status
-
-
-@command(
-    app,
-    "cluster status",
-    examples=[
-        "zraft cluster status",
-        "zraft cluster status --field leader",
-        "zraft cluster status --etcd-urls",
-        "zraft cluster status --json | jq '.nodes[] | select(.up|not).name'",
-        "zraft cluster status --exit-code -q || echo degraded",
-    ],
-)
-def status(
-    run: CommandContext,
-    exit_code: Annotated[
-        bool,
-        typer.Option(
-            "--exit-code", help="Exit 10 if the cluster is degraded, 11 if it has no quorum."
-        ),
-    ] = False,
-    watch: Annotated[bool, typer.Option("--watch", help="Repeat every second.")] = False,
-    etcd_urls: Annotated[
-        bool, typer.Option("--etcd-urls", help="Print only the etcd API's URLs, with commas.")
-    ] = False,
-) -> int:
-    """Show the state of every node, and the cluster's problems."""
-    from zraft.cli.render.status import observe, out_of_memory, print_status
-    from zraft.cluster.checks.gateways import gateway_warnings
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.health.memory import more_memory_advice
-    from zraft.topology.copies import why_stopped
-
-    _report_strays(run)
-    cluster = Cluster.open(run.cluster, run.environ)
-    if etcd_urls:
-        return _print_etcd_urls(run, cluster.file.etcd_urls)
-    while True:
-        document = observe(cluster, run.timeout_ms(1_000))
-        document["tls_warnings"] = gateway_warnings(cluster.file)
-        if watch and not run.out.machine and run.out.color:
-            run.out.stdout.write("\x1b[H\x1b[2J")
-        run.out.result(document, lambda: print_status(document, run.out))  # noqa: B023
-        if not watch:
-            break
-        run.out.stdout.flush()
-        clock.pause(WATCH_MS)
-        cluster.reload()
-    if document["status"] == "stopped":
-        raise NotRunning(
-            f'cluster "{run.cluster}" is stopped',
-            why=why_stopped(cluster.file),
-            try_=more_memory_advice(run.cluster)
-            if out_of_memory(document)
-            else suggest("cluster up"),
-        )
-    if exit_code:
-        return {"degraded": EXIT_DEGRADED, "no_quorum": EXIT_NO_QUORUM}.get(document["status"], 0)
-    return EXIT_OK
-
-
-def _report_strays(run: CommandContext) -> None:
-    """Name the processes whose directory has left this path. They would answer in its name."""
-    from zraft.cluster.connect.supervisors.leftovers import (
-        find_predecessors,
-        find_strays,
-        strays_error,
-    )
-
-    if strays := find_strays(run.directory):
-        error = strays_error(run.directory, strays)
-        raise NotRunning(error.what, why=error.why, try_=error.advice)
-    if pids := " ".join(str(one.pid) for one in find_predecessors(run.directory)):
-        run.out.warning(
-            f"processes {pids} are left over from a deleted directory at this path. To"
-            " end them, stop this host's nodes: " + suggest("cluster down --here")
-        )
-
-
-def _print_etcd_urls(run: CommandContext, urls: list[str]) -> int:
-    if not urls:
-        raise NotRunning(
-            f'cluster "{run.cluster}" does not serve the etcd API',
-            try_=suggest("cluster up --etcd"),
-        )
-    document = {"schema": "zraft.cluster.etcd-urls/1", "ok": True, "etcd_urls": urls}
-    run.out.result(document, lambda: run.out.line(",".join(urls)))
-    return EXIT_OK
 
 
 # ---------------------------------------------------------------------------------------- list
@@ -272,7 +156,7 @@ def down(
     except NotRunning:
         if result := clean_up(run.directory, purge=purge):
             return _print_down(run, result, delete, now=now)
-        _report_strays(run)
+        report_strays(run)
         if purge and (lost := missing_target(run.directory)):
             if not yes:  # its disk may only be unmounted
                 confirm(run, f"{lost.what}. Forget that cluster", flag="--yes", again=delete)

@@ -75,7 +75,7 @@ def raise_failures(results: Sequence[ActionResult]) -> None:
 @command(app, "node list", examples=["zraft node list", "zraft node list -o wide"])
 def list_(run: CommandContext) -> int:
     """List the nodes with their state, and why one is down."""
-    from zraft.cli.render.status import observe, print_nodes
+    from zraft.cli.shared.status import observe, print_nodes
     from zraft.cluster.control import Cluster
 
     cluster = Cluster.open(run.cluster, run.environ)
@@ -84,11 +84,11 @@ def list_(run: CommandContext) -> int:
         "schema": "zraft.node.list/1",
         "ok": True,
         "cluster": run.cluster,
-        "leader": status["leader"],
-        "term": status["term"],
-        "nodes": status["nodes"],
+        "leader": status.leader,
+        "term": status.term,
+        "nodes": msgspec.to_builtins(status.nodes),
     }
-    run.out.result(document, lambda: print_nodes(status["nodes"], run.out))
+    run.out.result(document, lambda: print_nodes(status.nodes, run.out))
     return EXIT_OK
 
 

@@ -6,5 +6,4 @@ facts      what is known of the cluster, and what the checks find in it
 hosts      the checks of processes, disks, memory, clocks and certificates
 consensus  the checks of the quorum, the network and replication
 state      the checks of the store, the user's code, versions and settings
-notes      what there is to say about one node, in a few words
 """

@@ -2,19 +2,19 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Literal, NamedTuple
+from typing import Generic, Literal, NamedTuple, TypeVar, cast
 
 import msgspec
 
-from zraft.advice import Advice, Text, parts_of, suggest
-from zraft.cluster.health.failures import COMPARE_LOGS
+from zraft.advice import Advice, Advisor, Text, parts_of, suggest
 from zraft.protocol.node import DIVERGENCE_CAUSES
 
 Severity = Literal["critical", "warning", "note"]
 State = Literal["stopped", "no_quorum", "degraded", "ok"]
+AdviceT = TypeVar("AdviceT", bound=Text)
 
 
-class Problem(msgspec.Struct, frozen=True, kw_only=True):
+class Problem(msgspec.Struct, Generic[AdviceT], frozen=True, kw_only=True):
     """Something that is wrong with a cluster; or, as a note, that an operator has chosen or begun.
 
     `code` is stable, and `zraft explain CODE` describes it. The `subject` is `cluster`, nodes such
@@ -26,7 +26,12 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     subject: str
     nodes: list[str]
     text: str
-    advice: str
+    advice: AdviceT
+
+    def rendered(self, advisor: Advisor) -> "Problem[str]":
+        """Return it with advice that can be pasted into a shell."""
+        advice = advisor.render(self.advice)
+        return cast("Problem[str]", msgspec.structs.replace(self, advice=advice))
 
 
 class Kind(NamedTuple):
@@ -63,6 +68,11 @@ class Kind(NamedTuple):
 _critical = partial(Kind, "critical")
 _warning = partial(Kind, "warning")
 _note = partial(Kind, "note")
+_FREE_THE_STORE = (
+    suggest("kv delete --prefix PREFIX")
+    + ", or revoke leases, or raise store.max_bytes; for the sizes of SQLite databases: "
+    + suggest("sqlite list")
+)
 
 CODES = {
     # The quorum and the network
@@ -202,7 +212,7 @@ CODES = {
     ),
     "address-shared": _warning(
         "Two members have one address. Only one can run, but both count towards the quorum.",
-        suggest("node list") + " shows which one is lost",
+        suggest("node list") + " shows which one is lost; then " + suggest("node remove NAME"),
     ),
     # Processes
     "host-silent": _warning(
@@ -389,20 +399,22 @@ CODES = {
     # The state, and your code
     "store-filling": _warning(
         "The store has used 80 % of its quota.",
-        suggest("kv delete --prefix PREFIX")
-        + ", or revoke leases, or raise store.max_bytes; for the sizes of SQLite databases:"
-        " " + suggest("sqlite list"),
+        _FREE_THE_STORE,
         alert="ZraftStoreNearlyFull",
     ),
     "store-full": _critical(
         "The store has reached its quota, and refuses writes that add data.",
-        suggest("kv delete --prefix PREFIX")
-        + ", or revoke leases, or raise store.max_bytes; for the sizes of SQLite databases:"
-        " " + suggest("sqlite list"),
+        _FREE_THE_STORE,
         state="degraded",
     ),
     "states-differ": _critical(
-        "Nodes have different states at the same index.", COMPARE_LOGS, state="degraded", stops=True
+        "Nodes have different states at the same index.",
+        "if a disk was restored: "
+        + suggest("doctor DIR...", cluster="")
+        + f"; else look for {DIVERGENCE_CAUSES}, and see: "
+        + suggest("logs tail -e digest.*"),
+        state="degraded",
+        stops=True,
     ),
     "command-running": _critical(
         "Nodes have been in one entry for over a second, and their other requests wait.",

@@ -7,15 +7,13 @@ from collections.abc import Iterator
 
 from zraft.advice import Text, suggest
 from zraft.cluster.health.conditions import backlog_text, lacks_restored_state
-from zraft.cluster.health.failures import returned_warnings, strangers_text
 from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.cluster.health.quorum import heard_by
 from zraft.cluster.health.replicas import opinions
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
-from zraft.cluster.health.timeouts import timeout_warnings
 from zraft.cluster.health.voters import spare_text, weak_spot
 from zraft.inputs.text import join_and, plural
-from zraft.protocol.node import CALL_FAULTS, DISK_FAULTS, NodeStatus
+from zraft.protocol.node import CALL_FAULTS, DISK_FAULTS, GrownTimeouts, NodeStatus
 
 MAX_ELECTIONS = 3
 UNPLANNED = "leader.unplanned_changes"
@@ -224,8 +222,24 @@ def _elections(facts: Facts) -> Iterator[Finding]:
     if changes > MAX_ELECTIONS:
         text = f"the leader has changed {changes} times in 15 minutes"
         yield Finding("many-elections", nodes, text, "cluster")
-    for text in timeout_warnings(facts.answers):
+    if grown := {one.name: one.grown_timeouts for one in facts.answers if one.grown_timeouts}:
+        longest = max(grown.values(), key=lambda timeouts: timeouts.max_ms)
+        text = (
+            f"the election timeouts of {', '.join(grown)} have grown to {longest.min_ms}–"
+            f"{longest.max_ms}ms, because no majority is fast: {_why_grown(longest)}"
+        )
         yield Finding("timeouts-grown", nodes, text, "cluster")
+
+
+def _why_grown(timeouts: GrownTimeouts) -> str:
+    """Name each cause that makes up a quarter or more of the time for a vote."""
+    syncs_ms = 2 * timeouts.sync_ms
+    causes = []
+    if 3 * syncs_ms >= timeouts.round_trip_ms:
+        causes.append(f"a sync takes up to {timeouts.sync_ms}ms")
+    if 3 * timeouts.round_trip_ms >= syncs_ms:
+        causes.append(f"a round trip takes {timeouts.round_trip_ms}ms")
+    return ", and ".join(causes)
 
 
 def _load(facts: Facts) -> Iterator[Finding]:
@@ -247,12 +261,8 @@ def _progress(facts: Facts) -> Iterator[Finding]:
             if leader is not None and leader.preparation is not None:  # a restart would not help
                 code = "node-starting" if elapsed_ms < PREPARATION_MS else "node-behind"
                 text += f"; {leader.name} is {leader.preparation.what}"
-                yield Finding(
-                    code,
-                    [name],
-                    text,
-                    advice=suggest("logs tail", leader.name) + " shows how far that is",
-                )
+                advice = suggest("logs tail", leader.name) + " shows how far that is"
+                yield Finding(code, [name], text, advice=advice)
             else:
                 yield Finding("node-stuck", [name], text)
         elif behind := backlog_text(status):
@@ -274,11 +284,8 @@ def is_outdated(status: NodeStatus, leader: NodeStatus | None) -> bool:
 def _members(facts: Facts) -> Iterator[Finding]:
     newest, leader = facts.newest, facts.leader
     if newest is not None and newest.joining:
-        yield Finding(
-            "members-changing",
-            newest.joining,
-            f"{join_and(newest.joining)} will vote after catching up",
-        )
+        text = f"{join_and(newest.joining)} will vote after catching up"
+        yield Finding("members-changing", newest.joining, text)
     elif (newest and newest.outgoing) or (leader and not leader.config_committed):
         yield Finding("members-changing", [], "a change of the members is not committed yet")
     for status in facts.answers:
@@ -288,8 +295,14 @@ def _members(facts: Facts) -> Iterator[Finding]:
         if is_outdated(status, leader):
             yield Finding("member-outdated", [name], f"{name} is {OUTDATED.format(name)}")
         if status.strangers:
-            yield Finding("unknown-key", [name], strangers_text(status))
-    yield from (Finding("removed-host", [], text) for text in returned_warnings(facts.answers))
+            text = (
+                f"{name} keeps refusing an unknown key from {', '.join(status.strangers)}; "
+                "if its host was put back to an image, the cluster may have gone on without it"
+            )
+            yield Finding("unknown-key", [name], text)
+    for name in sorted({name for status in facts.answers for name in status.returned}):
+        text = f"{name} was removed, but its host keeps trying to connect"
+        yield Finding("removed-host", [], f"{text}; it is refused, and does no harm")
     yield from (Finding("address-shared", [], text) for text in facts.shared_addresses)
 
 

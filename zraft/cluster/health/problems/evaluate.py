@@ -6,9 +6,11 @@ Each check reports all that it finds. A finding that another one explains is the
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import NamedTuple, get_args
 
+from msgspec import Struct
+
+from zraft.advice import Text
 from zraft.cluster.health.problems import consensus, hosts, state
 from zraft.cluster.health.problems.codes import CODES, Problem, Severity, State
 from zraft.cluster.health.problems.facts import Facts, Finding
@@ -16,7 +18,7 @@ from zraft.cluster.health.stops import stop_warning
 from zraft.inputs.text import join_and
 
 
-class Unchecked(NamedTuple):
+class Unchecked(Struct, frozen=True):
     """A check that could not run on nodes that answer."""
 
     check: str
@@ -29,15 +31,15 @@ class Unchecked(NamedTuple):
 
 
 class Health(NamedTuple):
-    """The judgement of a cluster."""
+    """The state of a cluster, and its problems."""
 
     state: State
-    problems: list[Problem]  # the most severe first
-    effects: list[Problem]
+    problems: list[Problem[Text]]  # the most severe first
+    effects: list[Problem[Text]]
     unchecked: list[Unchecked]
 
 
-def judge(facts: Facts) -> Health:
+def evaluate(facts: Facts) -> Health:
     """Return the health of a cluster."""
     found = [*consensus.check(facts), *hosts.check(facts), *state.check(facts)]
     found.sort(key=lambda one: get_args(Severity).index(CODES[one.code].severity))
@@ -46,7 +48,7 @@ def judge(facts: Facts) -> Health:
         min((CODES[one.code].state for one in found), key=get_args(State).index, default="ok"),
         [_problem(one, facts) for one in found if one not in effects],
         [_problem(one, facts) for one in effects],
-        [one for one in _unchecked(facts) if one.nodes],
+        _unchecked(facts),
     )
 
 
@@ -56,21 +58,19 @@ def _explains(cause: Finding, effect: Finding) -> bool:
     return not cause.nodes or not {*cause.nodes}.isdisjoint(effect.nodes)
 
 
-def _problem(finding: Finding, facts: Facts) -> Problem:
+def _problem(finding: Finding, facts: Facts) -> Problem[Text]:
     """Return a finding with its advice."""
     kind, nodes = CODES[finding.code], sorted(finding.nodes)
     host = facts.hosts.get(min(nodes, default=""), "")
     advice = finding.advice or kind.advice_for(nodes, host)
     warning = _stop_warning(finding, facts)
-    if warning:
-        advice = f"{warning}; " + advice
     return Problem(
         code=finding.code,
         severity=kind.severity,
         subject=finding.subject or ",".join(nodes) or "cluster",
         nodes=nodes,
-        text=facts.advisor.render(finding.text),
-        advice=facts.advisor.render(advice),
+        text=finding.text,
+        advice=f"{warning}; " + advice if warning else advice,
     )
 
 
@@ -87,9 +87,8 @@ def _stop_warning(finding: Finding, facts: Facts) -> str:
     return next(filter(None, warnings), "")
 
 
-def _unchecked(facts: Facts) -> Iterator[Unchecked]:
+def _unchecked(facts: Facts) -> list[Unchecked]:
     rows = [facts.rows[name] for name, status in facts.statuses.items() if status]
-    reported = [row for row in rows if row.state != "unknown"]
     what = "disk space and " + ("gateways" if any(row.etcd for row in rows) else "processes")
-    names = [row.name for row in rows if row not in reported]
-    yield Unchecked(what, names, "no report from a supervisor")
+    names = [row.name for row in rows if row.state == "unknown"]
+    return [Unchecked(what, names, "no report from a supervisor")] if names else []

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
 
-from zraft.advice import Advisor, Text
+from zraft.advice import Text
 from zraft.cluster.health.conditions import leader_status
 from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
@@ -21,7 +21,7 @@ class Finding(NamedTuple):
 
     code: str
     nodes: Sequence[str]
-    text: Text
+    text: str
     # These replace what follows from its nodes, and from its row of the table.
     subject: str = ""
     advice: Text = ""
@@ -35,8 +35,9 @@ class Facts:
 
     statuses: Statuses
     rows: Mapping[str, NodeRow]  # of the same nodes
-    advisor: Advisor
+    cluster: str  # its name
     wall_ms: int
+    mono_ns: int
     hosts: Mapping[str, str] = field(default_factory=dict)  # empty if it stays on one machine
     unsupervised: Sequence[str] = ()  # this host's nodes, if its supervisor has not answered
     supervisor_pid: int | None = None  # of this host, if it has a process
@@ -44,7 +45,7 @@ class Facts:
     accepting: Sequence[str] = ()  # the nodes whose loop has accepted a connection
     closed_ports: Sequence[str] = ()  # the nodes that answer, but not at their client port
     addresses: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # by port and node
-    shared_addresses: Sequence[Text] = ()
+    shared_addresses: Sequence[str] = ()
     own: Sequence[str] = ()  # this host's nodes
     silences: Mapping[str, Silence] = field(default_factory=dict)  # of the silent nodes
     refusal: Diagnosis | None = None  # why the other hosts refuse this machine, if that is known

@@ -10,7 +10,6 @@ from datetime import UTC, datetime
 
 from zraft.advice import Text, joined, suggest
 from zraft.cluster.checks.gateways import INSECURE, PLAIN_PASSWORDS
-from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.disks import DISK_ERRORS
 from zraft.cluster.health.failures import (
     edit_advice,
@@ -133,7 +132,7 @@ def _diagnose(row: NodeRow, facts: Facts) -> tuple[str, Text]:
     if last is not None and last.code == EXIT_DATA:
         return "node-down", joined("; ", lost_data_advice(name, facts.statuses))
     if has_changed_results(last):
-        return "node-down", edit_advice(facts.advisor.cluster, has_leader=facts.leader is not None)
+        return "node-down", edit_advice(has_leader=facts.leader is not None)
     return "node-down", ""
 
 
@@ -163,7 +162,7 @@ def _crashes(facts: Facts) -> Iterator[Finding]:
                 "out-of-memory",
                 [name],
                 text,
-                advice=more_memory_advice(facts.advisor.cluster),
+                advice=more_memory_advice(),
                 explains="" if row.current_exit else "node-crashing",
                 stops=facts.on_host_of(name),
             )
@@ -224,33 +223,25 @@ def _files(facts: Facts) -> Iterator[Finding]:
     slow_disks = {}
     for status in facts.answers:
         name, recent = status.name, status.recent
-        if needs_restart(status):
-            text, advice = (
-                f"{name} runs, but {lost_file_text(status)}",
-                suggest("node restart", name),
-            )
-            yield Finding("file-lost", [name], text, advice=advice, stops=[name])
-        elif has_lost_state(status) and (has_copies or name in whole):
-            text = f"{name} runs, but {lost_file_text(status)}"
-            yield Finding(
-                "file-lost", [name], text, advice=suggest("snapshot take", name), stops=[]
-            )
-        elif status.lost_file:
-            advice = "" if has_copies else rescue  # memory has the last copy
-            if has_copies and facts.rows[name].state == "unknown" and facts.rows[name].is_asked:
+        if status.lost_file:
+            stops = [name]
+            if needs_restart(status):
+                advice = suggest("node restart", name)
+            elif has_lost_state(status) and (has_copies or name in whole):
+                advice, stops = suggest("snapshot take", name), []
+            elif not has_copies:  # memory has the last copy
+                advice, stops = rescue, []
+            elif facts.rows[name].state == "unknown" and facts.rows[name].is_asked:
                 advice = (  # the usual commands go through that supervisor
                     "its supervisor must answer first; if that host's whole directory is"
                     " deleted, run "
                     + suggest("cluster down --here")
                     + f" there, and join again with --replace {name}"
                 )
-            yield Finding(
-                "file-lost",
-                [name],
-                f"{name} runs, but {lost_file_text(status)}",
-                advice=advice,
-                stops=[name] if has_copies else [],
-            )
+            else:
+                advice = ""
+            text = f"{name} runs, but {lost_file_text(status)}"
+            yield Finding("file-lost", [name], text, advice=advice, stops=stops)
         if status.snapshot_failure:
             text = f"{name} cannot take a snapshot: {status.snapshot_failure}"
             yield Finding("snapshot-failing", [name], text)
@@ -265,7 +256,7 @@ def _files(facts: Facts) -> Iterator[Finding]:
 
 def _memory(facts: Facts) -> Iterator[Finding]:
     quota = largest_quota_bytes(facts.statuses)
-    short: dict[str, dict[str, tuple[int, Diagnosis]]] = {}
+    short: dict[str, dict[str, tuple[int, tuple[str, str]]]] = {}
     for name, status in facts.statuses.items():
         memory = facts.rows[name].memory
         if status and memory and (found := find_shortage(memory, quota, status.store_bytes)):

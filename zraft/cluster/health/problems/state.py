@@ -25,7 +25,9 @@ def check(facts: Facts) -> Iterator[Finding]:
 
 def _data(facts: Facts) -> Iterator[Finding]:
     store = replicas.store_usage(facts.answers)
-    if text := replicas.store_text(store, replicas.levels(facts.answers).in_force or 0):
+    if store.nearly_full:
+        used = 100 * (store.bytes - store.reclaimable_bytes) // store.max_bytes
+        text = f"the store is {used} % full"
         yield Finding("store-full" if store.full else "store-filling", [], text)
     ages_ms = [row.backup_age_ms for row in facts.rows.values() if row.backup_age_ms is not None]
     if ages_ms and min(ages_ms) > MAX_BACKUP_AGE_MS:
@@ -84,9 +86,12 @@ def _deploys(facts: Facts) -> Iterator[Finding]:
         if state.is_waiting:
             yield Finding("class-waiting", [], state.text)
     if (versions := replicas.class_versions(answers)) and versions.waits_for:
-        yield Finding("class-waiting", [], f"the class has {replicas.class_text(versions)}")
+        yield Finding("class-waiting", [], f"the class has {versions.text}")
     yield from (Finding("migration-failed", [], one) for one in failures)
-    yield from (Finding("worker-missing", [], one) for one in objects.worker_warnings(answers))
+    for why in sorted({status.worker_problem for status in answers} - {""}):
+        names = ", ".join(status.name for status in answers if status.worker_problem == why)
+        text = f"no worker on {names}, so writes wait for long queries: {why}"
+        yield Finding("worker-missing", [], text)
 
 
 def _results(facts: Facts) -> Iterator[Finding]:
@@ -102,12 +107,18 @@ def _results(facts: Facts) -> Iterator[Finding]:
 
 def _versions(facts: Facts) -> Iterator[Finding]:
     answers = facts.answers
-    if text := replicas.level_text(replicas.levels(answers)):
+    if (level := replicas.levels(answers)).waits_for:
+        older = join_and([f"{name} ({version})" for name, version in level.waits_for.items()])
+        text = f"level {level.in_force}; upgrade {older} to reach level {level.newest}"
         yield Finding("versions-differ", [], f"the cluster stays at {text}")
     elif len({one.version for one in answers}) > 1:
         listed = join_and([f"{one.name} runs {one.version}" for one in answers])
         yield Finding("versions-differ", [], f"an upgrade is unfinished: {listed}")
-    yield from (Finding("sqlite-differs", [], text) for text in objects.sqlite_warnings(answers))
+    versions = {one.name: one.sqlite_version for one in answers if one.sqlite_version}
+    if len({*versions.values()}) > 1:
+        listed = ", ".join(f"{name} has {version}" for name, version in versions.items())
+        text = f"the versions of SQLite differ, and so may results: {listed}"
+        yield Finding("sqlite-differs", [], text)
     for one in replicas.compare_settings(answers).differ:
         groups = (f"{value_text(g.value)} on {' '.join(g.nodes)}" for g in one.values)
         yield Finding("settings-differ", [], f"{one.key} differs: {' · '.join(groups)}")

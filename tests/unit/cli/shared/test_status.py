@@ -348,7 +348,7 @@ def test_a_store_that_is_nearly_full_is_mentioned() -> None:
     for used, warns in ((79, False), (81, True)):
         doc = document({"n1": answer("n1", store_bytes=used, store_max_bytes=100)})
         assert doc["store"]["nearly_full"] is warns
-        assert (f"{used} % full, with deleted keys until" in shown(doc)) is warns
+        assert (f"{used} % full" in shown(doc)) is warns
 
 
 def test_an_upgrade_of_a_class_says_which_nodes_it_waits_for() -> None:
