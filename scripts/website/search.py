@@ -17,7 +17,7 @@ BOOSTS = (
     (r"api/.*#zraft\.(Client|Lock)$", 1.5),  # many headings of guides have these words
     (r"api/asyncio.*#zraft\.\w+\.", 0.1),  # these members repeat those of the blocking classes
     (r"api/.*#zraft\.\w+$", 0.9),
-    (r"reference/|operate/(older-releases|advisories)", 0.5),
+    (r"reference/|operate/upgrading\.html#fixed-in", 0.5),
     (r"api/|commands/|settings\.html|contents\.html", 0.3),
     (r"internals/|ARCHITECTURE|learn/reading-the-code|CONTRIBUTING|tests", 0.2),
     (r"adr/|CHANGELOG", 0.1),

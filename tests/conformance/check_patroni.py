@@ -92,7 +92,7 @@ def test_the_primary_stays_when_its_node_is_isolated(cluster, members):
 
 
 def test_the_primary_stays_when_its_password_changes(cluster, members):
-    """This follows the recipe in docs/operate/users.md."""
+    """This follows the recipe in docs/SECURITY.md."""
     primary, replica = roles(members)
     with GrpcClient(cluster.urls["n1"]) as root:
         add_tenant(root, USER, password=FIRST_PASSWORD)

@@ -26,7 +26,7 @@ def check_versions(cluster: ClusterView) -> None:
             why=", ".join(f"{one.name} runs {one.version}" for one in old),
             try_=(
                 f"without an outage: upgrade all nodes to {LAST_RELEASE} first",
-                "or take the steps of docs/operate/older-releases.md#before-you-stop",
+                "or take the steps of docs/operate/upgrading.md#before-you-stop",
                 "then stop all nodes: " + suggest("cluster down", cluster=cluster.name),
                 f"then, with {__version__} on each host: "
                 + suggest("cluster up", cluster=cluster.name),
