@@ -13,7 +13,7 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Concatenate, ParamSpec
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import typer
 import typer.core
@@ -25,7 +25,7 @@ from zraft.cli.errors import usage_error
 from zraft.cli.guesses import by_spelling, equivalent, for_flag
 from zraft.cli.held_warnings import why_with_warnings
 from zraft.cli.output import MODES, Output
-from zraft.cli.parameters import add_parsers, convert_directly
+from zraft.cli.parameters import add_parsers, convert_directly, option, switch
 from zraft.cli.stdout import STDOUT_PATHS, make_file_private, reserved_stdout
 from zraft.cli.words import flags_behind_program, switch_before, with_lists_joined
 from zraft.errors import ControlError, Unavailable, ZraftError
@@ -41,46 +41,21 @@ from zraft.topology.paths import (
 )
 
 P = ParamSpec("P")
+Code = TypeVar("Code", bound=int | None)
 
 SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
 
 def _global_flags(
-    cluster: Annotated[
-        str | None,
-        typer.Option(
-            "--cluster", "-C", metavar="NAME", help="The cluster to use (env: ZRAFT_CLUSTER)."
-        ),
-    ] = None,
-    json_: Annotated[
-        bool, typer.Option("--json", help="Print one JSON document, as -o json.")
-    ] = False,
-    output: Annotated[
-        str | None,
-        typer.Option(
-            "--output", "-o", metavar="FORMAT", help="Output format: table, wide, json or plain."
-        ),
-    ] = None,
-    field: Annotated[
-        str | None,
-        typer.Option("--field", metavar="A.B", help="Print one field of the JSON document."),
-    ] = None,
-    quiet: Annotated[
-        bool, typer.Option("--quiet", "-q", help="Print errors only; check the exit code.")
-    ] = False,
-    no_color: Annotated[
-        bool, typer.Option("--no-color", help="Print without colour (env: NO_COLOR).")
-    ] = False,
-    no_input: Annotated[
-        bool, typer.Option("--no-input", help="Never ask a question; fail instead.")
-    ] = False,
-    timeout: Annotated[
-        str | None,
-        typer.Option("--timeout", metavar="TIME", help="How long to wait, e.g. 500ms or 10s."),
-    ] = None,
-    debug: Annotated[
-        bool, typer.Option("--debug", "-d", help="Show the traceback of an internal error.")
-    ] = False,
+    cluster: str | None = option("NAME", "The cluster to use (env: ZRAFT_CLUSTER).", names="-C"),
+    json_: bool = switch("Print one JSON document, as -o json."),
+    output: str | None = option("FORMAT", "Output format: table, wide, json or plain.", names="-o"),
+    field: str | None = option("A.B", "Print one field of the JSON document."),
+    quiet: bool = switch("Print errors only; check the exit code.", names="-q"),
+    no_color: bool = switch("Print without colour (env: NO_COLOR)."),
+    no_input: bool = switch("Never ask a question; fail instead."),
+    timeout: str | None = option("TIME", "How long to wait, e.g. 500ms or 10s."),
+    debug: bool = switch("Show the traceback of an internal error.", names="-d"),
 ) -> None:
     """Declare the global flags. Nothing calls this."""
 
@@ -504,9 +479,9 @@ def command(
     kind: type[ZraftCommand] = ZraftCommand,
     groups: Mapping[str, str] | None = None,
 ) -> Callable[
-    [Callable[Concatenate[CommandContext, P], int]], Callable[Concatenate[CommandContext, P], int]
+    [Callable[Concatenate[CommandContext, P], Code]], Callable[Concatenate[CommandContext, P], Code]
 ]:
-    """Register a function as a verb, such as "cluster status". It returns the exit code.
+    """Register a function as a verb, such as "cluster status". It may return an exit code.
 
     `groups` divides a long list of options; see `ZraftCommand.option_groups`.
     """
@@ -520,8 +495,8 @@ def command(
     )
 
     def add(
-        function: Callable[Concatenate[CommandContext, P], int],
-    ) -> Callable[Concatenate[CommandContext, P], int]:
+        function: Callable[Concatenate[CommandContext, P], Code],
+    ) -> Callable[Concatenate[CommandContext, P], Code]:
         add_parsers(function)
         return register(function)
 

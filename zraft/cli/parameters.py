@@ -1,4 +1,8 @@
-"""What all parameters of one kind accept: units in numbers, and capitals in choices.
+"""How a verb declares its flags and arguments, and what all those of one kind accept.
+
+    def wait(run: CommandContext, node: str = argument("NODE", "Which one."), at: At = None): ...
+
+A declaration is the parameter's default. One that several verbs share is an `Annotated` type.
 
 Verbs declare plain `int` and `str` parameters, and the metavar chooses the rest. BYTES takes
 `64 KiB`, PERCENT takes `90%`, and any other number takes `10k`. Where a verb gives no bound, a
@@ -16,8 +20,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import copy
 from functools import partial
-from inspect import unwrap
-from typing import Annotated, Any, get_args, get_origin, get_type_hints
+from inspect import signature, unwrap
+from typing import Annotated, Any, NamedTuple, get_args, get_origin, get_type_hints
 
 import typer
 
@@ -34,9 +38,43 @@ _LOWEST, _HIGHEST = -(2**63), 2**63 - 1
 _HIGHEST_SEED = 2**64 - 1
 
 
+class _Declared(NamedTuple):
+    default: Any
+    names: list[str] | None  # of a flag; None for an argument
+    settings: dict[str, Any]  # for typer
+
+
+def option(metavar: str, text: str, *, default: object = None, names: str = "", **more: Any) -> Any:
+    """Declare a flag with a value. It is named after its parameter, unless `names` has a long one.
+
+    Args:
+        text: its help.
+        names: such as "-n", or "--for -f".
+        more: for typer, such as `min` and `max`.
+    """
+    return _Declared(default, names.split(), {"metavar": metavar, "help": text, **more})
+
+
+def switch(text: str, *, names: str = "") -> Any:
+    """Declare a flag without a value."""
+    return _Declared(False, names.split(), {"help": text})
+
+
+def argument(metavar: str, text: str | None = None, *, default: object = ..., **more: Any) -> Any:
+    """Declare an argument, which is required unless it has a default."""
+    return _Declared(default, None, {"metavar": metavar, "help": text, **more})
+
+
 def add_parsers(function: Callable[..., object]) -> None:
-    """Give the parameters of a verb their parsers, before typer reads its annotations."""
-    hints = get_type_hints(function, include_extras=True)
+    """Turn the declarations of a verb into the annotations that typer reads, with their parsers."""
+    hints, defaults = get_type_hints(function, include_extras=True), []
+    for name, parameter in signature(function).parameters.items():
+        default = parameter.default
+        if isinstance(default, _Declared):
+            hints[name], default = Annotated[hints[name], default], default.default
+        if default is not parameter.empty:
+            defaults.append(default)
+    function.__defaults__ = (*defaults,)
     function.__annotations__ = {name: _with_parser(name, hint) for name, hint in hints.items()}
 
 
@@ -66,7 +104,8 @@ def _with_parser(name: str, hint: Any) -> Any:
     if get_origin(hint) is not Annotated:
         return hint
     kind, declared = get_args(hint)
-    info = copy(declared)  # verbs share declarations
+    info = _for_typer(name, declared) if isinstance(declared, _Declared) else copy(declared)
+    declared = copy(info)
     if _is_integer(kind):
         info.parser = _number_parser(declared, _HIGHEST_SEED if name == "seed" else _HIGHEST)
         info.min = info.max = None
@@ -74,9 +113,16 @@ def _with_parser(name: str, hint: Any) -> Any:
             info.help += f"  [{bounds}]"
     elif (info.metavar or "").strip("[]") in CHOICES:
         info.parser = _choice
-    else:
-        return hint
     return Annotated[kind, info]
+
+
+def _for_typer(name: str, declared: _Declared) -> Any:
+    names = declared.names
+    if names is None:
+        return typer.Argument(**declared.settings)
+    if not any(one.startswith("--") for one in names):
+        names = ["--" + name.rstrip("_").replace("_", "-"), *names]
+    return typer.Option(*names, **declared.settings)
 
 
 def _is_integer(kind: Any) -> bool:

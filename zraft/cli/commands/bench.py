@@ -19,6 +19,7 @@ from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, GroupWithDefault, command, noun
 from zraft.cli.output import plural, printable
+from zraft.cli.parameters import option, switch
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, check_runs, connected
 from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
 from zraft.system.interrupts import exit_on_signals
@@ -36,7 +37,7 @@ ROWS = 10  # of the plot in the terminal
 ROUND_TIMEOUT_MS = IdleTimeout(30_000)
 
 SvgFile = Annotated[
-    Path | None, typer.Option("--svg", metavar="FILE", help="Also draw the result into this file.")
+    Path | None, option("FILE", "Also draw the result into this file.", names="--svg")
 ]
 
 
@@ -77,18 +78,13 @@ def run(
         int | None,
         _number("--rate", "Requests per second; latency counts from when each is due.", 1, 10**7),
     ] = None,
-    duration: Annotated[
-        str, typer.Option("--duration", metavar="TIME", help="How long to measure.")
-    ] = "10s",
+    duration: str = option("TIME", "How long to measure.", default="10s"),
     size: Annotated[int, _number("--size", "Size of a value.", 0, 10**6, "BYTES")] = 256,
     keys: Annotated[int, _number("--keys", "Number of different keys.", 1, 10**7)] = 1000,
     reads: Annotated[int, _number("--reads", "Share of reads.", 0, 100, "PERCENT")] = 0,
-    consistency: Annotated[
-        str,
-        typer.Option(
-            "--consistency", metavar="KIND", help="Read mode: linearizable, lease or stale."
-        ),
-    ] = "linearizable",
+    consistency: str = option(
+        "KIND", "Read mode: linearizable, lease or stale.", default="linearizable"
+    ),
     picture: SvgFile = None,
 ) -> int:
     """Put a load on the key-value store, and measure throughput and latency.
@@ -280,9 +276,9 @@ def _check_picture(picture: Path | None) -> None:
 def failover(
     run: CommandContext,
     rounds: Annotated[int, _number("--rounds", "How often to kill the leader.", 1, 10_000)] = 20,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask first.")] = False,
+    yes: bool = switch("Do not ask first.", names="-y"),
     picture: SvgFile = None,
-) -> int:
+) -> None:
     """Kill the leader repeatedly, and measure the time until the next write is accepted.
 
     Each round waits until all nodes have caught up, sends SIGKILL to the leader, and starts it
@@ -311,7 +307,6 @@ def failover(
     if picture is not None:
         each = Chart(title, "round", [*map(str, range(1, rounds + 1))], {"each round": rounds_ms})
         picture.write_text(svg([each, chart]), encoding="utf-8")
-    return EXIT_OK
 
 
 def _fail_over(cluster: Cluster, timeout_ms: int) -> int:

@@ -16,13 +16,12 @@ import contextlib
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple
-
-import typer
+from typing import Any, NamedTuple
 
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import GLOBAL_FLAGS, CommandContext, command, noun
 from zraft.cli.output import MODES
+from zraft.cli.parameters import argument
 from zraft.errors import ZraftError
 from zraft.topology.paths import cluster_dir, read_cluster_file, state_root
 
@@ -130,13 +129,10 @@ def _print_script(run: CommandContext, shell: str, script: str) -> int:
 @command(app, "completion words", examples=["zraft completion words -- node kill ''"])
 def words(
     run: CommandContext,
-    typed: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="WORD...", help="The words typed so far; the last one is incomplete."
-        ),
-    ] = None,
-) -> int:
+    typed: list[str] | None = argument(
+        "WORD...", "The words typed so far; the last one is incomplete.", default=None
+    ),
+) -> None:
     """Print the words that may come next, one per line. The completion scripts call this."""
     from zraft.cli.main import make_program
 
@@ -153,7 +149,6 @@ def words(
             run.out.value(f"{word.text}\t{word.help}")
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 # ---------------------------------------------------------------------------------------- the tree

@@ -9,15 +9,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
-import typer
-
 from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Limit, RequestId, parse_ttl_ms
 from zraft.cli.durations import format_ms
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural
+from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.connect import (
     connected,
     needing_lease,
@@ -48,20 +46,16 @@ app = noun(
     ["zraft lease grant 30s", "zraft kv put workers/w1 up --lease 1f", "zraft lease renew 1f"],
 )
 
-LeaseId = Annotated[
-    str, typer.Argument(metavar="LEASE", help="The id that lease grant printed, in hexadecimal.")
-]
+LeaseId = Annotated[str, argument("LEASE", "The id that lease grant printed, in hexadecimal.")]
 
 
 @command(app, "lease grant", examples=["zraft lease grant 30s", "LEASE=$(zraft lease grant 5m)"])
 def grant(
     run: CommandContext,
-    ttl: Annotated[
-        str, typer.Argument(metavar="TTL", help="How long it lasts unless renewed, e.g. 30s.")
-    ],
+    ttl: str = argument("TTL", "How long it lasts unless renewed, e.g. 30s."),
     at: At = None,
     request_id: RequestId = None,
-) -> int:
+) -> None:
     """Create a lease, and print its id."""
     try:
         ttl_ms = parse_ttl_ms(ttl, "TTL")
@@ -79,18 +73,15 @@ def grant(
         **served_fields(result),
     }
     run.out.result(document, lambda: run.out.line(lease))
-    return EXIT_OK
 
 
 @command(app, "lease renew", examples=["zraft lease renew 1f", "zraft lease renew 1f --keep-alive"])
 def renew(
     run: CommandContext,
     lease: LeaseId,
-    keep_alive: Annotated[
-        bool, typer.Option("--keep-alive", help="Keep renewing it until you press Ctrl-C.")
-    ] = False,
+    keep_alive: bool = switch("Keep renewing it until you press Ctrl-C."),
     at: At = None,
-) -> int:
+) -> None:
     """Reset a lease's time to live. Exit 4 if it has expired."""
     lease_id = parse_lease(lease)
     with connected(run, at) as (client, target):
@@ -111,7 +102,6 @@ def renew(
         if keep_alive:
             run.out.stdout.flush()
             _keep_alive(run, renew_once, ttl_ms)
-    return EXIT_OK
 
 
 def _keep_alive(run: CommandContext, renew_once: Callable[[], None], ttl_ms: int) -> NoReturn:
@@ -130,7 +120,7 @@ def _keep_alive(run: CommandContext, renew_once: Callable[[], None], ttl_ms: int
 
 
 @command(app, "lease revoke", examples=["zraft lease revoke 1f"])
-def revoke(run: CommandContext, lease: LeaseId, at: At = None) -> int:
+def revoke(run: CommandContext, lease: LeaseId, at: At = None) -> None:
     """Revoke a lease, and delete its keys. Exit 4 if there is no such lease."""
     lease_id, deleted = parse_lease(lease), 0
 
@@ -159,11 +149,10 @@ def revoke(run: CommandContext, lease: LeaseId, at: At = None) -> int:
     }
     line = f"OK  deleted {plural(deleted, 'key')}  rev {result.revision}"
     run.out.result(document, lambda: run.out.line(line))
-    return EXIT_OK
 
 
 @command(app, "lease show", examples=["zraft lease show 1f", "zraft lease show 1f --field left_ms"])
-def show(run: CommandContext, lease: LeaseId, limit: Limit = None, at: At = None) -> int:
+def show(run: CommandContext, lease: LeaseId, limit: Limit = None, at: At = None) -> None:
     """Show how long a lease has left, and its keys. Exit 4 if there is no such lease."""
     lease_id = parse_lease(lease)
     with connected(run, at) as (client, target):
@@ -185,11 +174,10 @@ def show(run: CommandContext, lease: LeaseId, limit: Limit = None, at: At = None
             run.out.message(f"more keys are left: showed {len(facts.keys):,} of {facts.total:,}")
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 @command(app, "lease list", examples=["zraft lease list"])
-def list_(run: CommandContext, at: At = None) -> int:
+def list_(run: CommandContext, at: At = None) -> None:
     """List all leases, including those of locks and of keys with --ttl."""
     with connected(run, at) as (client, target):
         leases = client.kv.leases(at=target)
@@ -210,7 +198,6 @@ def list_(run: CommandContext, at: At = None) -> int:
         run.out.table(("LEASE", "TTL", "LEFT", "KEYS"), rows)
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 def _facts(kv: KvClient, lease: int, at: str | None, *, limit: int | None) -> LeaseFacts:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-import typer
-
-from zraft.cli.errors import EXIT_OK, usage_error
+from zraft.cli.errors import usage_error
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural
+from zraft.cli.parameters import argument, option
 from zraft.cli.shared.users import RoleName, ask, change, print_rights, right_fields
 from zraft.cli.shared.values import to_bytes
 from zraft.errors import ControlError
@@ -26,21 +25,19 @@ app = noun(
     ["zraft role add shop", "zraft role grant shop readwrite --prefix shop/", "zraft role list"],
 )
 
-Keys = Annotated[list[str] | None, typer.Option("--key", metavar="KEY", help="One key.")]
+Keys = Annotated[list[str] | None, option("KEY", "One key.", names="--key")]
 Prefixes = Annotated[
-    list[str] | None,
-    typer.Option("--prefix", metavar="PREFIX", help="The keys that begin so; '' for all."),
+    list[str] | None, option("PREFIX", "The keys that begin so; '' for all.", names="--prefix")
 ]
 Between = Annotated[
     tuple[str, str] | None,
-    typer.Option("--range", metavar="START END", help="The keys before END; '' for no end."),
+    option("START END", "The keys before END; '' for no end.", names="--range"),
 ]
 Names = Annotated[
-    list[str] | None,
-    typer.Option("--names", metavar="PREFIX", help="Locks and other recipes whose names begin so."),
+    list[str] | None, option("PREFIX", "Locks and other recipes whose names begin so.")
 ]
 Classes = Annotated[
-    list[str] | None, typer.Option("--object", metavar="CLASS", help="A class beside the store.")
+    list[str] | None, option("CLASS", "A class beside the store.", names="--object")
 ]
 
 
@@ -67,7 +64,7 @@ def delete(run: CommandContext, role: RoleName) -> int:
 def grant(
     run: CommandContext,
     role: RoleName,
-    mode: Annotated[str, typer.Argument(metavar="MODE", help="read, write or readwrite.")],
+    mode: str = argument("MODE", "read, write or readwrite."),
     key: Keys = None,
     prefix: Prefixes = None,
     between: Between = None,
@@ -122,21 +119,19 @@ def _ranges(
 
 
 @command(app, "role show", examples=["zraft role show shop"])
-def show(run: CommandContext, role: RoleName) -> int:
+def show(run: CommandContext, role: RoleName) -> None:
     """Show the rights of a role."""
     found = ask(run, messages.GetRole(role), messages.Role)
     document = {"schema": "zraft.role.show/1", "ok": True, **_fields(found)}
     run.out.result(document, lambda: _print(run, [found]))
-    return EXIT_OK
 
 
 @command(app, "role list", examples=["zraft role list"])
-def list_(run: CommandContext) -> int:
+def list_(run: CommandContext) -> None:
     """List the roles with their rights."""
     roles = ask(run, messages.ListRoles(), list[messages.Role])
     document = {"schema": "zraft.role.list/1", "ok": True, "roles": [*map(_fields, roles)]}
     run.out.result(document, lambda: _print(run, roles) if roles else run.out.message("no roles"))
-    return EXIT_OK
 
 
 def _fields(role: messages.Role) -> dict[str, Any]:

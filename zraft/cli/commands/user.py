@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import Annotated, Any
-
-import typer
+from typing import Any
 
 from zraft.advice import suggest
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.users import RoleName, UserName, ask, change, print_rights, right_fields
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
@@ -29,9 +27,7 @@ app = noun(
 def add(
     run: CommandContext,
     user: UserName,
-    password: Annotated[
-        bool, typer.Option("--password", help="Ask for a password, or read it from the input.")
-    ] = False,
+    password: bool = switch("Ask for a password, or read it from the input."),
 ) -> int:
     """Add a user without roles. Only etcd's clients use a password."""
     if ":" in user:  # etcdctl's way to give a password, which must not become a public name
@@ -106,8 +102,8 @@ def revoke(run: CommandContext, user: UserName, role: RoleName) -> int:
 @command(app, "user show", examples=["zraft user show app", "zraft user show"])
 def show(
     run: CommandContext,
-    user: Annotated[str, typer.Argument(metavar="USER", help="Default: that of your key.")] = "",
-) -> int:
+    user: str = argument("USER", "Default: that of your key.", default=""),
+) -> None:
     """Show a user's roles, and the rights that they give."""
     info = ask(run, messages.GetUser(user), messages.UserInfo)
     rights = [*map(right_fields, info.rights)]
@@ -118,11 +114,10 @@ def show(
         print_rights(run, info.rights)
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 @command(app, "user list", examples=["zraft user list"])
-def list_(run: CommandContext) -> int:
+def list_(run: CommandContext) -> None:
     """List the users, and say whether etcd's authentication is enabled."""
     users = ask(run, messages.ListUsers(), list[messages.User])
     is_enabled = ask(run, messages.GetAuth(), messages.AuthState).is_enabled
@@ -137,7 +132,6 @@ def list_(run: CommandContext) -> int:
         run.out.message(f"etcd's authentication is {'enabled' if is_enabled else 'not enabled'}")
 
     run.out.result({"schema": "zraft.user.list/1", "ok": True, **fields}, human)
-    return EXIT_OK
 
 
 def _fields(user: messages.User) -> dict[str, Any]:

@@ -8,7 +8,6 @@ from typing import Any
 import typer
 
 from zraft._version import __version__
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
@@ -36,7 +35,7 @@ def version_document() -> dict[str, Any]:
 
 
 @command(app, "version", examples=["zraft version --json"])
-def version(run: CommandContext) -> int:
+def version(run: CommandContext) -> None:
     """Print the versions of zraft, its libraries, Python and the protocol."""
     document = version_document()
 
@@ -46,4 +45,3 @@ def version(run: CommandContext) -> int:
             run.out.line(f"  {name:<9}{document[name]}")
 
     run.out.result(document, human)
-    return EXIT_OK

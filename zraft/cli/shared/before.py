@@ -4,18 +4,14 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
-
 from zraft import clock
+from zraft.cli.parameters import option
 from zraft.cli.shared.values import excerpt
 from zraft.errors import ControlError
 from zraft.inputs.times import parse_time_us
 
 Before = Annotated[
-    str | None,
-    typer.Option(
-        "--before", metavar="TIME", help="As it was before 14:05, '2027-01-31 14:05' or 10min ago."
-    ),
+    str | None, option("TIME", "As it was before 14:05, '2027-01-31 14:05' or 10min ago.")
 ]
 
 

@@ -5,17 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Annotated
 
-import typer
-
+from zraft.cli.parameters import option
 from zraft.errors import ControlError
 
 LANGUAGES = ("en", "zh")
 
 Language = Annotated[
-    str | None,
-    typer.Option(
-        "--lang", metavar="LANG", help="en or zh (default: the language of your terminal)."
-    ),
+    str | None, option("LANG", "en or zh (default: the language of your terminal).")
 ]
 
 

@@ -6,11 +6,10 @@ import contextlib
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
-import typer
-
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext
+from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, connected
 from zraft.cli.shared.values import encode_text, excerpt, key_fields, shown
 from zraft.client.engine.reasons import (
@@ -31,8 +30,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-UserName = Annotated[str, typer.Argument(metavar="USER", help="The name of the user.")]
-RoleName = Annotated[str, typer.Argument(metavar="ROLE", help="The name of the role.")]
+UserName = Annotated[str, argument("USER", "The name of the user.")]
+RoleName = Annotated[str, argument("ROLE", "The name of the role.")]
 
 
 def change(run: CommandContext, verb: str, request: messages.Change, done: str) -> int:

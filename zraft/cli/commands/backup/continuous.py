@@ -9,22 +9,20 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
-import typer
 
 from zraft.advice import suggest
 from zraft.cli.commands.backup.verbs import app
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.render.chains import TransferReporter, print_chains, print_event
 from zraft.cli.shared.before import Before, parse_time
 from zraft.errors import ControlError
 from zraft.inputs.text import is_url
 from zraft.inputs.units import rounded_size
 
-Dest = Annotated[
-    str, typer.Argument(metavar="DEST", help="An existing folder, or s3://BUCKET/PREFIX.")
-]
+Dest = Annotated[str, argument("DEST", "An existing folder, or s3://BUCKET/PREFIX.")]
 REQUEST_TIMEOUT_MS = 10_000
 
 
@@ -36,20 +34,11 @@ REQUEST_TIMEOUT_MS = 10_000
 def follow(
     run: CommandContext,
     dest: Dest,
-    every: Annotated[
-        str, typer.Option("--every", metavar="TIME", help="How often to store the changes.")
-    ] = "10s",
-    full_every: Annotated[
-        str, typer.Option("--full-every", metavar="TIME", help="How often to take a full backup.")
-    ] = "1d",
-    keep: Annotated[
-        str,
-        typer.Option("--keep", metavar="TIME", help="How far back the copy reaches; 0 keeps all."),
-    ] = "14d",
-    full_only: Annotated[
-        bool, typer.Option("--full-only", help="Store no changes. A cluster with classes needs it.")
-    ] = False,
-) -> int:
+    every: str = option("TIME", "How often to store the changes.", default="10s"),
+    full_every: str = option("TIME", "How often to take a full backup.", default="1d"),
+    keep: str = option("TIME", "How far back the copy reaches; 0 keeps all.", default="14d"),
+    full_only: bool = switch("Store no changes. A cluster with classes needs it."),
+) -> None:
     """Keep a copy of a running cluster: a full backup, and then its changes.
 
     It exits if the first full backup fails. Later it reports errors, and tries again. SIGTERM or
@@ -76,7 +65,6 @@ def follow(
         )
     text = f"{result.destination} has revision {result.revision}, of {result.time}"
     run.out.result(_document("follow", result), lambda: run.out.line(text))
-    return EXIT_OK
 
 
 @command(
@@ -90,10 +78,7 @@ def follow(
 def list_(
     run: CommandContext,
     dest: Dest,
-    max_age: Annotated[
-        str | None,
-        typer.Option("--max-age", metavar="TIME", help="Exit 8 unless a whole chain is so fresh."),
-    ] = None,
+    max_age: str | None = option("TIME", "Exit 8 unless a whole chain is so fresh."),
 ) -> int:
     """List the chains that `backup follow` has stored. It needs no cluster."""
     from zraft.cluster.backup.continuous.destinations import open_destination
@@ -118,12 +103,10 @@ def list_(
 def fetch(
     run: CommandContext,
     dest: Dest,
-    path: Annotated[str, typer.Argument(metavar="FILE", help="A new file.")],
+    path: str = argument("FILE", "A new file."),
     before: Before = None,
-    chain: Annotated[
-        str | None, typer.Option("--chain", metavar="NAME", help="Use this chain of the listing.")
-    ] = None,
-) -> int:
+    chain: str | None = option("NAME", "Use this chain of the listing."),
+) -> None:
     """Write the newest state that `backup follow` has stored into a backup, and verify that.
 
     It needs no cluster. If a file is missing or damaged, it exits with 65, and writes nothing.
@@ -152,7 +135,6 @@ def fetch(
         run.out.hint("make a cluster of it: " + suggest("backup restore", path))
 
     run.out.result(_document("fetch", result), human)
-    return EXIT_OK
 
 
 def _document(verb: str, result: msgspec.Struct) -> dict[str, Any]:

@@ -5,8 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.commands.backup.importing import import_database
@@ -17,6 +15,7 @@ from zraft.cli.commands.cluster.up import Absent, Directory, Host, Http, Nodes
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.render.backups import backup_document, key_documents, print_backup, print_rows
 from zraft.cli.render.etcd_snapshots import etcd_document, etcd_rows, etcd_warnings
 from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdInsecure, EtcdKey
@@ -35,14 +34,10 @@ app = noun(
 )
 
 # These are text, because a Path cannot tell "./-" from "-".
-File = Annotated[str, typer.Argument(metavar="FILE", help="The backup; - is standard input.")]
-NewFile = Annotated[str, typer.Argument(metavar="FILE", help="A new file; - is standard output.")]
+File = Annotated[str, argument("FILE", "The backup; - is standard input.")]
 SkipHashCheck = Annotated[
     bool,
-    typer.Option(
-        "--skip-hash-check",
-        help="Accept etcd's member/snap/db, which has no hash, or a Database with damaged rows.",
-    ),
+    switch("Accept etcd's member/snap/db, which has no hash, or a Database with damaged rows."),
 ]
 
 
@@ -51,7 +46,9 @@ SkipHashCheck = Annotated[
     "backup save",
     examples=["zraft backup save monday.zbak", "zraft backup save - | gzip > monday.zbak.gz"],
 )
-def save(run: CommandContext, path: NewFile) -> int:
+def save(
+    run: CommandContext, path: str = argument("FILE", "A new file; - is standard output.")
+) -> None:
     """Save the state of a running cluster in a file.
 
     The backup holds every write that was acknowledged before the command started.
@@ -95,7 +92,6 @@ def save(run: CommandContext, path: NewFile) -> int:
             run.out.hint("check it: " + suggest("backup verify", path))
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 @command(app, "backup verify", examples=["zraft backup verify monday.zbak"])
@@ -103,14 +99,9 @@ def verify(
     run: CommandContext,
     path: File,
     skip_hash_check: SkipHashCheck = False,
-    extract: Annotated[
-        Path | None,
-        typer.Option(
-            "--extract",
-            metavar="DIR",
-            help="Put the files of each zraft.Database into this new directory.",
-        ),
-    ] = None,
+    extract: Path | None = option(
+        "DIR", "Put the files of each zraft.Database into this new directory."
+    ),
 ) -> int:
     """Check every byte of a backup, load it, and compare its digest. Exit 65 if it is damaged.
 
@@ -173,18 +164,10 @@ def restore(
     run: CommandContext,
     path: File,
     nodes: Nodes = None,
-    with_settings: Annotated[
-        bool,
-        typer.Option("--with-settings", help="Use the backup's settings, not your usual ones."),
-    ] = False,
+    with_settings: bool = switch("Use the backup's settings, not your usual ones."),
     host: Host = None,
     listen: Listen = None,
-    hosts: Annotated[
-        Path | None,
-        typer.Option(
-            "--hosts", metavar="FILE", help="Restore onto the hosts in this file, from the first."
-        ),
-    ] = None,
+    hosts: Path | None = option("FILE", "Restore onto the hosts in this file, from the first."),
     absent: Absent = None,
     directory: Directory = None,
     http: Http = None,
@@ -194,36 +177,14 @@ def restore(
     etcd_ca: EtcdCa = None,
     etcd_insecure: EtcdInsecure = False,
     skip_hash_check: SkipHashCheck = False,
-    with_users: Annotated[
-        bool,
-        typer.Option(
-            "--with-users", help="Take etcd's users and roles even if its authentication was off."
-        ),
-    ] = False,
-    kind: Annotated[
-        str | None,
-        typer.Option(
-            "--object",
-            metavar="MODULE:CLASS",
-            help="Import an SQLite file into this zraft.Database.",
-        ),
-    ] = None,
-    revision_above: Annotated[
-        int | None,
-        typer.Option(
-            "--revision-above",
-            metavar="N",
-            min=0,
-            max=1 << 62,
-            help="Continue above this revision.",
-        ),
-    ] = None,
-    small_leap: Annotated[
-        bool,
-        typer.Option("--small-leap", help="Keep revisions below 10^14, for a backup before 0.7.0."),
-    ] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
-) -> int:
+    with_users: bool = switch("Take etcd's users and roles even if its authentication was off."),
+    kind: str | None = option(
+        "MODULE:CLASS", "Import an SQLite file into this zraft.Database.", names="--object"
+    ),
+    revision_above: int | None = option("N", "Continue above this revision.", min=0, max=1 << 62),
+    small_leap: bool = switch("Keep revisions below 10^14, for a backup before 0.7.0."),
+    yes: bool = switch("Do it without asking."),
+) -> None:
     """Create a new cluster from a backup and start it. It gets a new cluster id.
 
     It prints the settings that differ from the backup's, and the access keys that are valid again.
@@ -259,4 +220,3 @@ def restore(
         run, path, lambda: scratch_directory(scratch, run.out), wants_sqlite=kind is not None
     ) as file:
         create(run, file, flags, confirmed=yes)
-    return EXIT_OK

@@ -9,14 +9,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-import typer
-
 from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Output, plural
+from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import name_of
 from zraft.inputs.text import printable
@@ -41,73 +40,24 @@ app = noun(
 DEFAULT_TIMEOUT_MS = 60_000
 OTHER_MODEL_MS = 10_000  # at most, for a second opinion on a Jepsen history
 
-Nemesis = Annotated[
-    str,
-    typer.Option(
-        "--nemesis",
-        metavar="KINDS",
-        help="Faults to inject: kill, pause, partition, one-way, drop, delay, duplicate, "
-        "reorder, corrupt, disk, power, clock, membership, transfer, snapshot; or all, or none.",
-    ),
-]
-Time = Annotated[str, typer.Option("--time", metavar="TIME", help="How long to inject faults.")]
-Clients = Annotated[
-    int,
-    typer.Option(
-        "--clients",
-        min=1,
-        max=100,
-        metavar="N",
-        help="Number of clients; each runs one operation at a time.",
-    ),
-]
+Time = Annotated[str, option("TIME", "How long to inject faults.")]
 Seed = Annotated[
     int | None,
-    typer.Option(
-        "--seed",
-        metavar="N",
-        help="Seed of the operations and faults, which also adapt to the run (default: random).",
+    option(
+        "N", "Seed of the operations and faults, which also adapt to the run (default: random)."
     ),
 ]
-Keys = Annotated[
-    int,
-    typer.Option("--keys", min=1, max=1000, metavar="N", help="Number of keys to write to."),
-]
-Nodes = Annotated[
-    int, typer.Option("--nodes", "-n", metavar="N", min=1, max=9, help="Number of nodes.")
-]
-Workload = Annotated[
-    str,
-    typer.Option(
-        "--workload",
-        metavar="KIND",
-        help="Client workload. register: get, put, cas, delete and incr of one key each; "
-        "threads: the same, from threads that share a client; "
-        "txn: transactions over several keys; watch: most clients watch the others write; "
-        "lock: take locks; queue: put and take jobs; mixed: the last four together.",
-    ),
-]
-Etcd = Annotated[
-    bool,
-    typer.Option(
-        "--etcd", help="Send the workload through the etcd gateways: register, txn or watch."
-    ),
-]
+Nodes = Annotated[int, option("N", "Number of nodes.", names="-n", min=1, max=9)]
 Break = Annotated[
     str | None,
-    typer.Option(
-        "--break",
-        metavar="[BUG]",
-        help="Plant this bug in the nodes, and run a schedule that exposes it. "
+    option(
+        "[BUG]",
+        "Plant this bug in the nodes, and run a schedule that exposes it. "
         "Without a name, list the bugs.",
+        names="--break",
     ),
 ]
-Control = Annotated[
-    bool, typer.Option("--control", help="With --break: run the same schedule on sound nodes.")
-]
-OutDirectory = Annotated[
-    Path, typer.Option("--out", metavar="DIR", help="Save the run below this directory.")
-]
+OutDirectory = Annotated[Path, option("DIR", "Save the run below this directory.")]
 
 
 class OutOfMemory(ZraftError):
@@ -128,35 +78,16 @@ class OutOfMemory(ZraftError):
 )
 def file(
     run: CommandContext,
-    path: Annotated[
-        str,
-        typer.Argument(
-            metavar="FILE", help="A history: JSON lines, Jepsen's EDN or its log; - is stdin."
-        ),
-    ],
-    model: Annotated[
-        str | None,
-        typer.Option(
-            "--model",
-            metavar="MODEL",
-            help="Semantics of a Jepsen register: knossos (default for EDN) or porcupine "
-            "(default for logs: a read of nil and a failed cas count as observations).",
-        ),
-    ] = None,
-    initial: Annotated[
-        str | None,
-        typer.Option(
-            "--initial",
-            metavar="VALUE",
-            help="First value of a Jepsen register, in EDN (knossos: nil or 0; porcupine: nil).",
-        ),
-    ] = None,
-    clock_faults: Annotated[
-        bool,
-        typer.Option(
-            "--clock-faults", help="Leases may have ended early: judge locks by their tokens."
-        ),
-    ] = False,
+    path: str = argument("FILE", "A history: JSON lines, Jepsen's EDN or its log; - is stdin."),
+    model: str | None = option(
+        "MODEL",
+        "Semantics of a Jepsen register: knossos (default for EDN) or porcupine "
+        "(default for logs: a read of nil and a failed cas count as observations).",
+    ),
+    initial: str | None = option(
+        "VALUE", "First value of a Jepsen register, in EDN (knossos: nil or 0; porcupine: nil)."
+    ),
+    clock_faults: bool = switch("Leases may have ended early: judge locks by their tokens."),
 ) -> int:
     """Check a recorded history.
 
@@ -305,17 +236,31 @@ def _write_file(out: Output, result: CheckResult | StoreResult, history: ParsedH
 )
 def run(
     run: CommandContext,
-    nemesis: Nemesis = "kill,pause,partition",
+    nemesis: str = option(
+        "KINDS",
+        "Faults to inject: kill, pause, partition, one-way, drop, delay, duplicate, "
+        "reorder, corrupt, disk, power, clock, membership, transfer, snapshot; or all, or none.",
+        default="kill,pause,partition",
+    ),
     time: Time = "20s",
-    clients: Clients = 8,
+    clients: int = option(
+        "N", "Number of clients; each runs one operation at a time.", default=8, min=1, max=100
+    ),
     seed: Seed = None,
-    keys: Keys = 12,
+    keys: int = option("N", "Number of keys to write to.", default=12, min=1, max=1000),
     nodes: Nodes = 5,
-    workload: Workload = "register",
+    workload: str = option(
+        "KIND",
+        "Client workload. register: get, put, cas, delete and incr of one key each; "
+        "threads: the same, from threads that share a client; "
+        "txn: transactions over several keys; watch: most clients watch the others write; "
+        "lock: take locks; queue: put and take jobs; mixed: the last four together.",
+        default="register",
+    ),
     out: OutDirectory = Path("runs"),
-    etcd: Etcd = False,
+    etcd: bool = switch("Send the workload through the etcd gateways: register, txn or watch."),
     bug: Break = None,
-    control: Control = False,
+    control: bool = switch("With --break: run the same schedule on sound nodes."),
 ) -> int:
     """Inject faults into a temporary cluster, and check what its clients saw.
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
-
-import typer
+from typing import Any
 
 from zraft.advice import suggest
 from zraft.cli.commands.fault.group import (
@@ -13,9 +11,9 @@ from zraft.cli.commands.fault.group import (
     app,
 )
 from zraft.cli.durations import format_ms
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.render.faults import (
     fault_document,
     hits,
@@ -31,7 +29,7 @@ COLUMNS = ("ID", "KIND", "WHERE", "PARAMS", "BY", "AGE", "LEFT", "HITS")
 
 
 @command(app, "fault list", examples=["zraft fault list", "zraft fault list --json"])
-def list_(run: CommandContext) -> int:
+def list_(run: CommandContext) -> None:
     """List the active faults and how many messages or operations each has hit."""
     from zraft.cluster.control import Cluster
 
@@ -58,7 +56,6 @@ def list_(run: CommandContext) -> int:
             run.out.message("no active faults")
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 @command(
@@ -68,15 +65,10 @@ def list_(run: CommandContext) -> int:
 )
 def heal(
     run: CommandContext,
-    ids: Annotated[
-        list[str] | None, typer.Argument(metavar="[ID]...", help="Ids of the faults, e.g. f1 f2.")
-    ] = None,
-    everything: Annotated[bool, typer.Option("--all", help="Heal all faults.")] = False,
-    kind: Annotated[
-        str | None,
-        typer.Option("--kind", metavar="KIND", help="Heal all faults of one kind, e.g. delay."),
-    ] = None,
-) -> int:
+    ids: list[str] | None = argument("[ID]...", "Ids of the faults, e.g. f1 f2.", default=None),
+    everything: bool = switch("Heal all faults.", names="--all"),
+    kind: str | None = option("KIND", "Heal all faults of one kind, e.g. delay."),
+) -> None:
     """Heal faults by id, by kind, or all of them."""
     from zraft.cluster.control import Cluster
 
@@ -120,7 +112,6 @@ def heal(
             f"{join_and(missed)} did not answer and may keep the fault a little longer",
             try_=suggest("cluster status"),
         )
-    return EXIT_OK
 
 
 def heal_own(cluster: Any) -> list[FaultView]:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
-
 from zraft.advice import suggest
 from zraft.call_faults.kinds import LATE_MS, OUTAGE_MS, describe
 from zraft.cli.commands.fault.group import (
@@ -17,6 +15,7 @@ from zraft.cli.commands.fault.group import (
     resolve_running,
 )
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import option
 from zraft.cli.render.faults import parse_ms
 from zraft.cli.targets import ResolvedTargets
 from zraft.cluster.faults.call_faults import EventOptions
@@ -24,23 +23,14 @@ from zraft.cluster.faults.faults import CLI
 from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError
 
-Key = Annotated[str | None, typer.Option("--key", metavar="KEY", help="Count only this key.")]
-Prefix = Annotated[
-    str | None, typer.Option("--prefix", metavar="PREFIX", help="Count only keys with this prefix.")
-]
+Key = Annotated[str | None, option("KEY", "Count only this key.", names="--key")]
+Prefix = Annotated[str | None, option("PREFIX", "Count only keys with this prefix.")]
 Call = Annotated[
-    str | None,
-    typer.Option("--call", metavar="CALLS", help="Count only these: put, txn, range, keepalive, …"),
+    str | None, option("CALLS", "Count only these: put, txn, range, keepalive, …", names="--call")
 ]
-Nth = Annotated[
-    int | None, typer.Option("--nth", metavar="N", help="Strike the Nth from now on (default: 1).")
-]
-Times = Annotated[
-    int | None, typer.Option("--times", metavar="N", help="Strike N times; 0: until healed.")
-]
-Seed = Annotated[
-    int | None, typer.Option("--seed", metavar="N", help="Strike now and then, as N chooses.")
-]
+Nth = Annotated[int | None, option("N", "Strike the Nth from now on (default: 1).")]
+Times = Annotated[int | None, option("N", "Strike N times; 0: until healed.")]
+Seed = Annotated[int | None, option("N", "Strike now and then, as N chooses.")]
 
 
 def _prepare(
@@ -114,9 +104,7 @@ def late_reply(
     key: Key = None,
     prefix: Prefix = None,
     call: Call = None,
-    ms: Annotated[
-        str, typer.Option("--ms", metavar="N", help="Delay in milliseconds.")
-    ] = f"{LATE_MS}",
+    ms: str = option("N", "Delay in milliseconds.", default=f"{LATE_MS}"),
     nth: Nth = None,
     times: Times = None,
     seed: Seed = None,
@@ -140,9 +128,7 @@ def outage(
     key: Key = None,
     prefix: Prefix = None,
     call: Call = None,
-    ms: Annotated[
-        str, typer.Option("--ms", metavar="N", help="Length in milliseconds.")
-    ] = f"{OUTAGE_MS}",
+    ms: str = option("N", "Length in milliseconds.", default=f"{OUTAGE_MS}"),
     nth: Nth = None,
     times: Times = None,
     seed: Seed = None,
@@ -195,20 +181,10 @@ def compact_watch(
 )
 def expire(
     run: CommandContext,
-    key: Annotated[
-        str | None, typer.Option("--key", metavar="KEY", help="A key, or the name of a lock.")
-    ] = None,
-    prefix: Annotated[
-        str | None,
-        typer.Option("--prefix", metavar="PREFIX", help="The oldest leased key with this prefix."),
-    ] = None,
-    lease: Annotated[
-        str | None,
-        typer.Option("--lease", metavar="ID", help="A lease: decimal, or 16 hex digits."),
-    ] = None,
-    nth: Annotated[
-        int | None, typer.Option("--nth", metavar="N", help="Wait for the Nth holder from now on.")
-    ] = None,
+    key: str | None = option("KEY", "A key, or the name of a lock."),
+    prefix: str | None = option("PREFIX", "The oldest leased key with this prefix."),
+    lease: str | None = option("ID", "A lease: decimal, or 16 hex digits."),
+    nth: int | None = option("N", "Wait for the Nth holder from now on."),
     times: Times = None,
     seed: Seed = None,
     undo_after: For = None,

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Annotated
-
-import typer
-
 from zraft.advice import suggest
 from zraft.cli.commands.fault.group import (
     app,
@@ -14,6 +10,7 @@ from zraft.cli.commands.fault.group import (
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and, plural
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.targets import ExpectTerm, Seed
 from zraft.errors import ControlError
 from zraft.protocol.node import CrashAt
@@ -26,17 +23,11 @@ from zraft.protocol.node import CrashAt
 )
 def crash_at(
     run: CommandContext,
-    words: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="TARGET [POINT]", help="The nodes to crash, and the point."),
-    ] = None,
-    point: Annotated[
-        str | None,
-        typer.Option(
-            "--point", metavar="POINT", help="The point, if you do not pass it as an argument."
-        ),
-    ] = None,
-    listing: Annotated[bool, typer.Option("--list", help="List all crash points.")] = False,
+    words: list[str] | None = argument(
+        "TARGET [POINT]", "The nodes to crash, and the point.", default=None
+    ),
+    point: str | None = option("POINT", "The point, if you do not pass it as an argument."),
+    listing: bool = switch("List all crash points.", names="--list"),
     expect_term: ExpectTerm = None,
     seed: Seed = None,
 ) -> int:

@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated
 
-import typer
-
 from zraft.advice import suggest
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, noun
 from zraft.cli.output import join_and
+from zraft.cli.parameters import option
 from zraft.cli.render.faults import (
     explain,
     fault_document,
@@ -39,8 +38,7 @@ SILENT_HOSTS = "the supervisors there do not answer"
 EACH_HOST = "each host counts the calls that reach its own nodes"
 
 For = Annotated[
-    str | None,
-    typer.Option("--for", metavar="TIME", help="Heal the fault after this time, e.g. 10s."),
+    str | None, option("TIME", "Heal the fault after this time, e.g. 10s.", names="--for")
 ]
 
 

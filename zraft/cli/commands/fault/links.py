@@ -10,8 +10,6 @@ import random
 from collections.abc import Sequence
 from typing import Annotated, Any
 
-import typer
-
 from zraft.advice import suggest
 from zraft.cli.commands.fault.group import (
     For,
@@ -23,6 +21,7 @@ from zraft.cli.commands.fault.group import (
 )
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.render.faults import (
     params,
     parse_links,
@@ -39,21 +38,12 @@ from zraft.faults.kinds import KINDS, ProbabilisticFault
 from zraft.protocol.node import FaultKind
 
 Links = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--link", metavar="FROM:TO", help="Links: n1:n2 · leader:followers · '*:n3' · '*'."
-    ),
+    list[str] | None, option("FROM:TO", "Links: n1:n2 · leader:followers · '*:n3' · '*'.")
 ]
-Rate = Annotated[
-    str, typer.Option("--rate", metavar="RATE", help="Share of the messages, e.g. 30% or 0.3.")
-]
-Rpc = Annotated[
-    str | None,
-    typer.Option("--rpc", metavar="KIND", help="Only this RPC: append, vote or snapshot."),
-]
+Rate = Annotated[str, option("RATE", "Share of the messages, e.g. 30% or 0.3.")]
+Rpc = Annotated[str | None, option("KIND", "Only this RPC: append, vote or snapshot.")]
 Kind = Annotated[
-    str | None,
-    typer.Option("--kind", metavar="KIND", help="Only requests (request) or responses (reply)."),
+    str | None, option("KIND", "Only requests (request) or responses (reply).", names="--kind")
 ]
 
 
@@ -71,15 +61,11 @@ Kind = Annotated[
 )
 def partition(
     run: CommandContext,
-    groups: Annotated[
-        list[str],
-        typer.Argument(
-            metavar="GROUP...",
-            help="Nodes of a group: n1,n2. The remaining nodes form another group.",
-        ),
-    ],
+    groups: list[str] = argument(
+        "GROUP...", "Nodes of a group: n1,n2. The remaining nodes form another group."
+    ),
     undo_after: For = None,
-    add: Annotated[bool, typer.Option("--add", help="Keep existing partitions, too.")] = False,
+    add: bool = switch("Keep existing partitions, too."),
     expect_term: ExpectTerm = None,
     seed: Seed = None,
 ) -> int:
@@ -130,12 +116,8 @@ def isolate(
 )
 def one_way(
     run: CommandContext,
-    from_: Annotated[
-        str | None, typer.Option("--from", metavar="TARGETS", help="Drop what these nodes send …")
-    ] = None,
-    to: Annotated[
-        str | None, typer.Option("--to", metavar="TARGETS", help="… to these nodes.")
-    ] = None,
+    from_: str | None = option("TARGETS", "Drop what these nodes send …"),
+    to: str | None = option("TARGETS", "… to these nodes."),
     link: Links = None,
     undo_after: For = None,
     expect_term: ExpectTerm = None,
@@ -199,18 +181,11 @@ def _bad(
 )
 def delay(
     run: CommandContext,
-    ms: Annotated[str, typer.Option("--ms", metavar="N", help="Delay in milliseconds, e.g. 200.")],
-    jitter: Annotated[
-        str, typer.Option("--jitter", metavar="N", help="Vary the delay by up to N milliseconds.")
-    ] = "0",
-    dist: Annotated[
-        str,
-        typer.Option(
-            "--dist",
-            metavar="KIND",
-            help="Distribution: uniform, or normal with the jitter as deviation.",
-        ),
-    ] = "uniform",
+    ms: str = option("N", "Delay in milliseconds, e.g. 200.", default=...),
+    jitter: str = option("N", "Vary the delay by up to N milliseconds.", default="0"),
+    dist: str = option(
+        "KIND", "Distribution: uniform, or normal with the jitter as deviation.", default="uniform"
+    ),
     rate: Rate = "100%",
     link: Links = None,
     rpc: Rpc = None,

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated, get_args
 
-import typer
-
 from zraft.advice import Text, suggest
 from zraft.cli.commands.fault.group import (
     For,
@@ -19,6 +17,7 @@ from zraft.cli.commands.fault.group import (
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.render.faults import parse_ms, parse_rate
 from zraft.cli.render.node_faults import parse_choice, parse_clock_rate, parse_jump_ms
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
@@ -31,13 +30,8 @@ from zraft.faults.node_faults import describe
 from zraft.protocol.node import ClockName, DiskOperation
 from zraft.protocol.supervisor import RottingFile, ShortenedLog
 
-On = Annotated[
-    str,
-    typer.Option("--on", metavar="OPERATIONS", help="sync, write or read; or several: write,sync."),
-]
-Share = Annotated[
-    str, typer.Option("--rate", metavar="RATE", help="Share of those operations, e.g. 30% or 0.3.")
-]
+On = Annotated[str, option("OPERATIONS", "sync, write or read; or several: write,sync.")]
+Share = Annotated[str, option("RATE", "Share of those operations, e.g. 30% or 0.3.")]
 
 
 def _aim(
@@ -78,10 +72,8 @@ def _operations(text: str) -> list[DiskOperation]:
 def disk_slow(
     run: CommandContext,
     targets: Targets,
-    ms: Annotated[str, typer.Option("--ms", metavar="N", help="Delay in milliseconds, e.g. 400.")],
-    jitter: Annotated[
-        str, typer.Option("--jitter", metavar="N", help="Vary the delay by up to N milliseconds.")
-    ] = "0",
+    ms: str = option("N", "Delay in milliseconds, e.g. 400.", default=...),
+    jitter: str = option("N", "Vary the delay by up to N milliseconds.", default="0"),
     on: On = "sync",
     rate: Share = "100%",
     undo_after: For = None,
@@ -146,24 +138,12 @@ def disk_error(
 )
 def disk_rot(
     run: CommandContext,
-    target: Annotated[str, typer.Argument(metavar="TARGET", help="One node that is down.")],
-    file: Annotated[
-        str, typer.Option("--file", metavar="KIND", help="wal (the log) or snapshot.")
-    ] = "wal",
-    yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
-    seed: Annotated[
-        int | None, typer.Option("--seed", metavar="N", help="Choose the same bit again.")
-    ] = None,
-    shorten: Annotated[
-        int | None,
-        typer.Option("--shorten", metavar="N", help="Instead, cut the last N entries off its log."),
-    ] = None,
-    roll_back: Annotated[
-        int | None,
-        typer.Option(
-            "--roll-back", metavar="N", help="Instead, put its directory back by N entries."
-        ),
-    ] = None,
+    target: str = argument("TARGET", "One node that is down."),
+    file: str = option("KIND", "wal (the log) or snapshot.", default="wal"),
+    yes: bool = switch("Do it without asking."),
+    seed: int | None = option("N", "Choose the same bit again."),
+    shorten: int | None = option("N", "Instead, cut the last N entries off its log."),
+    roll_back: int | None = option("N", "Instead, put its directory back by N entries."),
 ) -> int:
     """Flip a bit in the files of a stopped node, shorten its log, or roll it back."""
     chosen: RottingFile = parse_choice(file, "--file", get_args(RottingFile))
@@ -293,18 +273,9 @@ def track_writes(
 def clock(
     run: CommandContext,
     targets: Targets,
-    rate: Annotated[
-        str, typer.Option("--rate", metavar="FACTOR", help="Speed: 1.5 is fast, 0.5 is slow.")
-    ] = "1",
-    jump: Annotated[
-        str | None, typer.Option("--jump", metavar="TIME", help="Jump ahead (10s) or back (-10s).")
-    ] = None,
-    only: Annotated[
-        str | None,
-        typer.Option(
-            "--only", metavar="CLOCK", help="Change one clock: loop (all timers) or wall."
-        ),
-    ] = None,
+    rate: str = option("FACTOR", "Speed: 1.5 is fast, 0.5 is slow.", default="1"),
+    jump: str | None = option("TIME", "Jump ahead (10s) or back (-10s)."),
+    only: str | None = option("CLOCK", "Change one clock: loop (all timers) or wall."),
     undo_after: For = None,
     expect_term: ExpectTerm = None,
     seed: Seed = None,

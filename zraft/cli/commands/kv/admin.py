@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Annotated
-
-import typer
-
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, RequestId, verb_group
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected, writing
 from zraft.cli.shared.values import served_fields
 
@@ -19,12 +15,10 @@ verbs = verb_group()
 @command(verbs, "kv compact", examples=["zraft kv compact 1042"])
 def compact(
     run: CommandContext,
-    revision: Annotated[
-        int, typer.Argument(metavar="REVISION", min=1, help="The oldest revision to keep.")
-    ],
+    revision: int = argument("REVISION", "The oldest revision to keep.", min=1),
     at: At = None,
     request_id: RequestId = None,
-) -> int:
+) -> None:
     """Discard the history before a revision, which frees its memory."""
     with writing(run, at, request_id, suggest("kv compact", revision)) as (kv, target):
         result = kv.compact(revision, at=target)
@@ -36,7 +30,6 @@ def compact(
         **served_fields(result),
     }
     run.out.result(document, lambda: run.out.line(f"OK  the oldest revision is {revision}"))
-    return EXIT_OK
 
 
 FATES = {
@@ -49,11 +42,8 @@ FATES = {
 @command(verbs, "kv resolve", examples=["zraft kv resolve 1f-3"])
 def resolve_request(
     run: CommandContext,
-    request_id: Annotated[
-        str,
-        typer.Argument(metavar="REQUEST_ID", help="The id of the write, from its error message."),
-    ],
-) -> int:
+    request_id: str = argument("REQUEST_ID", "The id of the write, from its error message."),
+) -> None:
     """Find out whether a write with an unknown outcome was applied.
 
     If it was not, the cluster withdraws it, so that it never will be.
@@ -74,4 +64,3 @@ def resolve_request(
     run.out.result(
         document, lambda: run.out.line(FATES[fate].format(index=found.applied_index) + refused)
     )
-    return EXIT_OK

@@ -6,20 +6,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Annotated, Any, NamedTuple
 
-import typer
-
 from zraft.advice import suggest
+from zraft.cli.parameters import option, switch
 from zraft.cli.shared.values import excerpt, to_bytes
 from zraft.client.values.key_ranges import KeyRange
 from zraft.errors import ControlError, PermissionDenied
 
-Exact = Annotated[bool, typer.Option("--exact", help="Only the key that is equal to PREFIX.")]
-End = Annotated[
-    str | None,
-    typer.Option(
-        "--end", metavar="KEY", help="All keys from PREFIX on, before KEY; '' for no end."
-    ),
-]
+Exact = Annotated[bool, switch("Only the key that is equal to PREFIX.")]
+End = Annotated[str | None, option("KEY", "All keys from PREFIX on, before KEY; '' for no end.")]
 
 
 class Bounds(NamedTuple):

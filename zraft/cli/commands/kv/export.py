@@ -16,9 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
-
-import typer
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zraft.advice import suggest
 from zraft.cli.commands.kv.bounds import Bounds, End, Exact
@@ -34,9 +32,10 @@ from zraft.cli.commands.kv.options import (
     read_options,
     verb_group,
 )
-from zraft.cli.errors import EXIT_OK, SystemFailure
+from zraft.cli.errors import SystemFailure
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import plural, to_json
+from zraft.cli.parameters import option
 from zraft.cli.shared.connect import call_each, connected
 from zraft.cli.shared.values import (
     encode_text,
@@ -75,23 +74,20 @@ verbs = verb_group()
 def export(
     run: CommandContext,
     prefix: Prefix = "",
-    file: Annotated[
-        str,
-        typer.Option(
-            "--file",
-            "-f",
-            metavar="FILE",
-            show_default=False,
-            help="Write to this file, which is replaced only on success (default: stdout).",
-        ),
-    ] = "-",
+    file: str = option(
+        "FILE",
+        "Write to this file, which is replaced only on success (default: stdout).",
+        default="-",
+        names="-f",
+        show_default=False,
+    ),
     revision: Revision = 0,
     consistency: Level = "linearizable",
     max_staleness: Bound = None,
     at: At = None,
     exact: Exact = False,
     end: End = None,
-) -> int:
+) -> None:
     """Write the keys that start with a prefix as JSON Lines, all at one revision.
 
     Binary keys and values are exact. A key with a lease is written with the time that it has left.
@@ -141,7 +137,6 @@ def export(
         if file == "-" and prefix.endswith((".json", ".jsonl")):
             meant = suggest("kv export", file=prefix)
             out.message("the argument is a prefix; to write a file: " + meant)
-    return EXIT_OK
 
 
 class Exporter:

@@ -15,18 +15,18 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Annotated, NamedTuple
+from typing import IO, TYPE_CHECKING, NamedTuple
 
 import msgpack
-import typer
 
 from zraft.advice import Advice, suggest
 from zraft.cli.commands.kv.dumps import FORMATS, Dump, Record
 from zraft.cli.commands.kv.json_stream import JsonStream
 from zraft.cli.commands.kv.options import parse_ttl_ms, verb_group
-from zraft.cli.errors import EXIT_OK, SystemFailure, usage_error
+from zraft.cli.errors import SystemFailure, usage_error
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, plural
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.connect import call_each, connected, is_missing_lease, repeatable
 from zraft.cli.shared.values import excerpt
 from zraft.client.values.arguments import ReadLevel
@@ -68,30 +68,16 @@ verbs = verb_group()
 )
 def import_(
     run: CommandContext,
-    file: Annotated[
-        str, typer.Argument(metavar="[FILE]", help="The export (default: stdin).")
-    ] = STDIN,
-    format_: Annotated[
-        str | None,
-        typer.Option(
-            "--format",
-            metavar="KIND",
-            help="zraft, etcdctl or consul (default: as the file begins).",
-        ),
-    ] = None,
-    leased: Annotated[
-        str | None,
-        typer.Option(
-            "--leased-keys",
-            metavar="HOW",
-            help="For keys with a lease: skip, permanent, or a new time to live such as 10m. "
-            "Default: the time that they had left; skip where the file does not say.",
-        ),
-    ] = None,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Check the file, and write nothing.")
-    ] = False,
-) -> int:
+    file: str = argument("[FILE]", "The export (default: stdin).", default=STDIN),
+    format_: str | None = option("KIND", "zraft, etcdctl or consul (default: as the file begins)."),
+    leased: str | None = option(
+        "HOW",
+        "For keys with a lease: skip, permanent, or a new time to live such as 10m. "
+        "Default: the time that they had left; skip where the file does not say.",
+        names="--leased-keys",
+    ),
+    dry_run: bool = switch("Check the file, and write nothing."),
+) -> None:
     """Put the keys of an export into the store; it may be from zraft, etcdctl or consul.
 
     Keys that exist are overwritten, and other keys stay. A damaged or incomplete file changes
@@ -138,7 +124,6 @@ def import_(
             f"the revision was not raised above etcd's, {dump.revision}: that {why}. A watch that"
             " resumes there may miss changes, so restart the programs that watch"
         )
-    return EXIT_OK
 
 
 class Written(NamedTuple):

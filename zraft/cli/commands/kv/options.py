@@ -12,6 +12,7 @@ from typer.main import get_group
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
 from zraft.cli.options import ZraftGroup
+from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
 from zraft.inputs import units
 
@@ -21,56 +22,32 @@ if TYPE_CHECKING:
 
 LEVELS = ("linearizable", "lease", "stale")
 
-Key = Annotated[str, typer.Argument(metavar="KEY")]
-Prefix = Annotated[
-    str, typer.Argument(metavar="[PREFIX]", help="Only keys that start with this (default: all).")
-]
+Key = Annotated[str, argument("KEY")]
+Prefix = Annotated[str, argument("[PREFIX]", "Only keys that start with this (default: all).")]
 At = Annotated[
-    str | None,
-    typer.Option("--at", "--from", metavar="NODE", help="Use only this node, by name or role."),
+    str | None, option("NODE", "Use only this node, by name or role.", names="--at --from")
 ]
 RequestId = Annotated[
-    str | None,
-    typer.Option(
-        "--request-id",
-        metavar="ID",
-        help="Repeat the write with this id. It is applied at most once.",
-    ),
+    str | None, option("ID", "Repeat the write with this id. It is applied at most once.")
 ]
-Encoding = Annotated[
-    str | None,
-    typer.Option(
-        "--encoding", metavar="KIND", help="Encoding of values: utf8, base64, hex or raw."
-    ),
-]
+Encoding = Annotated[str | None, option("KIND", "Encoding of values: utf8, base64, hex or raw.")]
 Level = Annotated[
     str,
-    typer.Option(
-        "--consistency",
-        metavar="LEVEL",
-        help="linearizable: the latest value. lease: the same, faster, but trusts clocks. stale: "
+    option(
+        "LEVEL",
+        "linearizable: the latest value. lease: the same, faster, but trusts clocks. stale: "
         "whatever the node has.",
+        names="--consistency",
     ),
 ]
 Revision = Annotated[
-    int,
-    typer.Option(
-        "--revision", "--rev", metavar="N", min=0, help="Read the store as of this revision."
-    ),
+    int, option("N", "Read the store as of this revision.", names="--revision --rev", min=0)
 ]
 Bound = Annotated[
-    str | None,
-    typer.Option(
-        "--max-staleness",
-        metavar="TIME",
-        help="With stale: fail if the value may be older, e.g. 500ms.",
-    ),
+    str | None, option("TIME", "With stale: fail if the value may be older, e.g. 500ms.")
 ]
-Limit = Annotated[
-    int | None,
-    typer.Option("--limit", metavar="N", min=1, help="Show at most N keys; say if more are left."),
-]
-KeysOnly = Annotated[bool, typer.Option("--keys-only", help="Show only the keys, without values.")]
+Limit = Annotated[int | None, option("N", "Show at most N keys; say if more are left.", min=1)]
+KeysOnly = Annotated[bool, switch("Show only the keys, without values.")]
 
 
 class ReadOptions(NamedTuple):

@@ -157,7 +157,7 @@ def count(
     at: At = None,
     exact: Exact = False,
     end: End = None,
-) -> int:
+) -> None:
     """Print how many keys start with a prefix."""
     options = read_options(revision, consistency, max_staleness)
     bounds = Bounds(prefix, exact, end)
@@ -168,7 +168,6 @@ def count(
     run.out.result(document, lambda: run.out.line(str(total)))
     if not total:
         explain_no_match(run.out, prefix)
-    return EXIT_OK
 
 
 def delete_prefix(run: CommandContext, prefix: str, at: str | None, *, yes: bool) -> int:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from zraft.cli.commands.kv.options import At, Key, verb_group
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import (
@@ -22,7 +21,7 @@ verbs = verb_group()
 @command(
     verbs, "kv ttl", examples=["zraft kv ttl session/7", "zraft kv ttl session/7 --field left_ms"]
 )
-def ttl(run: CommandContext, key: Key, at: At = None) -> int:
+def ttl(run: CommandContext, key: Key, at: At = None) -> None:
     """Print how long a key has left, or "none" if it does not expire.
 
     Exit 4 if there is no such key.
@@ -46,4 +45,3 @@ def ttl(run: CommandContext, key: Key, at: At = None) -> int:
         **served_fields(result),
     }
     run.out.result(document, lambda: run.out.line(format_left(facts.left_ms) if facts else "none"))
-    return EXIT_OK

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Annotated, Any
-
-import typer
+from typing import Any
 
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Encoding, RequestId, verb_group
@@ -13,6 +11,7 @@ from zraft.cli.commands.kv.txn_text import FORMATS, parse_txn
 from zraft.cli.errors import EXIT_OK, CasConflict, usage_error
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import plural
+from zraft.cli.parameters import argument, option
 from zraft.cli.shared.connect import is_missing_lease, writing
 from zraft.cli.shared.values import (
     check_encoding,
@@ -42,17 +41,10 @@ verbs = verb_group()
 )
 def txn(
     run: CommandContext,
-    file: Annotated[
-        str, typer.Argument(metavar="[FILE]", help="The transaction (default: stdin).")
-    ] = STDIN,
-    format_: Annotated[
-        str | None,
-        typer.Option(
-            "--format",
-            metavar="KIND",
-            help='zraft or etcdctl. Default: etcdctl if it begins like mod("key") > "0".',
-        ),
-    ] = None,
+    file: str = argument("[FILE]", "The transaction (default: stdin).", default=STDIN),
+    format_: str | None = option(
+        "KIND", 'zraft or etcdctl. Default: etcdctl if it begins like mod("key") > "0".'
+    ),
     at: At = None,
     encoding: Encoding = None,
     request_id: RequestId = None,

@@ -12,8 +12,6 @@ from __future__ import annotations
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 
-import typer
-
 from zraft.advice import Text, suggest
 from zraft.cli.commands.kv.options import (
     At,
@@ -31,6 +29,7 @@ from zraft.cli.commands.kv.options import (
 )
 from zraft.cli.errors import EXIT_OK, CasConflict
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.connect import connected, needing_lease, writing
 from zraft.cli.shared.values import (
     check_encoding,
@@ -74,9 +73,7 @@ app = noun(
     KvGroup,
 )
 
-Explain = Annotated[
-    bool, typer.Option("--explain", help="Show what each node did with the request, and when.")
-]
+Explain = Annotated[bool, switch("Show what each node did with the request, and when.")]
 
 
 def _watching(run: CommandContext, explain: bool) -> AbstractContextManager[None]:
@@ -134,17 +131,9 @@ def _written(
 def put(
     run: CommandContext,
     key: Key,
-    value: Annotated[
-        str, typer.Argument(metavar="VALUE", help="The value, or - to read it from stdin.")
-    ],
-    ttl: Annotated[
-        str | None,
-        typer.Option("--ttl", metavar="TIME", help="Delete the key after this time, e.g. 30s."),
-    ] = None,
-    lease: Annotated[
-        str | None,
-        typer.Option("--lease", metavar="LEASE", help="Delete the key when this lease expires."),
-    ] = None,
+    value: str = argument("VALUE", "The value, or - to read it from stdin."),
+    ttl: str | None = option("TIME", "Delete the key after this time, e.g. 30s."),
+    lease: str | None = option("LEASE", "Delete the key when this lease expires."),
     at: At = None,
     encoding: Encoding = None,
     request_id: RequestId = None,
@@ -187,9 +176,7 @@ def put(
 def get(
     run: CommandContext,
     key: Key,
-    prefix: Annotated[
-        bool, typer.Option("--prefix", help="List the keys that start with KEY, as kv scan does.")
-    ] = False,
+    prefix: bool = switch("List the keys that start with KEY, as kv scan does."),
     limit: Limit = None,
     keys_only: KeysOnly = False,
     revision: Revision = 0,
@@ -240,12 +227,8 @@ def get(
 def delete(
     run: CommandContext,
     key: Key,
-    prefix: Annotated[
-        bool, typer.Option("--prefix", help="Delete all keys that start with KEY, if any.")
-    ] = False,
-    yes: Annotated[
-        bool, typer.Option("--yes", "-y", help="With an empty prefix: delete all without asking.")
-    ] = False,
+    prefix: bool = switch("Delete all keys that start with KEY, if any."),
+    yes: bool = switch("With an empty prefix: delete all without asking.", names="-y"),
     at: At = None,
     request_id: RequestId = None,
 ) -> int:
@@ -283,14 +266,9 @@ def _as_prefix(verb: str, key: str) -> tuple[Text, ...]:
 def cas(
     run: CommandContext,
     key: Key,
-    new: Annotated[str, typer.Option("--set", metavar="VALUE", help="The new value.")],
-    expect: Annotated[
-        str | None,
-        typer.Option("--expect", metavar="VALUE", help="Write only if this is the current value."),
-    ] = None,
-    absent: Annotated[
-        bool, typer.Option("--expect-absent", help="Write only if the key does not exist.")
-    ] = False,
+    new: str = option("VALUE", "The new value.", default=..., names="--set"),
+    expect: str | None = option("VALUE", "Write only if this is the current value."),
+    absent: bool = switch("Write only if the key does not exist.", names="--expect-absent"),
     at: At = None,
     encoding: Encoding = None,
     request_id: RequestId = None,
@@ -340,10 +318,10 @@ def _conflict(
 def incr(
     run: CommandContext,
     key: Key,
-    by: Annotated[int, typer.Option("--by", metavar="N", help="Add N; it may be negative.")] = 1,
+    by: int = option("N", "Add N; it may be negative.", default=1),
     at: At = None,
     request_id: RequestId = None,
-) -> int:
+) -> None:
     """Add to the number that a key holds, and print the sum. A missing key holds 0."""
     again = suggest("kv incr", key, by=by)
     with writing(run, at, request_id, again) as (kv, target):
@@ -357,4 +335,3 @@ def incr(
         **served_fields(result),
     }
     run.out.result(document, lambda: run.out.line(str(result.value)))
-    return EXIT_OK

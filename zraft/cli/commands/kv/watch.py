@@ -7,9 +7,7 @@ import subprocess
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby
-from typing import TYPE_CHECKING, Annotated, Any
-
-import typer
+from typing import TYPE_CHECKING, Any
 
 from zraft.advice import Advice, Command, commands_of, suggest
 from zraft.cli.commands.kv.bounds import Bounds, End, Exact
@@ -19,6 +17,7 @@ from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import to_json
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import (
     check_encoding,
@@ -50,31 +49,16 @@ verbs = verb_group()
 def watch(
     run: CommandContext,
     prefix: Prefix = "",
-    program: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="[-- COMMAND…]", help="Run this for each revision."),
-    ] = None,
-    from_revision: Annotated[
-        int | None,
-        typer.Option(
-            "--from-revision",
-            "--rev",
-            metavar="N",
-            min=1,
-            help="Start with the changes of this revision.",
-        ),
-    ] = None,
-    initial: Annotated[
-        bool, typer.Option("--initial", help="Start with the current values, then the changes.")
-    ] = False,
-    once: Annotated[
-        bool,
-        typer.Option("--once", help="Exit after the first change; with --timeout, exit 6 if none."),
-    ] = False,
-    keep_waiting: Annotated[
-        bool, typer.Option("--keep-waiting", help="Wait through outages of the cluster.")
-    ] = False,
-    _is_prefix: Annotated[bool, typer.Option("--prefix", help="As in etcdctl; always on.")] = False,
+    program: list[str] | None = argument(
+        "[-- COMMAND…]", "Run this for each revision.", default=None
+    ),
+    from_revision: int | None = option(
+        "N", "Start with the changes of this revision.", names="--from-revision --rev", min=1
+    ),
+    initial: bool = switch("Start with the current values, then the changes."),
+    once: bool = switch("Exit after the first change; with --timeout, exit 6 if none."),
+    keep_waiting: bool = switch("Wait through outages of the cluster."),
+    _is_prefix: bool = switch("As in etcdctl; always on.", names="--prefix"),
     at: At = None,
     encoding: Encoding = None,
     exact: Exact = False,

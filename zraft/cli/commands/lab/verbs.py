@@ -11,11 +11,10 @@ import sys
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Annotated, Any
 
-import typer
-
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.render.prose import WIDTH, wrap
 from zraft.cli.shared.language import Language, chosen_language
 from zraft.errors import ControlError, did_you_mean
@@ -59,11 +58,11 @@ WORDS = {
     },
 }
 
-Real = Annotated[bool, typer.Option("--real", help="Run the lesson on a temporary real cluster.")]
+Real = Annotated[bool, switch("Run the lesson on a temporary real cluster.")]
 
 
 @command(app, "lab list", examples=["zraft lab list", "zraft lab list --lang zh"])
-def list_(run: CommandContext, lang: Language = None) -> int:
+def list_(run: CommandContext, lang: Language = None) -> None:
     """List all lessons, in the order in which they build on each other."""
     from zraft.lab.lesson import load, names
     from zraft.lab.progress import read_progress
@@ -87,7 +86,6 @@ def list_(run: CommandContext, lang: Language = None) -> int:
         run.out.hint(suggest("lab next"))
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 @command(
@@ -97,14 +95,11 @@ def list_(run: CommandContext, lang: Language = None) -> int:
 )
 def run_(
     run: CommandContext,
-    name: Annotated[str, typer.Argument(metavar="LESSON", help="Its name: see zraft lab list.")],
+    name: str = argument("LESSON", "Its name: see zraft lab list."),
     real: Real = False,
-    trials: Annotated[
-        int,
-        typer.Option(
-            "--trials", metavar="N", min=1, help="With figure-16: leaders to crash for each line."
-        ),
-    ] = TRIALS,
+    trials: int = option(
+        "N", "With figure-16: leaders to crash for each line.", default=TRIALS, min=1
+    ),
     lang: Language = None,
 ) -> int:
     """Play a lesson. With --no-input, it does not wait for your answers.
@@ -140,9 +135,7 @@ def next_(run: CommandContext, real: Real = False, lang: Language = None) -> int
 @command(app, "lab exercise", examples=["zraft lab exercise", "zraft lab exercise vote"])
 def exercise(
     run: CommandContext,
-    name: Annotated[
-        str, typer.Argument(metavar="[EXERCISE]", help="vote, append, commit, sync, read or node.")
-    ] = "",
+    name: str = argument("[EXERCISE]", "vote, append, commit, sync, read or node.", default=""),
     lang: Language = None,
 ) -> int:
     """Write a file with a rule of Raft and an empty function. Without EXERCISE, list them.
@@ -159,12 +152,9 @@ def exercise(
 @command(app, "lab check", examples=["zraft lab check", "zraft lab check vote.py"])
 def check(
     run: CommandContext,
-    files: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="[FILE]...", help="Your answers (default: those in the current directory)."
-        ),
-    ] = None,
+    files: list[str] | None = argument(
+        "[FILE]...", "Your answers (default: those in the current directory).", default=None
+    ),
     lang: Language = None,
 ) -> int:
     """Put your function into the Raft core, and search for a run in which it does harm.
@@ -189,20 +179,14 @@ def check(
 )
 def judge(
     run: CommandContext,
-    program: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="-- COMMAND", help="What starts one node, in any language."),
-    ] = None,
-    stages: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--stage", metavar="STAGE", help="Only this stage, by name or number; may be repeated."
-        ),
-    ] = None,
-    all_: Annotated[bool, typer.Option("--all", help="Go on after a stage has failed.")] = False,
-    seed: Annotated[
-        int, typer.Option("--seed", metavar="N", min=0, help="Chooses the random faults.")
-    ] = 1,
+    program: list[str] | None = argument(
+        "-- COMMAND", "What starts one node, in any language.", default=None
+    ),
+    stages: list[str] | None = option(
+        "STAGE", "Only this stage, by name or number; may be repeated.", names="--stage"
+    ),
+    all_: bool = switch("Go on after a stage has failed."),
+    seed: int = option("N", "Chooses the random faults.", default=1, min=0),
     lang: Language = None,
 ) -> int:
     """Take your own Raft node through ten stages, and name the first rule that it breaks.

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Annotated
 
 import typer
 
 from zraft.cli.commands.lock.lock import Owner, Program, Ttl, parse_ttl_s
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import argument, switch
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -25,17 +25,12 @@ app = typer.Typer(add_completion=False, rich_markup_mode=None)
 )
 def elect(
     run: CommandContext,
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the election.")],
+    name: str = argument("NAME", "The name of the election."),
     program: Program = None,
     ttl: Ttl = "10s",
     owner: Owner = None,
-    follow: Annotated[
-        bool, typer.Option("--follow", "-f", help="Print each new leader, until Ctrl-C.")
-    ] = False,
-    keep_waiting: Annotated[
-        bool,
-        typer.Option("--keep-waiting", help="Also wait if the cluster is stopped at the start."),
-    ] = False,
+    follow: bool = switch("Print each new leader, until Ctrl-C.", names="-f"),
+    keep_waiting: bool = switch("Also wait if the cluster is stopped at the start."),
 ) -> int:
     """Run a command while this machine is the leader, and exit with its exit code.
 

@@ -9,21 +9,16 @@ import typer
 
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
 Program = Annotated[
-    list[str] | None,
-    typer.Argument(metavar="[-- COMMAND…]", help="The command. Without it, print the holder."),
+    list[str] | None, argument("[-- COMMAND…]", "The command. Without it, print the holder.")
 ]
-Ttl = Annotated[
-    str,
-    typer.Option("--ttl", metavar="TIME", help="Expire this long after the last renewal."),
-]
-Owner = Annotated[
-    str | None, typer.Option("--owner", metavar="TEXT", help="The name that other clients see.")
-]
+Ttl = Annotated[str, option("TIME", "Expire this long after the last renewal.")]
+Owner = Annotated[str | None, option("TEXT", "The name that other clients see.")]
 
 
 def parse_ttl_s(text: str) -> float:
@@ -49,17 +44,12 @@ def parse_ttl_s(text: str) -> float:
 )
 def lock(
     run: CommandContext,
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the lock.")],
+    name: str = argument("NAME", "The name of the lock."),
     program: Program = None,
     ttl: Ttl = "10s",
-    no_wait: Annotated[
-        bool, typer.Option("--no-wait", help="Fail if the lock is held (exit code 5).")
-    ] = False,
+    no_wait: bool = switch("Fail if the lock is held (exit code 5)."),
     owner: Owner = None,
-    keep_waiting: Annotated[
-        bool,
-        typer.Option("--keep-waiting", help="Wait while the cluster is stopped or unreachable."),
-    ] = False,
+    keep_waiting: bool = switch("Wait while the cluster is stopped or unreachable."),
 ) -> int:
     """Run a command while holding a lock, and exit with its exit code.
 

@@ -9,13 +9,12 @@ from collections.abc import Callable
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated
 
-import typer
-
 from zraft.advice import suggest
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural, printable
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.render import queues as render
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import excerpt
@@ -44,17 +43,15 @@ app = noun(
     ],
 )
 
-Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the queue.")]
+Name = Annotated[str, argument("NAME", "The name of the queue.")]
 JOB_HELP = "An id that queue show has printed, or the id= of a unique job."
 
 
 @command(app, "queue list", examples=["zraft queue list", "zraft queue list mail --json"])
 def list_(
     run: CommandContext,
-    prefix: Annotated[
-        str, typer.Argument(metavar="[PREFIX]", help="Only queues whose names start with this.")
-    ] = "",
-) -> int:
+    prefix: str = argument("[PREFIX]", "Only queues whose names start with this.", default=""),
+) -> None:
     """List the queues that have jobs, with the number in each state, and all schedules."""
     with connected(run, None) as (client, _), run.out.working("counting jobs"):
         try:
@@ -74,7 +71,6 @@ def list_(
         render.print_schedules(run.out, schedules)
 
     run.out.result(document | {"schedules": schedules}, human)
-    return EXIT_OK
 
 
 @command(
@@ -89,18 +85,10 @@ def list_(
 def show(
     run: CommandContext,
     name: Name,
-    job: Annotated[
-        str | None,
-        typer.Argument(metavar="[JOB]", help="Show this job in full, with its traceback."),
-    ] = None,
-    state: Annotated[
-        str | None,
-        typer.Option("--state", metavar="STATE", help="Only running, waiting, delayed or dead."),
-    ] = None,
-    limit: Annotated[
-        int, typer.Option("--limit", metavar="N", min=1, help="Show at most N jobs of each state.")
-    ] = DEFAULT_LIMIT,
-) -> int:
+    job: str | None = argument("[JOB]", "Show this job in full, with its traceback.", default=None),
+    state: str | None = option("STATE", "Only running, waiting, delayed or dead."),
+    limit: int = option("N", "Show at most N jobs of each state.", default=DEFAULT_LIMIT, min=1),
+) -> None:
     """Show a queue's jobs, with their values, attempts and errors, and its schedules."""
     if state is not None and state not in STATES:
         raise ControlError(f'a job has no state "{excerpt(state)}"', try_=" · ".join(STATES))
@@ -141,7 +129,6 @@ def show(
             _warn_of_no_jobs(run, name)
 
     run.out.result(document | {"jobs": jobs, "more": more, "schedules": schedules}, human)
-    return EXIT_OK
 
 
 @command(
@@ -152,7 +139,7 @@ def show(
 def cancel(
     run: CommandContext,
     name: Name,
-    jobs: Annotated[list[str], typer.Argument(metavar="JOB...", help=JOB_HELP)],
+    jobs: list[str] = argument("JOB...", JOB_HELP),
 ) -> int:
     """Remove jobs in any state. A worker that is running one gets LockLost."""
     with connected(run, None) as (client, _):
@@ -176,8 +163,8 @@ def cancel(
 def retry(
     run: CommandContext,
     name: Name,
-    jobs: Annotated[list[str] | None, typer.Argument(metavar="[JOB...]", help=JOB_HELP)] = None,
-    every: Annotated[bool, typer.Option("--all", help="Retry all dead jobs.")] = False,
+    jobs: list[str] | None = argument("[JOB...]", JOB_HELP, default=None),
+    every: bool = switch("Retry all dead jobs.", names="--all"),
 ) -> int:
     """Run dead jobs again, or end a backoff. A job keeps its id, and its attempts start over."""
     if every == bool(jobs):
@@ -208,8 +195,8 @@ def retry(
 def purge(
     run: CommandContext,
     name: Name,
-    dead: Annotated[bool, typer.Option("--dead", help="Remove only the dead jobs.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
+    dead: bool = switch("Remove only the dead jobs."),
+    yes: bool = switch("Do it without asking."),
 ) -> int:
     """Remove all waiting, delayed and running jobs of a queue. Its schedules go on."""
     with connected(run, None, default_ms=PURGE_TIMEOUT_MS) as (client, _):

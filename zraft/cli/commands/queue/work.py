@@ -15,17 +15,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any
-
-import typer
+from typing import TYPE_CHECKING, Any
 
 from zraft import clock
 from zraft.cli.commands.queue.handlers import Handler, function_of, import_handler, job_type
 from zraft.cli.commands.queue.verbs import Name, app
 from zraft.cli.durations import format_ms, parse_duration_ms
-from zraft.cli.errors import EXIT_INTERRUPTED, EXIT_OK
+from zraft.cli.errors import EXIT_INTERRUPTED
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.connect import connected
 from zraft.client.recipes.job_errors import error_of
 from zraft.client.recipes.job_keys import short_id
@@ -53,35 +52,19 @@ USUAL_THREADS = min(32, (os.cpu_count() or 1) + 4)  # those of asyncio's default
 def work(
     run: CommandContext,
     name: Name,
-    function: Annotated[
-        str,
-        typer.Argument(metavar="MODULE:FUNCTION", help="A plain or async function of one job."),
-    ],
-    concurrency: Annotated[
-        int, typer.Option(metavar="N", min=1, help="Run N jobs at once, in threads or tasks.")
-    ] = 1,
-    backoff: Annotated[
-        str | None,
-        typer.Option(
-            metavar="TIME", help="Delay a failed job: 10s doubles each time; 10s,1m,10m is a list."
-        ),
-    ] = None,
-    jitter: Annotated[
-        float,
-        typer.Option(metavar="SHARE", help="Lengthen each backoff by up to this share, e.g. 0.5."),
-    ] = 0,
-    max_attempts: Annotated[
-        int | None, typer.Option(metavar="N", min=1, help="A job is dead after N attempts.")
-    ] = None,
-    dead: Annotated[
-        str | None,
-        typer.Option(metavar="QUEUE", help="The queue for dead jobs, instead of NAME.dead."),
-    ] = None,
-    visibility: Annotated[
-        str, typer.Option(metavar="TIME", help="How long a killed worker keeps its jobs.")
-    ] = "30s",
-    burst: Annotated[bool, typer.Option("--burst", help="Exit when no job is due.")] = False,
-) -> int:
+    function: str = argument("MODULE:FUNCTION", "A plain or async function of one job."),
+    concurrency: int = option("N", "Run N jobs at once, in threads or tasks.", default=1, min=1),
+    backoff: str | None = option(
+        "TIME", "Delay a failed job: 10s doubles each time; 10s,1m,10m is a list."
+    ),
+    jitter: float = option(
+        "SHARE", "Lengthen each backoff by up to this share, e.g. 0.5.", default=0
+    ),
+    max_attempts: int | None = option("N", "A job is dead after N attempts.", min=1),
+    dead: str | None = option("QUEUE", "The queue for dead jobs, instead of NAME.dead."),
+    visibility: str = option("TIME", "How long a killed worker keeps its jobs.", default="30s"),
+    burst: bool = switch("Exit when no job is due."),
+) -> None:
     """Call a function for each job. SIGTERM or Ctrl-C lets jobs finish; a second releases them."""
     if jitter and (backoff is None or not 0 < jitter <= 1):
         what = "--jitter needs --backoff, and is a share of it from 0 to 1"
@@ -109,7 +92,6 @@ def work(
     except (TypeError, ValueError) as error:
         raise ControlError(f"{function} cannot handle jobs", why=str(error)) from None
     _run_worker(run, name, kind, handler, options)
-    return EXIT_OK
 
 
 def _collect_as_usual() -> None:

@@ -15,6 +15,7 @@ from zraft.cli.commands.cluster.up import Machine, Objects
 from zraft.cli.commands.config import ConfigFile, temporary_settings
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import plural
+from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.settings import Settings
 from zraft.inputs.text import printable
@@ -29,80 +30,20 @@ if TYPE_CHECKING:
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
-Program = Annotated[list[str] | None, typer.Argument(metavar="-- COMMAND…", help="The command.")]
+Program = Annotated[list[str] | None, argument("-- COMMAND…", "The command.")]
 Etcd = Annotated[
-    bool, typer.Option("--etcd", help="Serve etcd's API on free ports, in $ETCDCTL_ENDPOINTS.")
+    bool, switch("Serve etcd's API on free ports, in $ETCDCTL_ENDPOINTS.", names="--etcd")
 ]
 EtcdInsecure = Annotated[
-    bool,
-    typer.Option(
-        "--etcd-insecure", help="Like --etcd, but on all addresses: everyone has all rights there."
-    ),
+    bool, switch("Like --etcd, but on all addresses: everyone has all rights there.")
 ]
-Seed = Annotated[
-    int | None,
-    typer.Option("--seed", metavar="N", help="Choose the same faults again (default: random)."),
-]
-Nemesis = Annotated[
-    str,
-    typer.Option(
-        "--nemesis",
-        metavar="KINDS",
-        help="Faults to inject. In the cluster: kill, pause, partition, one-way, drop, delay, "
-        "duplicate, reorder, corrupt, disk, power, clock, membership, transfer, snapshot; or all "
-        "for these. At the client: lose-reply, lose-request, late-reply, expire, compact-watch, "
-        "cut-watch, outage, pause-program, pause-holder; or client for these. Or none. "
-        "Note that all leaves out client: for both, give all,client.",
-    ),
-]
-NoValues = Annotated[
-    bool, typer.Option("--no-values", help="Keep no keys and values in the recording.")
-]
+Seed = Annotated[int | None, option("N", "Choose the same faults again (default: random).")]
 Nodes = Annotated[
-    int | None,
-    typer.Option("--nodes", "-n", metavar="N", min=1, max=9, help="Number of nodes (default: 3)."),
+    int | None, option("N", "Number of nodes (default: 3).", names="-n", min=1, max=9)
 ]
-ReplayOf = Annotated[
-    Path | None,
-    typer.Option("--replay", metavar="DIR", help="Inject the faults of this recording again."),
-]
-Repeat = Annotated[
-    int,
-    typer.Option(
-        "--repeat", metavar="N", min=1, help="Try up to N seeds, until the command fails."
-    ),
-]
-Shrink = Annotated[
-    bool,
-    typer.Option(
-        "--shrink", help="After a failure, run again and again to find its fewest faults."
-    ),
-]
-ShrinkRuns = Annotated[
-    int | None,
-    typer.Option("--shrink-runs", metavar="N", min=1, help="Shrink in up to N runs (default: 40)."),
-]
-Exhaustive = Annotated[
-    bool,
-    typer.Option(
-        "--exhaustive",
-        help="Run once for each place where a request, a reply, a lease or an event can be lost.",
-    ),
-]
-ExhaustiveRuns = Annotated[
-    int | None,
-    typer.Option(
-        "--exhaustive-runs",
-        metavar="N",
-        min=1,
-        help="Like --exhaustive, but stop after N runs (default: 500).",
-    ),
-]
+Shrink = Annotated[bool, switch("After a failure, run again and again to find its fewest faults.")]
 Prefix = Annotated[
-    str | None,
-    typer.Option(
-        "--prefix", metavar="PREFIX", help="With --exhaustive: strike only keys with this prefix."
-    ),
+    str | None, option("PREFIX", "With --exhaustive: strike only keys with this prefix.")
 ]
 
 EXHAUSTIVE_RUNS = 500
@@ -134,20 +75,32 @@ def run(
     program: Program = None,
     etcd: Etcd = False,
     nodes: Nodes = None,
-    nemesis: Nemesis = "none",
+    nemesis: str = option(
+        "KINDS",
+        "Faults to inject. In the cluster: kill, pause, partition, one-way, drop, delay, "
+        "duplicate, reorder, corrupt, disk, power, clock, membership, transfer, snapshot; or all "
+        "for these. At the client: lose-reply, lose-request, late-reply, expire, compact-watch, "
+        "cut-watch, outage, pause-program, pause-holder; or client for these. Or none. "
+        "Note that all leaves out client: for both, give all,client.",
+        default="none",
+    ),
     seed: Seed = None,
     out: OutDirectory = Path("runs"),
     etcd_insecure: EtcdInsecure = False,
     file: ConfigFile = None,
     machine: Machine = None,
     objects: Objects = None,
-    replay: ReplayOf = None,
-    repeat: Repeat = 1,
-    no_values: NoValues = False,
+    replay: Path | None = option("DIR", "Inject the faults of this recording again."),
+    repeat: int = option("N", "Try up to N seeds, until the command fails.", default=1, min=1),
+    no_values: bool = switch("Keep no keys and values in the recording."),
     shrink: Shrink = False,
-    shrink_runs: ShrinkRuns = None,
-    exhaustive: Exhaustive = False,
-    exhaustive_runs: ExhaustiveRuns = None,
+    shrink_runs: int | None = option("N", "Shrink in up to N runs (default: 40).", min=1),
+    exhaustive: bool = switch(
+        "Run once for each place where a request, a reply, a lease or an event can be lost."
+    ),
+    exhaustive_runs: int | None = option(
+        "N", "Like --exhaustive, but stop after N runs (default: 500).", min=1
+    ),
     prefix: Prefix = None,
 ) -> int:
     """Run a command against a temporary cluster under faults, and exit with its exit code.

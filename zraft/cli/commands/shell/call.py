@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import typer
@@ -11,8 +11,9 @@ import typer
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Level, RequestId, read_options
 from zraft.cli.commands.shell.remote import TIMEOUT_MS, RemoteClass
-from zraft.cli.errors import EXIT_OK, MethodRaised
+from zraft.cli.errors import MethodRaised
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import excerpt, to_bytes, write_value
 from zraft.errors import ControlError, OutcomeUnknown, Unsupported, ZraftError
@@ -38,21 +39,16 @@ _RaisedError = tuple[list[str], list[Any], dict[str, Any]]  # see `zraft.machine
 )
 def call(
     run: CommandContext,
-    target: Annotated[
-        str,
-        typer.Argument(metavar="CLASS.METHOD", help="What to call. CLASS alone lists its methods."),
-    ],
-    arguments: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="[NAME=VALUE]...",
-            help="The argument's type decides what VALUE means. NAME:=VALUE takes JSON.",
-        ),
-    ] = None,
+    target: str = argument("CLASS.METHOD", "What to call. CLASS alone lists its methods."),
+    arguments: list[str] | None = argument(
+        "[NAME=VALUE]...",
+        "The argument's type decides what VALUE means. NAME:=VALUE takes JSON.",
+        default=None,
+    ),
     at: At = None,
     consistency: Level = "linearizable",
     request_id: RequestId = None,
-) -> int:
+) -> None:
     """Call a command or a query of a replicated class, and print what it returns.
 
     This machine does not need the class. A command is applied once. Exit 2 if the method raises.
@@ -69,7 +65,7 @@ def call(
         remote = RemoteClass(client, name, node, level)
         if not method:
             _print_methods(run, name, remote.ask(shell.ListMethods(name), shell.Methods))
-            return EXIT_OK
+            return
         prepared = remote.ask(shell.Prepare(name, method, typed), shell.Prepared)
         if not prepared.writes:
             body = remote.query(prepared.call)
@@ -90,7 +86,6 @@ def call(
         "result": result,
     }
     run.out.result(document, lambda: _print_result(run, result))
-    return EXIT_OK
 
 
 def _split_argument(word: str) -> shell.Argument:

@@ -5,21 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Annotated, NamedTuple
 
-import typer
-
 from zraft.cli.commands.shell.prompt import statements_in, typed_statements
 from zraft.cli.commands.shell.rows import print_csv, print_rows
 from zraft.cli.errors import render_error
 from zraft.cli.options import CommandContext
+from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.values import MAX_EXCERPT, excerpt, write_value
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import LINE_LIMIT, STDIN, read_lines
 from zraft.machine.objects.shell import Selected
 
-Script = Annotated[
-    str | None, typer.Argument(metavar="[SQL]", help="What to run (default: a prompt, or stdin).")
-]
-Csv = Annotated[bool, typer.Option("--csv", help="Print CSV for a spreadsheet.")]
+Script = Annotated[str | None, argument("[SQL]", "What to run (default: a prompt, or stdin).")]
+Csv = Annotated[bool, switch("Print CSV for a spreadsheet.", names="--csv")]
 
 HELP = """\
 .tables [PATTERN]     list the tables and views; PATTERN is as for LIKE

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Annotated
-
 import typer
 
 from zraft.advice import suggest
@@ -11,8 +9,8 @@ from zraft.cli.commands.kv.options import At, Level, read_options
 from zraft.cli.commands.shell.kinds import advice_on_sqlite
 from zraft.cli.commands.shell.remote import TIMEOUT_MS, RemoteClass
 from zraft.cli.commands.shell.session import Csv, Dialect, Script, Session, check_format
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import MAX_VALUE_BYTES, excerpt
 from zraft.errors import ControlError, InvalidCommand
@@ -40,12 +38,12 @@ app = typer.Typer(add_completion=False, rich_markup_mode=None)
 )
 def sql(
     run: CommandContext,
-    name: Annotated[str, typer.Argument(metavar="CLASS", help="A zraft.Database of the cluster.")],
+    name: str = argument("CLASS", "A zraft.Database of the cluster."),
     script: Script = None,
     as_csv: Csv = False,
     at: At = None,
     consistency: Level = "linearizable",
-) -> int:
+) -> None:
     """Run read-only SQL on a zraft.Database. This needs the rights of an administrator.
 
     This machine does not need the class. A script ends at its first error. For a database of
@@ -77,4 +75,3 @@ def sql(
             session.prompt(remote.name, remote.cancel_interrupted)
         else:
             session.run_script(script)
-    return EXIT_OK

@@ -12,12 +12,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-import typer
-
 from zraft.cli.commands.sim.options import with_bug
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.parameters import argument, option, switch
 
 if TYPE_CHECKING:
     from zraft.testing.sim.listener import Listener
@@ -34,52 +33,37 @@ RUN_STEPS = 40
 REPLAY_STEPS = 2000
 
 Seed = Annotated[
-    int,
-    typer.Argument(
-        metavar="SEED", help="Any whole number. The same seed gives the same run.", min=0
-    ),
+    int, argument("SEED", "Any whole number. The same seed gives the same run.", min=0)
 ]
-Time = Annotated[
-    str,
-    typer.Option("--time", metavar="TIME", help="How long to inject faults, in simulated time."),
-]
+Time = Annotated[str, option("TIME", "How long to inject faults, in simulated time.")]
 Nodes = Annotated[
     int | None,
-    typer.Option(
-        "--nodes",
-        "-n",
-        metavar="N",
-        help="Number of members (default: the seed decides).",
-        min=1,
-        max=9,
-    ),
+    option("N", "Number of members (default: the seed decides).", names="-n", min=1, max=9),
 ]
 Break = Annotated[
-    str | None,
-    typer.Option("--break", metavar="BUG", help="Plant this bug, to see the simulator find it."),
+    str | None, option("BUG", "Plant this bug, to see the simulator find it.", names="--break")
 ]
 World = Annotated[
     str | None,
-    typer.Option(
-        "--world",
-        metavar="FEATURES",
-        help="Only these features, like users,hosts. With a + in front, the seed adds others.",
+    option(
+        "FEATURES",
+        "Only these features, like users,hosts. With a + in front, the seed adds others.",
     ),
 ]
 Machine = Annotated[
     str | None,
-    typer.Option(
-        "--state-machine",
-        metavar="MODULE:CLASS",
-        help="Test your own class with random calls, instead of the key-value store.",
+    option(
+        "MODULE:CLASS",
+        "Test your own class with random calls, instead of the key-value store.",
+        names="--state-machine",
     ),
 ]
 Objects = Annotated[
     list[str] | None,
-    typer.Option(
-        "--object",
-        metavar="MODULE:CLASS",
-        help="Test a replicated class beside the key-value store. Repeat it for several.",
+    option(
+        "MODULE:CLASS",
+        "Test a replicated class beside the key-value store. Repeat it for several.",
+        names="--object",
     ),
 ]
 
@@ -142,12 +126,8 @@ def replay(
     broken: Break = None,
     machine: Machine = None,
     objects: Objects = None,
-    steps: Annotated[
-        int, typer.Option("--steps", metavar="N", help="Show the last N steps.", min=1)
-    ] = REPLAY_STEPS,
-    trace: Annotated[
-        Path | None, typer.Option("--trace", metavar="FILE", help="Write all steps to this file.")
-    ] = None,
+    steps: int = option("N", "Show the last N steps.", default=REPLAY_STEPS, min=1),
+    trace: Path | None = option("FILE", "Write all steps to this file."),
     world: World = None,
 ) -> int:
     """Simulate one seed again and show its last steps."""
@@ -177,50 +157,28 @@ def replay(
 )
 def explore(
     run: CommandContext,
-    profile: Annotated[
-        str | None,
-        typer.Argument(
-            metavar="[PROFILE]",
-            help="Search only this profile, or all with this word in their name, such as reads.",
-        ),
-    ] = None,
-    broken: Annotated[
-        str | None,
-        typer.Option("--break", metavar="BUG", help="Plant this bug, to see the search find it."),
-    ] = None,
-    is_long: Annotated[
-        bool, typer.Option("--long", help="Use the deeper profiles: most of an hour.")
-    ] = False,
-    nodes: Annotated[
-        int | None,
-        typer.Option(
-            "--nodes",
-            "-n",
-            metavar="N",
-            help="Number of voters (default: the profile decides). Each costs several times more.",
-            min=1,
-            max=7,
-        ),
-    ] = None,
-    time: Annotated[
-        str | None,
-        typer.Option("--time", metavar="TIME", help="Give up after this time (default: never)."),
-    ] = None,
-    memory: Annotated[
-        int | None,
-        typer.Option(
-            "--memory",
-            metavar="BYTES",
-            help="Give up at this much memory (default: half of the machine's).",
-            min=1,
-        ),
-    ] = None,
-    out: Annotated[
-        Path, typer.Option("--out", metavar="DIR", help="Save a counterexample below DIR.")
-    ] = Path("runs"),
-    is_listing: Annotated[
-        bool, typer.Option("--list", help="Only list the profiles and their bounds.")
-    ] = False,
+    profile: str | None = argument(
+        "[PROFILE]",
+        "Search only this profile, or all with this word in their name, such as reads.",
+        default=None,
+    ),
+    broken: str | None = option(
+        "BUG", "Plant this bug, to see the search find it.", names="--break"
+    ),
+    is_long: bool = switch("Use the deeper profiles: most of an hour.", names="--long"),
+    nodes: int | None = option(
+        "N",
+        "Number of voters (default: the profile decides). Each costs several times more.",
+        names="-n",
+        min=1,
+        max=7,
+    ),
+    time: str | None = option("TIME", "Give up after this time (default: never)."),
+    memory: int | None = option(
+        "BYTES", "Give up at this much memory (default: half of the machine's).", min=1
+    ),
+    out: Path = option("DIR", "Save a counterexample below DIR.", default=Path("runs")),
+    is_listing: bool = switch("Only list the profiles and their bounds.", names="--list"),
 ) -> int:
     """Search all runs of the Raft core within fixed bounds.
 
@@ -248,9 +206,7 @@ def explore(
 )
 def play(
     run: CommandContext,
-    file: Annotated[
-        str, typer.Argument(metavar="FILE", help="An interaction file; - is standard input.")
-    ],
+    file: str = argument("FILE", "An interaction file; - is standard input."),
     broken: Break = None,
 ) -> int:
     """Play an interaction file, such as a counterexample, and show every step.

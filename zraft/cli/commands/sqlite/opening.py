@@ -7,10 +7,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated
 
-import typer
-
 from zraft.cli.commands.shell.kinds import advice_on_class
 from zraft.cli.options import CommandContext
+from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected
 from zraft.errors import ConfigError
 from zraft.inputs.text import install_hint
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
 
 TURN_TIMEOUT_MS = 20_000  # longer than a killed writer keeps its turn
 
-Name = Annotated[str, typer.Argument(metavar="NAME", help="The database's name in the cluster.")]
+Name = Annotated[str, argument("NAME", "The database's name in the cluster.")]
 
 
 def need_apsw() -> None:

@@ -9,7 +9,6 @@ from zraft.cli.commands.shell.kinds import advice_on_class
 from zraft.cli.commands.shell.session import Csv, Dialect, Script, Session, check_format
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.commands.sqlite.verbs import app
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.errors import ControlError
 from zraft.machine.objects.shell import Selected
@@ -51,7 +50,7 @@ class _Session(Session):
         "zraft sqlite shell shop < changes.sql",
     ],
 )
-def shell(run: CommandContext, name: Name, script: Script = None, as_csv: Csv = False) -> int:
+def shell(run: CommandContext, name: Name, script: Script = None, as_csv: Csv = False) -> None:
     """Run SQL on a database. Its statements can write, and the first write creates it.
 
     A script ends at its first error. For a zraft.Database, use zraft sql.
@@ -86,4 +85,3 @@ def shell(run: CommandContext, name: Name, script: Script = None, as_csv: Csv = 
                     "the script ended within a transaction, which was rolled back",
                     why="it lacks a COMMIT, or was cut off",
                 )
-    return EXIT_OK

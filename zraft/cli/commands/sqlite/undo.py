@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import TYPE_CHECKING, Annotated, Any
-
-import typer
+from typing import TYPE_CHECKING, Any
 
 from zraft.advice import suggest
 from zraft.cli.commands.sqlite.before import commit_fields, commit_text
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.commands.sqlite.verbs import app
 from zraft.cli.confirm import confirm
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import option, switch
 from zraft.cli.shared.before import parse_time
 from zraft.errors import ControlError
 from zraft.inputs.text import escape_controls, plural
@@ -38,15 +36,10 @@ _COUNTS = ("inserts", "updates", "deletes")
 def undo(
     run: CommandContext,
     name: Name,
-    at: Annotated[
-        str | None,
-        typer.Option("--at", metavar="TIME", help="Undo the first commit at or after this time."),
-    ] = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
-    limit: Annotated[
-        int, typer.Option("--limit", metavar="N", min=1, help="List at most N commits.")
-    ] = 20,
-) -> int:
+    at: str | None = option("TIME", "Undo the first commit at or after this time."),
+    yes: bool = switch("Do it without asking."),
+    limit: int = option("N", "List at most N commits.", default=20, min=1),
+) -> None:
     """Reverse one commit, wholly or not at all. Without --at, list the recent commits.
 
     The application can go on, and its later commits stay. The commit must be in the store's
@@ -62,7 +55,6 @@ def undo(
         )
     else:
         _list(run, name, limit)
-    return EXIT_OK
 
 
 def _list(run: CommandContext, name: str, limit: int) -> None:

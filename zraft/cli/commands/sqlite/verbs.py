@@ -5,15 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-import typer
-
 from zraft.advice import suggest
 from zraft.cli.commands.sqlite.before import fields_of, lines_of
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.confirm import confirm
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Cell
+from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.before import Before, parse_time
 from zraft.cli.shared.connect import connected
 from zraft.errors import ControlError, PermissionDenied
@@ -37,7 +35,7 @@ app = noun(
     ],
 )
 
-File = Annotated[str, typer.Argument(metavar="FILE", help="An SQLite file on this machine.")]
+File = Annotated[str, argument("FILE", "An SQLite file on this machine.")]
 
 
 @command(app, "sqlite import", examples=["zraft sqlite import shop db.sqlite3"])
@@ -45,8 +43,8 @@ def import_(
     run: CommandContext,
     name: Name,
     file: File,
-    yes: Annotated[bool, typer.Option("--yes", help="Replace a database without asking.")] = False,
-) -> int:
+    yes: bool = switch("Replace a database without asking."),
+) -> None:
     """Copy an SQLite file into the cluster, wholly or not at all.
 
     The file may be open, but must not change meanwhile. It stays as it is.
@@ -75,7 +73,6 @@ def import_(
 
     fields = {"name": name, "file": file, "size_bytes": size, "replaced": has_replaced}
     run.out.result({"schema": "zraft.sqlite.import/1", "ok": True, **fields}, human)
-    return EXIT_OK
 
 
 @command(
@@ -91,9 +88,9 @@ def export(
     run: CommandContext,
     name: Name,
     file: File,
-    yes: Annotated[bool, typer.Option("--yes", help="Overwrite a file without asking.")] = False,
+    yes: bool = switch("Overwrite a file without asking."),
     before: Before = None,
-) -> int:
+) -> None:
     """Write a database to an SQLite file, as it is at one moment. Writers can go on.
 
     With --before, that is an earlier moment from the store's history, which by default lasts for
@@ -122,7 +119,6 @@ def export(
         lines += lines_of(period)
     document = {"schema": "zraft.sqlite.export/1", "ok": True, **fields}
     run.out.result(document, lambda: run.out.lines(lines))
-    return EXIT_OK
 
 
 def _path(file: str) -> Path:
@@ -134,17 +130,14 @@ def _path(file: str) -> Path:
 @command(app, "sqlite list", examples=["zraft sqlite list", "zraft sqlite list shop --json"])
 def list_(
     run: CommandContext,
-    name: Annotated[
-        str | None, typer.Argument(metavar="[NAME]", help="Show only this database.")
-    ] = None,
-) -> int:
+    name: str | None = argument("[NAME]", "Show only this database.", default=None),
+) -> None:
     """List the databases, each with its size and the process that is writing to it."""
     need_apsw()
     found = _summaries(run) if name is None else [_summary(run, name)]
     databases = [one._asdict() for one in found]
     document = {"schema": "zraft.sqlite.list/1", "ok": True, "databases": databases}
     run.out.result(document, lambda: _print_list(run, found))
-    return EXIT_OK
 
 
 def _summaries(run: CommandContext) -> list[Summary]:
@@ -199,8 +192,8 @@ def _row(one: Summary, *, is_plain: bool) -> list[Cell]:
 def drop(
     run: CommandContext,
     name: Name,
-    yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
-) -> int:
+    yes: bool = switch("Do it without asking."),
+) -> None:
     """Delete a database with all its tables."""
     need_apsw()
     from zraft.sqlite.admin import catalog
@@ -213,4 +206,3 @@ def drop(
         catalog.drop(database)
     document = {"schema": "zraft.sqlite.drop/1", "ok": True, "name": name}
     run.out.result(document, lambda: run.out.line(f'OK  dropped "{name}"'))
-    return EXIT_OK
