@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parent.parent
 VENV = ROOT / ".venv"
 PYTHON = VENV / "bin" / "python3"
 EXIT_CONFIG = 78
-TYPER = "typer<0.29"  # later ones need pydantic; see docs/adr/0005
+TYPER = "typer<0.29"  # later ones need pydantic; see ADR 5
 PIP = [str(PYTHON), "-m", "pip", "--disable-pip-version-check", "--no-input"]
 
 

@@ -37,7 +37,7 @@ MODULE = "scripts.benchmarks.jobs"
 RQ_WORKERS = ("Worker", "SimpleWorker")
 POLL_MS = 20
 BATCH = 100
-PAGE = Path(__file__).parents[2] / "docs/internals/benchmarks.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/performance.md"
 
 
 class Contender(NamedTuple):

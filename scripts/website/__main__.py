@@ -51,7 +51,7 @@ def build(site: Path) -> None:
         environ = {
             **os.environ,
             "NO_MKDOCS_2_WARNING": "1",
-        }  # the theme's notice; see docs/adr/0005
+        }  # the theme's notice; see ADR 5
         subprocess.run(mkdocs, cwd=ROOT, env=environ, check=True)
         shutil.rmtree(new / "playground")  # the page that keeps its place in the navigation
         playground_site.build(new / "playground")

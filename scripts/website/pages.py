@@ -102,11 +102,9 @@ def sections(generated: Collection[str]) -> dict[str, list[object]]:
 
 
 def _entry(path: Path, generated: Collection[str]) -> str | list[str]:
-    """Return a page; for a directory or its index, all its pages in their order."""
+    """Return a page; for the index of a directory, all its pages in their order."""
     if directory := posixpath.dirname(REFERENCES.get(path, "")):
         return [uri for uri in generated if uri.startswith(f"{directory}/")]
-    if path.is_dir():
-        return [uri_of(page) for page in sorted(path.glob("*.md"))]
     if path.name == "README.md" and path.is_relative_to(DOCS):
         names = [name for _, name in LINK.findall(path.read_text("utf-8")) if "/" not in name]
         return [uri_of(path.with_name(name)) for name in dict.fromkeys([path.name, *names])]

@@ -20,7 +20,7 @@ BOOSTS = (
     (r"reference/|operate/upgrading\.html#fixed-in", 0.5),
     (r"api/|commands/|settings\.html|contents\.html", 0.3),
     (r"internals/|ARCHITECTURE|learn/reading-the-code|CONTRIBUTING|tests", 0.2),
-    (r"adr/|CHANGELOG", 0.1),
+    (r"decisions|CHANGELOG", 0.1),
 )
 """Patterns for the start of a section's address, with their boosts. The first match counts."""
 

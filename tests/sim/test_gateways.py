@@ -1,4 +1,4 @@
-"""Simulated gateways read with witnesses, and the checks miss no rule of docs/adr/0031."""
+"""Simulated gateways read with witnesses, and the checks miss no rule of ADR 31."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""The three tiers of tests, and which a run takes (`--tier`); see docs/internals/testing.md."""
+"""The three tiers of tests, and which a run takes (`--tier`); see docs/internals/hacking.md."""
 
 from __future__ import annotations
 

@@ -70,9 +70,10 @@ def test_the_pages_that_messages_help_and_alerts_name_exist() -> None:
 
 def test_the_decisions_that_the_source_cites_exist() -> None:
     sources = [path for folder in (*SHIPPED, "tests") for path in (ROOT / folder).rglob("*.py")]
-    cited = re.findall(r"docs/adr/(\d{4})", "".join(path.read_text("utf-8") for path in sources))
+    cited = re.findall(r"\bADR (\d+)", "".join(path.read_text("utf-8") for path in sources))
     assert len(cited) > 30, "the pattern no longer fits the source"
-    assert set(cited) - {path.name[:4] for path in DOCS.glob("adr/*.md")} == set()
+    recorded = re.findall(r"(?m)^## (\d+)\. ", (DOCS / "decisions.md").read_text("utf-8"))
+    assert set(cited) - set(recorded) == set()
 
 
 def test_paths_and_their_functions_exist() -> None:
@@ -93,7 +94,7 @@ def test_cited_tests_exist() -> None:
 def test_the_index_lists_every_page() -> None:
     index = ROOT / "docs/README.md"
     linked = {index.parent / link[1] for link in LINK.finditer(index.read_text("utf-8"))}
-    pages = {*DOCS.glob("*.md"), *DOCS.glob("*/*.md")} - {*DOCS.glob("adr/*")}
+    pages = {*DOCS.glob("*.md"), *DOCS.glob("*/*.md")}
     assert pages - linked == {index}
 
 

@@ -26,7 +26,7 @@ HINT_REPEAT_MAX_MS = 25
 def on_peer_down(
     st: RaftState, peer: MemberId, incarnation: int, *, round_trip_ms: int = 0
 ) -> None:
-    """Act on the hint that the leader's process is gone (docs/adr/0006).
+    """Act on the hint that the leader's process is gone (ADR 6).
 
     This ends the node's stickiness for that (leader, term). Pre-votes start after rank × 5 ms +
     U(0, 5) and are repeated while the hint is valid. This keeps two survivors from starting in the

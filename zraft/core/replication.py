@@ -186,7 +186,7 @@ def on_append_entries(st: RaftState, m: AppendEntries) -> None:
     _append_new(st, m)
     last_new_index = m.last_new_index
     # A follower commits only on the leader's word: client-confirmed reads rely on it
-    # (docs/adr/0018).
+    # (ADR 18).
     # Entries after `last_new_index` were not compared, and may be left from another leader.
     advance_commit(st, min(m.leader_commit, last_new_index))
     if not m.news:  # a commit notification asks for no response

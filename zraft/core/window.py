@@ -8,7 +8,7 @@ too. The core reads nothing itself. When a follower lags or a start replays the 
 Anything may happen before that. So each peer has one current fetch, which ends with the leadership,
 and the state machine has one, which ends with a received snapshot. An answer counts only for a
 current fetch whose entries are still in the log. These entries cannot have been overwritten in the
-meantime: a leader never changes its log, and what is to be applied is committed (docs/adr/0028).
+meantime: a leader never changes its log, and what is to be applied is committed (ADR 28).
 """
 
 from __future__ import annotations

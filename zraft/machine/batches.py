@@ -1,4 +1,4 @@
-"""What a machine offers so that a replica can apply many commands at once (docs/adr/0020).
+"""What a machine offers so that a replica can apply many commands at once (ADR 20).
 
 This is optional: without it, the replica calls `StateMachine.apply` for each command. Each way must
 give the same results, digests and snapshots, because nodes split their logs into different batches.

@@ -1,4 +1,4 @@
-"""Interrupts a query only where its code expects an exception (docs/adr/0042).
+"""Interrupts a query only where its code expects an exception (ADR 42).
 
 A signal's handler runs between any two instructions, such as after a library has taken a lock and
 before its `try`. An exception there would leave that lock held, in the process that also runs the

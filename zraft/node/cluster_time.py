@@ -1,6 +1,6 @@
 """The cluster's time: the time of day that the clocks of a majority of the voters have reached.
 
-A query gets two bounds (docs/adr/0047). The lower one comes only from what clocks have shown, so
+A query gets two bounds (ADR 47). The lower one comes only from what clocks have shown, so
 no minority can raise it, whatever this node's own clocks do. For the upper one, each reading counts
 with its age, and a voter without a recent reading may have any time.
 

@@ -1,6 +1,6 @@
 """Answers the peers' question for the watermarks while this node loads its log and snapshot.
 
-That may take minutes, and a peer waits a second at most (docs/adr/0024). Without an answer, members
+That may take minutes, and a peer waits a second at most (ADR 24). Without an answer, members
 on restored disks would elect a leader although this one knows better. Watermarks need no log: they
 are facts about the others, in a file of their own.
 

@@ -36,7 +36,7 @@ class Consistency(IntEnum):
     LINEARIZABLE = 1  # ReadIndex (thesis §6.4)
     LEASE = 2  # answered only by the leader, if allowed; relies on clocks (thesis §6.4.1)
     STALE = 3  # any node, as of its applied index
-    QUESTION = 4  # no query: "whom do you follow?", alone in its frame (docs/adr/0018)
+    QUESTION = 4  # no query: "whom do you follow?", alone in its frame (ADR 18)
 
 
 class Flag(IntFlag):

@@ -1,6 +1,6 @@
 """`cached_reads`: a block in which queries share one *check*, the request for a database's head.
 
-docs/internals/sqlite-vfs.md has its rules.
+docs/internals/design.md has its rules.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Only a leader sends large frames, so one connection is watched: that of the latest append. Nothing
 is looked at while frames arrive on time. Once a heartbeat is late, the connection's byte count is
-read at short intervals. If it grows and no frame ends, a large one is under way (docs/adr/0025).
+read at short intervals. If it grows and no frame ends, a large one is under way (ADR 25).
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 ZeroMQ delivers a message whole, and says nothing until then. On a slow link that can take longer
 than any timeout. Where the counts cannot be had, on ipc or on a system other than Linux, `traffic`
-returns None, and only whole messages count as progress (docs/adr/0025).
+returns None, and only whole messages count as progress (ADR 25).
 """
 
 from __future__ import annotations

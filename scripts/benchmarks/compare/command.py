@@ -42,10 +42,8 @@ from tests.releases.programs import RELEASES
 from zraft import __version__
 
 BEFORE = "HEAD"
-SUMMARY = "reference/performance.md"
-SUMMARY_BLOCKS = {"headlines", "loopback", "local", "tcp-failover", "memory"}
-DETAILS = "internals/benchmarks.md"  # has all other blocks
-DATA = "internals/benchmarks"
+PAGE = "reference/performance.md"
+DATA = "reference/benchmarks"
 ROUNDS = 5
 SECONDS = 1.5
 
@@ -67,15 +65,15 @@ PARTS = {
     "nodes": Part(rates.nodes, rounds=3),
     "tcp-failover": Part(partial(outages.failover, transport="tcp"), rounds=2),
     "slowness": Part(slowness.slowness, rounds=1),
-    "logs": Part(tools.logs, rounds=1),
-    "checker": Part(tools.checker, rounds=1),
     "restore": Part(restore.restore, rounds=3),
     "large": Part(large.large, rounds=3),
-    "functions": Part(sql_functions.functions),
     "memory": Part(gateway.memory, rounds=1),
     "kubernetes": Part(kubernetes.kubernetes, rounds=2),
     "classes": Part(classes.classes, is_on_page=False),
     "tables": Part(database.tables, rounds=1, is_on_page=False),
+    "functions": Part(sql_functions.functions, is_on_page=False),
+    "logs": Part(tools.logs, rounds=1, is_on_page=False),
+    "checker": Part(tools.checker, rounds=1, is_on_page=False),
     "before": Part(rates.before, is_on_page=False),
     "cost": Part(rates.cost, is_on_page=False),
     "bare": Part(rates.bare, is_on_page=False),
@@ -199,14 +197,11 @@ def read_results(directory: Path) -> dict[str, Result]:
 
 
 def pages(directory: Path) -> dict[Path, str]:
-    """Return both pages with the saved results; for docs/, also the README."""
-    results, texts = read_results(directory), {}
+    """Return the page with the saved results; for docs/, also the README."""
+    results, path = read_results(directory), directory / PAGE
     blocks = page.blocks_of_manual(results)
-    for name, block in blocks.items():
-        path = directory / (SUMMARY if name in SUMMARY_BLOCKS else DETAILS)
-        if path not in texts:
-            texts[path] = path.read_text("utf-8") if path.exists() else f"# {path.stem.title()}\n"
-        texts[path] = page.filled(texts[path], {name: block})
+    text = path.read_text("utf-8") if path.exists() else "# Performance\n"
+    texts = {path: page.filled(text, blocks)}
     if "headlines" in blocks and directory.samefile(ROOT / "docs"):
         readme, words = ROOT / "README.md", page.headlines_in_words(results)
         texts[readme] = page.filled(readme.read_text("utf-8"), {"headlines": words})

@@ -41,18 +41,12 @@ HEADINGS = {
 SHARED_LOADS = {"writes × 1", "writes × 64", "reads × 1"}  # of `peers` and `gateway`
 HEADLINE_PARTS = ("deployed", "loopback")
 NOISE = 0.1  # a ratio within this much of 1 shows no difference
-LOCAL_LOADS = {  # those of `peers` that the summary of Unix sockets shows
-    "writes × 1": "puts, one at a time",
-    "writes × 64": "puts, 64 in flight",
-    "reads × 1": "gets, one at a time",
-    "reads × 128": "gets, 128 in flight",
-}
 MACHINE = re.compile(r"(Python .+), (\d+) cores \((.+)\), (\w+)(?=;)")
 """The words of a note that stay the same from run to run on one machine."""
 
 
 def blocks_of_manual(results: Mapping[str, Result]) -> dict[str, str]:
-    """Return the generated blocks by name: one for each part, the summaries, and the machines."""
+    """Return the generated blocks by name: one for each part, the headlines, and the machines."""
     machines = _machines(results.values())
     shown = {}
     for part, result in results.items():
@@ -61,14 +55,18 @@ def blocks_of_manual(results: Mapping[str, Result]) -> dict[str, str]:
     blocks = {part: section(part, result) for part, result in shown.items()}
     if shown.keys() >= {*HEADLINE_PARTS}:
         blocks["headlines"] = headlines(shown)
-    if "peers" in shown:
-        blocks["local"] = _local(shown["peers"])
+        for part in HEADLINE_PARTS:
+            taken = [row for source, row in HEADLINES.values() if source == part]
+            blocks[part] = section(part, shown[part], without=taken)
     columns = ["machine", "cores", "file system", "software"]
     return blocks | {"machines": _table(columns, sorted(machines.values()))}
 
 
-def section(part: str, result: Result) -> str:
-    """Return the medians of one part, and how they were measured."""
+def section(part: str, result: Result, *, without: Sequence[str] = ()) -> str:
+    """Return the medians of one part, and how they were measured.
+
+    `without` names the rows that the headlines already show.
+    """
     blocks = []
     if part == "classes" and result.figures:
         blocks.append(_wrapped(verdict_on_classes(result)))
@@ -82,7 +80,8 @@ def section(part: str, result: Result) -> str:
         blocks.append(_times(result.times_ms))
     notes = result.notes
     if part in HEADLINE_PARTS and result.figures:
-        blocks += _deployed(result)
+        rows = {row: cells for row, cells in result.figures.items() if row not in without}
+        blocks += _deployed(replace(result, figures=rows))
         notes = [*notes, f"Spread: {100 * spread(result):.0f} %."]
     elif figures := result.figures | _event_delays(result.samples):
         blocks.append(_figures(figures, _labels(result)))
@@ -92,7 +91,7 @@ def section(part: str, result: Result) -> str:
 
 
 def headlines(results: Mapping[str, Result]) -> str:
-    """Return the summary of the page on performance. It only repeats cells of the parts' tables."""
+    """Return the summary of the page on performance. Its rows come from the headlines' parts."""
     result = results["deployed"]
     rows = {title: results[part].figures[row] for title, (part, row) in HEADLINES.items()}
     note = (
@@ -137,18 +136,6 @@ The last two are without the delays. This is zraft {deployed.version} and {_etcd
 def _two_digits(value: float) -> str:
     """Format a figure without the digits that are noise."""
     return figure(float(f"{value:.2g}"))
-
-
-def _local(result: Result) -> str:
-    """Return the summary of Unix sockets, which repeats cells of the part `peers`."""
-    rows = []
-    for load, title in LOCAL_LOADS.items():
-        fields = [_values(result.samples[load], field) for field in ("per_s", "p50_ms")]
-        cells = [figure(median(values[name])) for values in fields for name in ("zraft", "etcd")]
-        rows.append([title, *cells])
-    columns = ["", "zraft, per second", "etcd, per second", "zraft's latency, ms", "etcd's, ms"]
-    note = f"These are medians, with zraft {result.version} and {_etcd_of(result)}."
-    return f"{_table(columns, rows)}\n\n{note}"
 
 
 def _machines(results: Iterable[Result]) -> dict[str, list[str]]:

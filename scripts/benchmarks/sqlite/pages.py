@@ -1,6 +1,6 @@
 """`bench sqlite-pages`: whole pages of Django and SQLAlchemy, on a file, PostgreSQL and zraft.
 
-This needs Debian's package postgresql, and psycopg from PyPI. docs/internals/benchmarks.md has the
+This needs Debian's package postgresql, and psycopg from PyPI. docs/reference/performance.md has the
 method.
 """
 

@@ -1,4 +1,4 @@
-"""The rules of docs/internals/continuous-backups.md, by their numbers, on a real node."""
+"""The rules of docs/internals/design.md, by their numbers, on a real node."""
 
 import contextlib
 import errno

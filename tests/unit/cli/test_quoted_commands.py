@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[3]
 PAGES = sorted(
     path
     for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*.md"))
-    if path.name != "CHANGELOG.md" and "adr" not in path.parts
+    if path.name != "CHANGELOG.md"
 )
 ENDS = {"|", "&&", "||", ";", ">", ">>", "<", "&", "#", "·", "→"}
 IN_LINE = re.compile(r"`(zraft [^`]+)`")

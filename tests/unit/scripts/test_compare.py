@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from scripts.benchmarks.compare import command, page
-from scripts.benchmarks.compare.command import DATA, DETAILS, SUMMARY, pages, read_results, save
+from scripts.benchmarks.compare.command import DATA, PAGE, pages, read_results, save
 from scripts.benchmarks.compare.contenders import ROOT, Sample
 from scripts.benchmarks.compare.h2load import grpc_message
 from scripts.benchmarks.compare.rounds import Entrant, Plan, Result, alternate, writes
@@ -25,8 +25,8 @@ def rates(**by_contender: list[float]) -> Result:
     return Result(samples={"load": samples})
 
 
-def texts_in(directory: Path) -> dict[str, str]:
-    return {name: (directory / name).read_text("utf-8") for name in (SUMMARY, DETAILS)}
+def page_in(directory: Path) -> str:
+    return (directory / PAGE).read_text("utf-8")
 
 
 def test_a_ratio_compares_the_contenders_round_by_round() -> None:
@@ -43,6 +43,11 @@ def test_the_headlines_name_the_transport_and_their_ratios_fit_their_figures() -
     assert table.startswith("| over encrypted tcp |")
     assert "| CPU when idle, % of a core | 30 | 10 | 3.00 |  |" in table
     assert "| 30 | 10 | 3.00 (0.50–3.00) |" in page.section("deployed", result)
+
+
+def test_a_row_of_the_headlines_stands_once_on_the_page() -> None:
+    blocks = page.blocks_of_manual(read_results(ROOT / "docs"))
+    assert "".join(blocks.values()).count("| CPU when idle, % of a core |") == 1
 
 
 def test_the_readme_compares_with_etcd_only_under_the_same_load_generator() -> None:
@@ -75,13 +80,13 @@ def test_a_noisy_run_is_not_published(rounds, objection, tmp_path, capsys) -> No
         assert objection in capsys.readouterr().err
         assert [*tmp_path.iterdir()] == []
     else:
-        assert "Spread: 4 %." in (tmp_path / DETAILS).read_text("utf-8")
+        assert "Spread: 4 %." in page_in(tmp_path)
 
 
 def test_each_table_names_a_version_and_none_names_a_commit() -> None:
     for part, result in read_results(ROOT / "docs").items():
         assert f"zraft {result.version}," in " ".join(result.notes), part
-    text = "".join(texts_in(ROOT / "docs").values())
+    text = page_in(ROOT / "docs")
     assert re.findall(r"\b(?=\w*\d)[0-9a-f]{7,40}\b", text) == []
 
 
@@ -142,22 +147,20 @@ def test_each_machine_is_described_once_and_other_software_gets_another_name() -
     ]
 
 
-@pytest.mark.parametrize(("part", "home"), [("logs", DETAILS), ("tcp-failover", SUMMARY)])
+@pytest.mark.parametrize("part", ["large", "tcp-failover"])
 def test_a_part_changes_only_its_own_table_and_only_with_all_contenders(
-    part: str, home: str, tmp_path: Path
+    part: str, tmp_path: Path
 ) -> None:
     shutil.copytree(ROOT / "docs" / DATA, tmp_path / DATA)
-    for name in SUMMARY, DETAILS:
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        shutil.copy(ROOT / "docs" / name, tmp_path / name)
-    before = texts_in(tmp_path)
+    shutil.copy(ROOT / "docs" / PAGE, tmp_path / PAGE)
+    before = page_in(tmp_path)
     result = Result(times_ms={"idle": [7]}, missing=["etcd"])
     save(tmp_path, part, result)
-    assert texts_in(tmp_path) == before
+    assert page_in(tmp_path) == before
     result.missing.clear()
     save(tmp_path, part, result)
-    changed = page.filled(before[home], {part: page.section(part, result)})
-    assert texts_in(tmp_path) == before | {home: changed} != before
+    changed = page.filled(before, {part: page.section(part, result)})
+    assert page_in(tmp_path) == changed != before
 
 
 def test_the_pages_can_be_written_from_saved_results_alone(tmp_path: Path) -> None:
@@ -165,9 +168,9 @@ def test_the_pages_can_be_written_from_saved_results_alone(tmp_path: Path) -> No
     parser = argparse.ArgumentParser()
     command.parser(parser)
     assert command.main(parser.parse_args(["--pages-only", "--out", str(tmp_path)])) == 0
-    texts = texts_in(tmp_path)
-    assert "<!-- compare memory -->" in texts[SUMMARY]
-    assert "<!-- compare peers -->" in texts[DETAILS]
+    text = page_in(tmp_path)
+    assert "<!-- compare memory -->" in text
+    assert "<!-- compare peers -->" in text
 
 
 def test_a_variation_of_a_load_shows_only_ratios() -> None:

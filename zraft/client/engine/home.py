@@ -1,4 +1,4 @@
-"""A client that shares the fate of one node, its *home*, as a gateway does (docs/adr/0031).
+"""A client that shares the fate of one node, its *home*, as a gateway does (ADR 31).
 
 It sends every request home, and asks the other nodes only to confirm reads. One exception spares a
 follower the ReadIndex: a read with `Flag.CLIENT_CONFIRMED` may go to the leader. The answer counts

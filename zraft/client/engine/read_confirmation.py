@@ -1,4 +1,4 @@
-"""Client-confirmed reads: the client proves by itself that the leader still led (docs/adr/0018).
+"""Client-confirmed reads: the client proves by itself that the leader still led (ADR 18).
 
     client ──reads──────────────▶ leader     ──"unconfirmed, as L in term T"──▶ client
            ──"whom do you follow?"─▶ voters ──"L in term T"────────────────────▶

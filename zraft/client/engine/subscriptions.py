@@ -1,4 +1,4 @@
-"""Long subscriptions in the client core: the keep-alives that prolong them (docs/adr/0013).
+"""Long subscriptions in the client core: the keep-alives that prolong them (ADR 13).
 
 A node ends a subscription after two seconds, unless a keep-alive names it. One keep-alive names all
 long subscriptions of its connection, and its reply *renews* them: each is then as good as one that

@@ -1,6 +1,6 @@
 """The client's timers: deadlines, retries, and attempts whose reply is overdue.
 
-Each repeatable request has a timer of its own (docs/adr/0037). It waits a second for its first
+Each repeatable request has a timer of its own (ADR 37). It waits a second for its first
 attempt, and twice as long after each one that was overdue, up to eight seconds. That time starts
 again while a large transfer advances on its connection (`zraft.client.engine.transfers`), and while
 its node works on it (`zraft.client.engine.follow_ups`).

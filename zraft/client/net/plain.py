@@ -1,4 +1,4 @@
-"""A DEALER's side of ZMTP 3.0 on a plain Unix socket, for Linux (docs/adr/0050).
+"""A DEALER's side of ZMTP 3.0 on a plain Unix socket, for Linux (ADR 50).
 
 libzmq passes each frame through its I/O thread, and waking that thread costs more than the rest of
 a small send. Here the caller's own thread writes and reads. A node sees no difference.

@@ -64,7 +64,7 @@ class Sockets:
     `send_wait_s`, see `PlainConnection`.
 
     With `shares_loop`, the program's own tasks run between two polls. A plain socket would then
-    move only one kernel buffer each time, so libzmq's thread has to do that (docs/adr/0050).
+    move only one kernel buffer each time, so libzmq's thread has to do that (ADR 50).
     """
 
     def __init__(

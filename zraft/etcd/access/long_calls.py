@@ -1,4 +1,4 @@
-"""Orders revocations with the data that long calls get (docs/adr/0036).
+"""Orders revocations with the data that long calls get (ADR 36).
 
 Watches share subscriptions, which the node does not check. So each reply to a subscription says
 which users and access keys the node had when it made the reply. If those are new, the reply is held

@@ -2,7 +2,7 @@
 
 They are the gRPC calls that have a plan (`zraft.etcd.services.one_key`). This module refuses none:
 a call that may not begin at once, for whatever reason, is left to `zraft.etcd.server.app`. So are
-all calls while a fault of calls is armed or calls are recorded. See docs/adr/0031.
+all calls while a fault of calls is armed or calls are recorded. See ADR 31.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Judges an answer by what the core does with it. There is no model answer (docs/adr/0033)."""
+"""Judges an answer by what the core does with it. There is no model answer (ADR 33)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Which decisions break the rule that an exercise states.
 
 These checks only point a learner to the mistake in a run that has already failed. They never decide
-a verdict (docs/adr/0033). Each accepts the bolder rules that are known to be safe.
+a verdict (ADR 33). Each accepts the bolder rules that are known to be safe.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The judge of a learner's whole Raft node, which speaks Maelstrom's protocol (docs/adr/0049).
+"""The judge of a learner's whole Raft node, which speaks Maelstrom's protocol (ADR 49).
 
 verdict    plays the stages, repeats what proves nothing, and keeps the files
 stages     the stages, and the scenes of each

@@ -1,4 +1,4 @@
-"""Durable machines: state that stays on disk, and is not rebuilt at a start (docs/adr/0038).
+"""Durable machines: state that stays on disk, and is not rebuilt at a start (ADR 38).
 
 contract      the public API: `DurableMachine`
 runner        `DurableRunner`: runs one, and replays its journal after a start

@@ -2,7 +2,7 @@
 
 Kubernetes writes this way. To create a key, it compares with revision 0 and may leave out the get.
 If the guard holds, such a transaction is a put with another result, so it can join a batch
-(docs/adr/0020). Everything else, including each conflict and each refusal, is left to `txn`.
+(ADR 20). Everything else, including each conflict and each refusal, is left to `txn`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The store's history: an undo log that records, for each change, the item that it replaced.
 
 To read a key at an earlier revision, start with its current item and follow the replaced items back
-until one is old enough (`RevisionView`). docs/adr/0012 gives the reasons for this design.
+until one is old enough (`RevisionView`). ADR 12 gives the reasons for this design.
 
 The log is divided into *blocks*; the last one is open. A finished block has an index of the item
 that each of its keys had before the block, so that a reader skips all changes of a hot key in one

@@ -1,6 +1,6 @@
 """Replicated objects: a class with typed fields and methods, run as a state machine.
 
-docs/build/classes.md shows how to use them; docs/adr/0014 explains the design.
+docs/build/classes.md shows how to use them; ADR 14 explains the design.
 
     classes       the public API: `Replicated`, `@command` and `@query`
     machine       `ObjectMachine`, which runs such a class

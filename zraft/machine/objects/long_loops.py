@@ -1,4 +1,4 @@
-"""Lets a node take inner turns while a method of a class computes (docs/adr/0041).
+"""Lets a node take inner turns while a method of a class computes (ADR 41).
 
 Python has no progress handler, and a loop may run over a copy of a field, or inside `sorted`. So
 the offers come from the ticks of `query_timer`, and a short call pays nothing for each item.

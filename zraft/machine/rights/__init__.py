@@ -1,4 +1,4 @@
-"""Users, roles and their rights on key ranges, from level 7 on (docs/adr/0036).
+"""Users, roles and their rights on key ranges, from level 7 on (ADR 36).
 
 ranges     a right, and the sum of a user's rights
 needs      what a command or query reads and writes

@@ -1,4 +1,4 @@
-"""Tokens: how a restored host learns of members whose keys it does not know (docs/adr/0034).
+"""Tokens: how a restored host learns of members whose keys it does not know (ADR 34).
 
 An image from before a host joined refuses that host's connections, so no watermark reaches it. So
 each node makes a *token* for every member on another host: a CURVE key pair, derived from the

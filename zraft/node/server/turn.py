@@ -20,7 +20,7 @@ heartbeats that would have reset them are waiting to be read. The thread that re
 paused too, so the inbox may still look empty; the grace of the stall guard covers that.
 
 Most turns bring one message or request, or send a heartbeat. A steady node runs these as *quick*
-turns (docs/adr/0021): steps 1, 3 and 4, a leader's timers in the core, and step 7 without the
+turns (ADR 21): steps 1, 3 and 4, a leader's timers in the core, and step 7 without the
 upkeep. Each one ends by finding the next deadline, and any other than those gets a full turn on
 time. Upkeep that has no deadline gets one at intervals, which are shorter the more happens.
 

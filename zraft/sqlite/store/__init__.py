@@ -1,4 +1,4 @@
-"""Keeps a SQLite file in the key-value store. docs/internals/sqlite-vfs.md has the design.
+"""Keeps a SQLite file in the key-value store. docs/internals/design.md has the design.
 
 Only the stored format is permanent.
 

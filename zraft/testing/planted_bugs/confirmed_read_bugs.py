@@ -1,4 +1,4 @@
-"""Planted bugs in client-confirmed reads. Each breaks one rule of docs/adr/0018.
+"""Planted bugs in client-confirmed reads. Each breaks one rule of ADR 18.
 
 `zraft.testing.planted_bugs.catalog` names them.
 """

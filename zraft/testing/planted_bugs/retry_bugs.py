@@ -1,4 +1,4 @@
-"""Planted bugs in a client's retries. None breaks safety; each breaks a rule of docs/adr/0037.
+"""Planted bugs in a client's retries. None breaks safety; each breaks a rule of ADR 37.
 
 `zraft.testing.planted_bugs.catalog` names them.
 """

@@ -122,7 +122,7 @@ def _check_matches(leader: View, views: Sequence[View]) -> None:
 
 
 def _check_confirmed_reads(leader: View, views: Sequence[View], committed: Log) -> None:
-    """Check that no client could confirm a stale answer (docs/adr/0018).
+    """Check that no client could confirm a stale answer (ADR 18).
 
     Each member that is not in a later term could still come to follow this leader.
     """

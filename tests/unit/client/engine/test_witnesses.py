@@ -1,4 +1,4 @@
-"""Reads with witnesses, between a real client core and real servers (docs/adr/0018)."""
+"""Reads with witnesses, between a real client core and real servers (ADR 18)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules of `cached_reads`, by their numbers in docs/internals/sqlite-vfs.md."""
+"""The rules of `cached_reads`, by their numbers in docs/internals/design.md."""
 
 import asyncio
 import inspect

@@ -1,6 +1,6 @@
 """A commit is all or nothing, and its caller learns the truth.
 
-The rules that the tests of this folder name are in docs/internals/sqlite-vfs.md.
+The rules that the tests of this folder name are in docs/internals/design.md.
 """
 
 import sqlite3

@@ -10,5 +10,5 @@ destinations  the calls that a destination has
 folder        a destination in the file system
 s3            a destination in a bucket; only this imports obstore
 
-"Rule N" refers to the table in docs/internals/continuous-backups.md.
+"Rule N" refers to the table in docs/internals/design.md.
 """

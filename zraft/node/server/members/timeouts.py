@@ -1,6 +1,6 @@
 """Lets the election timeouts grow while no majority is fast, and around a long entry.
 
-Both causes grow the core's timeouts here, and the greater one counts (docs/adr/0040 and 0041).
+Both causes grow the core's timeouts here, and the greater one counts (ADR 40 and ADR 41).
 
 A vote takes the candidate's sync, the voter's sync and a round trip. So a member's *delay* is twice
 its sync time plus the round trip to it, and the member is fast if that fits into the shortest

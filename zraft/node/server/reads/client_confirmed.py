@@ -1,4 +1,4 @@
-"""A node's side of client-confirmed reads (docs/adr/0018): what it answers without asking a peer.
+"""A node's side of client-confirmed reads (ADR 18): what it answers without asking a peer.
 
     a question         any node says whom it follows, and in which term; a leader adds the voters
     a flagged read     a leader answers *unconfirmed*: the client gathers the proof that it led

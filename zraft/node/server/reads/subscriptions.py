@@ -1,6 +1,6 @@
 """Subscriptions on a node: their numbered replies, and the keep-alives that prolong them.
 
-A subscription is a watch that stays registered after a reply (docs/adr/0013). It ends after a few
+A subscription is a watch that stays registered after a reply (ADR 13). It ends after a few
 replies, so that they cannot pile up for a client that does not read, or at its deadline. But it
 outlives its deadline while the latest keep-alive of its connection names it. So the subscriptions
 that a client has cancelled end with its next keep-alive, and those of a client that has gone end

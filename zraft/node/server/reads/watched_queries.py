@@ -1,4 +1,4 @@
-"""Watched queries: reads that wait until their result changes (docs/adr/0026).
+"""Watched queries: reads that wait until their result changes (ADR 26).
 
 A request names a query, and the fingerprint of the result that its client has. It comes here as a
 linearizable read whose index is applied. So whatever it is told is at least as new as anything that

@@ -1,4 +1,4 @@
-"""Watches: requests that wait for a change in the store (docs/adr/0013).
+"""Watches: requests that wait for a change in the store (ADR 13).
 
 A client asks for the changes to a key range after a revision. Any node replies from
 its applied state, immediately or as soon as something changes. The reply carries the revision from

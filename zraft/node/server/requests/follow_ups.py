@@ -1,6 +1,6 @@
 """Answers follow-ups: tells a client which of its requests this node holds, and drops reads.
 
-A client sends no copy of a request that is held here (docs/adr/0037). A forwarded request is not
+A client sends no copy of a request that is held here (ADR 37). A forwarded request is not
 held: this node cannot know whether the leader has it, or whether the reply was lost.
 """
 

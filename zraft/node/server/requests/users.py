@@ -1,4 +1,4 @@
-"""What a node does about the user of a request, outside the log (docs/adr/0036).
+"""What a node does about the user of a request, outside the log (ADR 36).
 
 A write is checked when it is applied, so its entry names the user. A read is checked against the
 state that answers it. A watch is checked when it begins, and whenever users or access keys change.

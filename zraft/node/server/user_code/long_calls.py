@@ -1,4 +1,4 @@
-"""Keeps a node alive during a long call of the user's code (docs/adr/0041).
+"""Keeps a node alive during a long call of the user's code (ADR 41).
 
 The call stays in the node's one thread. Once it has run for 20 ms, its offers
 (`zraft.machine.inner_turns`) run an *inner* turn of the loop at that interval

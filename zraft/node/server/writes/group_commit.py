@@ -5,7 +5,7 @@ began at once, the clients of the last batch would wait for that one too. So new
 that batch is answered, but only about as long as its sync took, and then share one sync.
 
 They wait as whole frames, in order, before the server has seen them. To everything else in the
-node they have only arrived later, so this cannot affect safety (docs/adr/0020).
+node they have only arrived later, so this cannot affect safety (ADR 20).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reverses one commit, row by row. docs/internals/sqlite-vfs.md has the design.
+"""Reverses one commit, row by row. docs/internals/design.md has the design.
 
 One connection has three schemas: `main` is the database in the cluster, and `before` and `after`
 are local copies from both sides of the commit.

@@ -1,4 +1,4 @@
-"""What must hold while a user's class is edited (docs/adr/0039).
+"""What must hold while a user's class is edited (ADR 39).
 
     results   each answer agrees with all others, and a digest that has been settled stands
     stops     a node stops only if other code than its own has run a command that it has to run,

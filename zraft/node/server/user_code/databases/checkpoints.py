@@ -1,4 +1,4 @@
-"""Snapshots on a node with durable machines (docs/adr/0038).
+"""Snapshots on a node with durable machines (ADR 38).
 
     checkpoint   takes the place of the periodic snapshot. For each durable machine, it has only the
                  index and the digest that its files have durably reached. It is never sent.

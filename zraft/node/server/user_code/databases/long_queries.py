@@ -1,4 +1,4 @@
-"""Queries of a database that take long, and so run in the node's worker (docs/adr/0042).
+"""Queries of a database that take long, and so run in the node's worker (ADR 42).
 
 A query begins in the node, unless its method keeps overrunning there (`zraft.node.worker.trial`).
 If it is interrupted or gets no trial, it waits here, and runs in the worker, one at a time. For

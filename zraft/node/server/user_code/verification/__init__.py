@@ -1,4 +1,4 @@
-"""Keeps the result of a command from changing once a client has seen it (docs/adr/0039).
+"""Keeps the result of a command from changing once a client has seen it (ADR 39).
 
 verifier        `ResultVerifier`: decides which applied entries are settled
 votes           a quorum records the leader's digest
