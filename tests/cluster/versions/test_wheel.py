@@ -52,7 +52,7 @@ def test_the_first_commands_show_an_election() -> None:
 def test_the_four_ways_in(source) -> None:
     """Nothing that a node, a supervisor or a command needs is in the checkout only."""
     section = README.partition("\n## Install zraft: four ways in\n")[2].partition("\n## ")[0]
-    install, learn, build, test, etcd = section.split("\n**")
+    install, build, learn, test, etcd = section.split("\n**")
     with new_reader() as reader:
         here = reader.directory
         concepts = reader.type("zraft explain --json")
