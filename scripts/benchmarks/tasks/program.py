@@ -105,10 +105,11 @@ def put_with_new_clients(count):
 
 def use_cache(count):
     """Store pages of 2 kB in Django's cache, and read each back. 15,000 fill its budget."""
+    import_module("django.conf").settings.configure(SECRET_KEY="of a benchmark")
     pages = import_module("zraft.django").Cache("pages", {})
     for number in range(count):
-        pages.set(f"page {number}", page := rng.randbytes(1000).hex())
-        assert pages.get(f"page {number}") == page
+        pages.set(f"page-{number}", page := rng.randbytes(1000).hex())
+        assert pages.get(f"page-{number}") == page
 
 
 def schedule(count):
@@ -117,7 +118,7 @@ def schedule(count):
     for number in range(count):
         queue.every(86_400, number)
     for _ in range(count):
-        with queue.get(timeout=60):
+        with queue.consume(timeout=60):
             pass
 
 
