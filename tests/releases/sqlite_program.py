@@ -1,16 +1,19 @@
 """Uses databases of `zraft.sqlite` with the version that is on PYTHONPATH.
 
 An argument `NAME:N` expects the first N steps in that database, and takes the next one. `sqlite3`
-takes the same steps in memory, and so says what the database must hold.
+takes the same steps in memory, and so says what the database must hold. With `UNTIDY` set, a
+large commit stays as a writer leaves it that dies right after it.
 """
 
 import json
+import os
 import random
 import sqlite3
 import sys
 from contextlib import closing
 
 import zraft.sqlite
+from zraft.sqlite.store.writer import Writer
 
 SCHEMA = """
 CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, price REAL, data BLOB);
@@ -58,7 +61,14 @@ def check_and_go_on(name, steps):
         take_step(db, steps)
 
 
+def tidy_only_what_others_have_left(self, tidy=Writer.tidy):
+    if self.snapshot is self._turn.snapshot:
+        tidy(self)
+
+
 if __name__ == "__main__":
+    if "UNTIDY" in os.environ:
+        Writer.tidy = tidy_only_what_others_have_left
     for argument in sys.argv[1:]:
         name, _, steps = argument.partition(":")
         check_and_go_on(name, int(steps))

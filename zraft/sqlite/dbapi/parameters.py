@@ -6,6 +6,7 @@ gets plain copies, and no object of the program; see `ReentryGuard`.
 
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
 from sqlite3 import PrepareProtocol, adapters
 from typing import Any
 
@@ -42,6 +43,14 @@ def bind_each(items: Iterable[Any], door: ReentryGuard) -> Iterator[Bindings]:
     for parameters in items:
         yield (bindings := bind(parameters, door))
         unbind(bindings)
+
+
+def are_bound(items: Any) -> bool:
+    """Return whether APSW can take a list of tuples as it is, because nothing needs an adapter."""
+    if type(items) is not list or set(map(type, items)) != {tuple}:
+        return False
+    kinds = set(map(type, chain.from_iterable(items)))
+    return kinds <= NATIVE_TYPES and not any((kind, PrepareProtocol) in adapters for kind in kinds)
 
 
 def plain_copy(value: Any) -> object:

@@ -105,6 +105,23 @@ def test_executemany_runs_only_writes(db, sql):
     assert db.in_transaction
 
 
+def test_executemany_of_a_list_counts_its_rows_and_stops_at_an_error(db):
+    db.executescript(
+        "CREATE TABLE u (a UNIQUE); CREATE TABLE log (a);"
+        " CREATE TRIGGER note AFTER INSERT ON u BEGIN INSERT INTO log VALUES (new.a); END"
+    )
+    insert = "INSERT INTO u VALUES (?)"
+    assert db.executemany("INSERT OR IGNORE INTO u VALUES (?)", [(1,), (1,), (2,)]).rowcount == 2
+    assert db.executemany("UPDATE u SET a = a WHERE a > ?", [(0,), (1,), (0,)]).rowcount == 5
+    with pytest.raises(sqlite3.IntegrityError):
+        db.executemany(insert, [(3,), (4,), (1,), (9,)])
+    for wrong in (9, 9), (), (object(),):
+        with pytest.raises(sqlite3.ProgrammingError):
+            db.executemany("INSERT OR IGNORE INTO u VALUES (?)", [(5,), (6,), wrong, (9,)])
+    assert db.in_transaction
+    assert db.execute("SELECT group_concat(a) FROM log").fetchone() == ("1,2,3,4,5,6",)
+
+
 def test_executemany_refuses_the_rows_of_its_own_cursor(db):
     cursor = db.execute("SELECT a + 3 FROM t")
     with pytest.raises(sqlite3.ProgrammingError, match="Recursive"):
