@@ -40,6 +40,8 @@ BANNED_BUT_HERE = {
     ("zraft/client/sync/jobs.py", "threading"): "the job of an election runs beside the program",
     ("zraft/client/sync/workers.py", "threading"): "a queue's worker runs several jobs at once",
     ("zraft/cli/commands/queue/work.py", "concurrent"): "a thread for each job's `to_thread`",
+    ("zraft/cluster/backup/continuous/fetch.py", "concurrent"): "several requests to S3 at once",
+    ("tests/cluster/backups/test_rules.py", "threading"): "the same",
     ("zraft/client/recipes/turnstile.py", "threading"): "threads that share a lock object",
     ("tests/cluster/client/test_shared_client.py", "threading"): "threads that share a client",
     ("tests/cluster/versions/test_upgrade.py", "concurrent"): "a command waits for a voter",
