@@ -94,6 +94,10 @@ class Helpers:
         times = [state.start_ms for state in self._states.values() if state.start_ms is not None]
         return min(times, default=None)
 
+    def is_running(self, helper: Helper) -> bool:
+        """Return whether a helper has a process."""
+        return helper in self._states and self._states[helper].popen is not None
+
     def run(self, wanted: Collection[Helper]) -> None:
         """Start and stop helpers to match `wanted`, and reap exited ones. Call it every turn."""
         now_ms = clock.now_ms()

@@ -456,9 +456,11 @@ class Supervisor:
 
     def _run_helpers(self) -> None:
         """Run helpers while there are nodes to supervise; start none while nodes are starting."""
-        is_idle = not self._has_work() or self._fleet.is_displaced
-        if self._cluster is None or self._down is not None or is_idle:
+        if self._cluster is None or self._down is not None or self._fleet.is_displaced:
             self._helpers.run([])
+        elif not self._has_work():  # an open dashboard stays, because it can start a node again
+            wanted = helpers_of(self.dirs, self._cluster) if self._cluster.members else []
+            self._helpers.run([*filter(self._helpers.is_running, wanted)])
         elif not self._is_starting():
             names = self._host_names() if self._cluster.key else []
             self._helpers.run(helpers_of(self.dirs, self._cluster, names))
