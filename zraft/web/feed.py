@@ -54,6 +54,7 @@ class Feed:
         self._folded_ns = began_ns - FOLD_NS
         self._answered_ms: dict[str, float] = {}
         self._states: dict[str, tuple[object, ...]] = {}
+        self._exits_ns: dict[object, int] = {}
 
     def tell(self, lines: Iterable[Line]) -> list[Event]:
         """Return the events of the next lines, in their order."""
@@ -62,6 +63,10 @@ class Feed:
             kind = str(line.fields.get("event"))
             if line.old or line.mono_ns < self._began_ns or kind.startswith(OMITTED_EVENTS):
                 continue
+            if kind == "process.exited":
+                self._exits_ns[line.fields.get("name")] = line.mono_ns
+            elif line.mono_ns < self._exits_ns.get(line.node, 0):
+                continue  # a last line that was held back would bring its node back to life
             if _is_response(line):
                 events += self._skipped(line)
             state = tuple(line.fields.get(name) for name in STATE_FIELDS)
@@ -74,9 +79,7 @@ class Feed:
                 continue
             self._states[line.node] = state
             events += self._fold()
-            fields = line.fields.items()
-            kept = {k: v for k, v in fields if k not in UNUSED and v is not None}
-            events.append({"t": self._time(line)} | kept)
+            events.append({"t": self._time(line)} | _used(line.fields))
         return events
 
     def _note_heartbeat(self, line: Line) -> None:
@@ -103,6 +106,40 @@ class Feed:
         """Return the line's time, which never goes back: a receive may be older than its send."""
         self._last_ms = max(self._last_ms, round((line.mono_ns - self._began_ns) / 1e6, 3))
         return self._last_ms
+
+
+class Carryover:
+    """What is still in force of the events before a recording: faults, and each node's state."""
+
+    EVENTS = (
+        *("fault.injected", "fault.cleared", "supervisor.member_removed"),
+        *("process.spawned", "process.exited", "process.paused", "process.resumed"),
+    )
+
+    def __init__(self) -> None:
+        self._events: dict[tuple[str, object], Event] = {}
+
+    def add(self, event: Event) -> None:
+        """Take the next event or the fields of the next line."""
+        if "role" in event:
+            key = "state", event.get("node")
+            event = {name: event.get(name) for name in ("node", *STATE_FIELDS)}
+            event["event"] = "node.state"
+        elif event.get("event") in self.EVENTS:
+            key = "fault" if "fault" in event else "process", event.get("fault", event.get("name"))
+        else:
+            return
+        self._events.pop(key, None)  # the order is that of the last ones
+        if event["event"] not in {"fault.cleared", "process.spawned", "process.resumed"}:
+            self._events[key] = event
+
+    def events(self, at_ms: float) -> list[Event]:
+        """Return the events with which a recording begins at this time."""
+        return [_used(event) | {"t": at_ms, "earlier": True} for event in self._events.values()]
+
+
+def _used(fields: Event) -> Event:
+    return {k: v for k, v in fields.items() if k not in UNUSED and v is not None}
 
 
 def is_beat(event: Event) -> bool:

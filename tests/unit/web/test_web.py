@@ -229,6 +229,12 @@ def test_of_many_heartbeats_the_page_gets_one_in_a_while() -> None:
     assert events[-1] == {"t": 3200, "event": "election.started", "role": "candidate", "term": 2}
 
 
+def test_a_late_line_of_a_killed_node_does_not_follow_its_end():
+    end = {"event": "process.exited", "name": "n1", "ms": 9}
+    late, again = ({"event": "commit.advanced", "role": "leader", "ms": ms} for ms in (8, 10))
+    assert [event["t"] for event in Feed(0).tell(lines(end, late, again))] == [9, 10]
+
+
 def test_times_of_the_page_never_go_back() -> None:
     """The receiver of a message may write its line first."""
     sent = {"event": "rpc.sent", "ms": 5.2, "role": "leader"}

@@ -12,6 +12,7 @@ from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from datetime import datetime
+from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -28,7 +29,7 @@ from zraft.inputs.text import printable
 from zraft.machine.kv.describe import entry_text, operation_text
 from zraft.testing.live.directory import read_document
 from zraft.testing.live.run.calls import read_kept_calls, without_keys
-from zraft.web.feed import OMITTED_EVENTS, Event, Feed, is_beat
+from zraft.web.feed import OMITTED_EVENTS, Carryover, Event, Feed, is_beat
 from zraft.web.texts import EntryTexts, Text
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ IDLE_BYTES = 32 << 20
 LOGS, VERDICT, HISTORY = "logs", "run.json", "history.jsonl"  # in the directory of a `check run`
 ENTRIES = "entries.json"  # in that of a `zraft run`
 ENTRIES_SCHEMA = "zraft.run.entries/1"
+_WHEN = attrgetter("when")
 
 
 class Failure(NamedTuple):
@@ -72,7 +74,8 @@ class PageRecording(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The data of an exported page. `at`: start position; `repeat`: the command to reproduce it.
 
     `more`: earlier events were left out. `more_heartbeats`: earlier heartbeats were.
-    `calls`: those of the command of a `zraft run`, which made `total_calls`.
+    `calls`: those of the command of a `zraft run`, which made `total_calls`. `scripted`: each
+    write was chosen, so the page tells of all.
     """
 
     cluster: str
@@ -85,6 +88,7 @@ class PageRecording(msgspec.Struct, kw_only=True, omit_defaults=True):
     more_heartbeats: bool = False
     calls: list[Event] = []
     total_calls: int = 0
+    scripted: bool = False
 
     def drop_values(self) -> None:
         """Leave out keys and values, and what may quote them."""
@@ -184,14 +188,20 @@ def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Fail
 
 def _crashes(directory: Path) -> list[Failure]:
     """Return the unexpected exits of nodes, including those before the recorded part."""
-    exits = Filters(events=("process.exited",))
-    with closing(LogFiles(directory, [SUPERVISOR])) as files:
-        lines = search(files.streams(), exits, count=None, heartbeats=False).blocks.lines()
-        return [
-            Failure(line.fields["mono_ns"], f"{line.fields['name']} ended by itself")
-            for line in filter(exits.wants, lines)
-            if not line.fields["expected"]
-        ]
+    return [
+        Failure(line.fields["mono_ns"], f"{line.fields['name']} ended by itself")
+        for line in _supervisor_lines(directory, ("process.exited",))
+        if not line.fields["expected"]
+    ]
+
+
+def _supervisor_lines(
+    directory: Path, events: tuple[str, ...], boot: str | None = None
+) -> list[Line]:
+    wanted = Filters(events=events)
+    with closing(LogFiles(directory, [SUPERVISOR], boot=boot)) as files:
+        lines = search(files.streams(), wanted, count=None, heartbeats=False).blocks.lines()
+        return [*filter(wanted.wants, lines)]
 
 
 def of_seed(outcome: Outcome, recorder: Recorder, last_ms: int | None) -> PageRecording:
@@ -214,6 +224,7 @@ def of_script(title: str, recorder: ScriptRecorder, violation: str | None) -> Pa
     """Record a script for bare cores; one with a violation is positioned at its end."""
     lines = recorder.lines()
     recording, times = _record(title, lines, 0)
+    recording.scripted = True
     if violation is not None:
         _add_failures(recording, times, [Failure(lines[-1].mono_ns, violation)])
     _add_texts(recording, _entry_texts(recorder.entries))
@@ -246,7 +257,7 @@ def _record_logs(directory: Path, title: str, last_ms: int | None) -> tuple[Page
     Each boot has its own CLOCK_MONOTONIC.
     """
     with closing(LogFiles(directory, None)) as files:
-        ends = [line for stream in _timed(files) if (line := _last_line(stream))]
+        ends = [_clocks(line) for stream in _timed(files) if (line := _last_line(stream))]
     if not ends:
         raise _nothing_there(directory)
     wall_ns, mono_ns = max(ends)
@@ -254,7 +265,12 @@ def _record_logs(directory: Path, title: str, last_ms: int | None) -> tuple[Page
     wanted_ns = 0 if last_ms is None else max(0, mono_ns - last_ms * 1_000_000)
     with closing(LogFiles(directory, None, boot=boot)) as files:
         part = _Part(_timed(files), wanted_ns)
-        lines = (line for line in part.blocks.lines() if "seq" in line.fields and not line.old)
+        # A paused node or a fault may have had its last line long before the part.
+        known = _supervisor_lines(directory, Carryover.EVENTS, boot)
+        known += [line for stream in _timed(files) if (line := _last_line(stream))]
+        earlier = sorted((line for line in known if line.mono_ns < part.since_ns), key=_WHEN)
+        merged = heapq.merge(earlier, part.blocks.lines(), key=_WHEN)
+        lines = (line for line in merged if "seq" in line.fields and not line.old)
         recording, times = _record(title, lines, part.since_ns)
         recording.more |= part.since_ns > wanted_ns or bool(files.take_gaps())
     if not recording.names or not recording.events:
@@ -267,15 +283,20 @@ def _timed(files: LogFiles) -> list[Stream]:
     return [stream for stream in files.streams() if stream.name != STDERR]
 
 
-def _last_line(stream: Stream) -> tuple[int, int] | None:
-    """Return the wall time and CLOCK_MONOTONIC of a stream's last line that has both."""
+def _last_line(stream: Stream) -> Line | None:
+    """Return a stream's last line that has both clocks."""
     for _, data in stream.backwards():
-        for line in reversed(stream.parse(data)):
+        for line in stream.parse(data)[::-1]:
             with suppress(ValueError, OverflowError):
-                wall = datetime.fromisoformat(str(line.fields.get("ts")))
-                if "seq" in line.fields:
-                    return int(wall.timestamp() * 1e9), line.fields["mono_ns"]
+                if "seq" in line.fields and _clocks(line):
+                    return line
     return None
+
+
+def _clocks(line: Line) -> tuple[int, int]:
+    """Return a line's wall time and CLOCK_MONOTONIC."""
+    wall = datetime.fromisoformat(str(line.fields.get("ts")))
+    return int(wall.timestamp() * 1e9), line.fields["mono_ns"]
 
 
 class _Part:
@@ -312,23 +333,28 @@ def _record(title: str, lines: Iterable[Line], since_ns: int) -> tuple[PageRecor
     names: set[str] = set()
     events: deque[tuple[int, Event]] = deque(maxlen=MAX_EVENTS)
     beats: deque[tuple[int, Event]] = deque(maxlen=MAX_HEARTBEATS)
-    feed, numbers = None, itertools.count()
+    feed, numbers, carryover = None, itertools.count(), Carryover()
     began_ns = ended_ns = since_ns
     for line in lines:
         names.update(_names(line))
         if feed is None and line.mono_ns >= since_ns:
             began_ns = line.mono_ns
             feed = Feed(began_ns)
+        if feed is None:
+            carryover.add(line.fields)
         ended_ns = max(ended_ns, line.mono_ns)
         for event in feed.tell([line]) if feed else ():
             if is_beat(event):
                 recording.more_heartbeats |= len(beats) == MAX_HEARTBEATS
                 beats.append((next(numbers), event))
             else:
-                recording.more |= len(events) == MAX_EVENTS
+                if len(events) == MAX_EVENTS:
+                    recording.more = True
+                    carryover.add(events[0][1])
                 events.append((next(numbers), event))
     first = events[0][0] if recording.more else 0
     recording.events = [event for number, event in heapq.merge(events, beats) if number >= first]
+    recording.events[:0] = carryover.events(events[0][1]["t"] if recording.more else 0.0)
     recording.names = sorted(names, key=lambda name: (len(name), name))
     return recording, _Times(since_ns, began_ns, ended_ns)
 

@@ -56,7 +56,28 @@ def test_old_logs_of_another_machine(tmp_path: Path) -> None:
     events = [(event["event"], event["t"]) for event in told["events"][1:]]
     assert events == [("node.ready", 0), ("node.ready", 0), ("role.changed", 199)]
     ends = export(tmp_path, "--from", str(tmp_path / "gone"), "--since", "100ms", "--values")
-    assert [event["event"] for event in ends["events"][1:]] == ["role.changed"]
+    assert [event["event"] for event in ends["events"][1:]] == [*["node.state"] * 2, "role.changed"]
+
+
+@pytest.mark.parametrize("words", [("--since", "100ms"), ()])
+def test_what_began_before_a_recording_and_lasts_is_in_it(tmp_path, monkeypatch, words):
+    """Whether the time or the limit on events cuts it off."""
+    monkeypatch.setattr("zraft.cli.shared.recordings.MAX_EVENTS", 1)
+    write_logs(logs := tmp_path / "gone")
+    told = [("fault.injected", {"fault": "f1"}), ("fault.injected", {"fault": "f2"})]
+    told += [("process.paused", {"name": "n1"}), ("process.paused", {"name": "n2"})]
+    told += [("fault.cleared", {"fault": "f1"}), ("process.resumed", {"name": "n1"})]
+    (logs / "supervisor").mkdir()
+    with (logs / "supervisor" / "log.jsonl").open("w") as file:
+        for at_ms, (event, fields) in enumerate(told, 10):
+            text = line(at_ms, event, 600, node="supervisor", **fields)
+            file.write(text.replace('"role": "follower", ', ""))
+    *earlier, last = export(tmp_path, "--from", str(logs), *words)["events"]
+    assert {(one["event"], one.get("fault", one.get("name", one["node"]))) for one in earlier} == {
+        *(("node.state", "n1"), ("node.state", "n2")),
+        *(("fault.injected", "f2"), ("process.paused", "n2")),
+    }
+    assert all(one["earlier"] and one["t"] <= last["t"] for one in earlier)
 
 
 def test_a_checked_run_begins_with_what_was_wrong(tmp_path: Path) -> None:
