@@ -12,30 +12,45 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from playwright.sync_api import ConsoleMessage, Page, expect, sync_playwright
+from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 
 PATIENCE_MS = 60_000
 expect.set_options(timeout=PATIENCE_MS)
 
 
 @contextmanager
-def open_page(width: int = 1280, height: int = 800, **context: Any) -> Iterator[Page]:
-    """Give a page, and close the browser. What went wrong in the page is an error at the end.
+def open_browser() -> Iterator[Browser]:
+    """Give a browser, which tests may share."""
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        yield browser
+        browser.close()
 
-    `context` is for Playwright's `new_page`.
+
+@contextmanager
+def new_page(
+    browser: Browser, width: int = 1280, height: int = 800, offline: bool = False, **context: Any
+) -> Iterator[Page]:
+    """Give a page with a storage of its own. What went wrong in it is an error at the end.
+
+    With `offline`, requests may fail. `context` is for Playwright's `new_context`.
     """
     complaints: list[str] = []
 
     def listen(message: ConsoleMessage) -> None:
-        if message.type in {"error", "warning"}:
+        if message.type in {"error", "warning"} and not offline:
             complaints.append(message.text)
 
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
-        page = browser.new_page(viewport={"width": width, "height": height}, **context)
-        page.set_default_timeout(PATIENCE_MS)
-        page.on("console", listen)
-        page.on("pageerror", lambda error: complaints.append(str(error)))
+    with browser.new_context(viewport={"width": width, "height": height}, **context) as tabs:
+        tabs.set_default_timeout(PATIENCE_MS)
+        tabs.on("console", listen)
+        tabs.on("weberror", lambda failure: complaints.append(str(failure.error.stack)))
+        yield tabs.new_page()
+    assert complaints == [], complaints
+
+
+@contextmanager
+def open_page(width: int = 1280, height: int = 800, **context: Any) -> Iterator[Page]:
+    """Give a page in a browser of its own."""
+    with open_browser() as browser, new_page(browser, width, height, **context) as page:
         yield page
-        browser.close()
-    assert complaints == []

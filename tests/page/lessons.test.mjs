@@ -72,7 +72,7 @@ test("a lesson waits for the picture, and then for the reader", async () => {
   after("reader reads", "core: do");
   after("text: do", "seen: do");
   assert.equal(told[told.indexOf("seen: do") - 1], "picture arrives");
-  assert.equal(told[told.indexOf("reader chooses") + 1], "core: do");
+  assert.deepEqual(told.slice(told.indexOf("reader chooses")).slice(1, 3), ["reader reads", "core: do"]);
   assert.equal(told.at(-1), "seen: say", "nobody has to confirm the last text");
 });
 
@@ -110,7 +110,8 @@ test("a browser keeps which lessons are finished, and the next one is the first 
   const later = new Course(lessons, storage);
   assert.deepEqual([later.next.name, later.finished], ["election", 2]);
   later.finish("election");
-  assert.equal(later.next, undefined);
+  course.finish("terms"); // in the first tab again
+  assert.equal(new Course(lessons, storage).next, undefined);
   for (const key of kept.keys()) kept.set(key, "{");
   assert.equal(new Course(lessons, storage).finished, 0);
   assert.equal(new Course(lessons, undefined).finished, 0);

@@ -11,6 +11,7 @@ import { logs, lostAt } from "../../zraft/web/page/logs.js";
 import { paint } from "../../zraft/web/page/paint.js";
 import { path, written } from "../../zraft/web/page/path.js";
 import { Player } from "../../zraft/web/page/player.js";
+import { Reach } from "../../zraft/web/page/reach.js";
 import { layout, ring } from "../../zraft/web/page/ring.js";
 import { apply, cutLinks, freshState, isCut, termAt } from "../../zraft/web/page/story.js";
 import { timeline } from "../../zraft/web/page/timeline.js";
@@ -356,6 +357,52 @@ test("a busy node tells how many messages are missing", () => {
     [2499, 2500, 3900, 4001].map(t => history.missing(t)),
     [0, 340, 340, 0],
   );
+});
+
+test("that line may be the only one with the node's state after a burst", () => {
+  const state = { role: "follower", term: 1, leader: "n1", commit: 900, applied: 900, last: 900 };
+  const { head } = told([...all, { t: 2500, node: "n2", event: "trace.suppressed", count: 340, ...state }]);
+  assert.equal(head.nodes.n2.applied, 900);
+});
+
+// The indices of the writes that get a sentence; `texts` are those of writes that follow each other.
+function captioned(texts, everyMs, options) {
+  const state = { node: "n1", peer: "n1", role: "leader", term: 1, commit: 0, applied: 0 };
+  const events = texts.flatMap((text, i) => [
+    { event: "entries.read", entries: [[i + 1, 1, text]] },
+    { ...state, t: i * everyMs, event: "entries.appended", first_index: i + 1, last_index: i + 1 },
+  ]);
+  return told(events, options).turns.map(({ event }) => event.last_index);
+}
+
+test("the writes of a lease get no time on the screen, and hide no other write", () => {
+  assert.deepEqual(captioned(["x=1", "lock", "lease", ""], 1000), [1]);
+  assert.deepEqual(captioned(["x=1", "", "lease", "x=2"], 200), [1, 4]);
+});
+
+test("of a script, every write is told", () => {
+  assert.deepEqual(captioned(["", "x=1", "x=2"], 80, { scripted: true }), [1, 2, 3]);
+});
+
+test("a trickle of writes does not leave a live picture behind", () => {
+  const history = told([...began, ...election]);
+  const player = new Player(history, { live: true });
+  player.now();
+  for (let second = 1; second < 60; second++) {
+    history.add(copy(write).map(event => ({ ...event, t: event.t + 1000 * second })));
+    for (let i = 0; i < 50; i++) player.tick(20);
+    assert.ok(player.lag < 2000, `${player.lag} after ${second} s`);
+  }
+});
+
+test("a node that is gone without a line is down, until it answers", () => {
+  const history = told([...began, ...election]);
+  const reach = new Reach(history);
+  const seen = [{ gone: ["n2"] }, { gone: ["n2"] }, {}, { answering: ["n2"] }].map(status => {
+    reach.take(status);
+    return history.head.nodes.n2.up;
+  });
+  assert.deepEqual(seen, [true, false, false, true]);
 });
 
 test("the playhead follows a live story, stops where somebody looks, and comes back", () => {

@@ -20,6 +20,7 @@ from playwright.sync_api import Page, expect
 from tests.cluster.harness import wait_until
 from tests.conftest import processes_left
 from tests.page.browser import PATIENCE_MS, open_page
+from tests.page.layout import FRAME
 from tests.page.story import two_leaders
 from tests.unit.cli.commands.run.test_run_calls import lost_ticket
 from tests.unit.cli.shared.test_recordings import write_logs
@@ -36,7 +37,6 @@ LISTEN = """
     new MutationObserver(() => heard.push([performance.now(), spoken.textContent]))
       .observe(spoken, { childList: true });
 """
-FRAME = "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))"
 SEEN = """
     [...document.querySelectorAll(":is(#stage, #logs) :is(g, text), #sentence, #causes span")]
       .map(one => [`${one.classList}`, one.ariaLabel, one.children[0] ? "" : one.textContent])
@@ -150,6 +150,36 @@ def test_a_live_page_says_how_far_it_lags_also_on_a_phone(page, tmp_path):
         assert page.evaluate("document.querySelector('header').scrollWidth") <= 390
         page.click("#lag")
         expect(page.locator("#lag")).to_be_hidden()
+
+
+def test_the_address_of_a_recording_leads_to_what_it_shows(page, tmp_path):
+    """However the playhead came there; also if the link is pasted into the same tab."""
+    open_file(page, tmp_path, "#t=0")
+    moments = {}
+
+    def picture():
+        page.evaluate(FRAME)
+        return sorted(map(str, page.evaluate(SEEN))), page.inner_text("#clock")
+
+    def play_a_little():
+        page.keyboard.press("Space")
+        expect(page.locator("#clock")).not_to_have_text(page.inner_text("#clock"))
+        page.keyboard.press("Space")
+
+    moves = [lambda: page.keyboard.press("ArrowRight")] * 5
+    moves += [lambda: page.keyboard.press("Shift+ArrowRight"), play_a_little, play_a_little]
+    moves += [page.locator("#causes button").last.click, lambda: page.click("#timeline")]
+    for move in moves:
+        move()
+        page.evaluate("dispatchEvent(new Event('blur'))")
+        moments[page.evaluate("location.href")] = picture()
+    assert len(moments) > 7
+    for link, expected in moments.items():
+        page.goto(link)
+        assert picture() == expected, link
+        page.reload()
+        page.wait_for_selector(".node")
+        assert picture() == expected, link
 
 
 def test_a_file_keeps_the_language_that_it_was_written_in(page: Page, tmp_path: Path) -> None:

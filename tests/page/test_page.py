@@ -99,12 +99,13 @@ def test_what_lessons_see_has_its_chinese(tmp_path: Path) -> None:
     for name in names():
         stage.open(name)
         steps += [step for step in iter(stage.next, None) if step["kind"] in {"expect", "then"}]
-    told = [step for step in steps if step["fields"].get("event") or step["told_zh"]]
+    told = [step for step in steps if not step["text"].startswith("states")]
     file = tmp_path / "steps.jsonl"
     file.write_text("".join(json.dumps(step) + "\n" for step in told))
     lines = node(HERE / "seen.mjs", file).splitlines()
     assert len(lines) == len(told) > 50
     assert [line for line in lines if not re.search("[\u4e00-\u9fff]", line)] == []
+    assert [line for line in lines if re.search("[a-z][._][a-z]|[a-z]: ", line)] == []
 
 
 @pytest.mark.needs("node")
@@ -140,6 +141,11 @@ def test_a_recording_is_small() -> None:
     assert len(world.events) > 3000
     page = one_file({"cluster": "c", "names": world.names, "events": world.events})
     assert len(page) < 400_000
+
+
+def test_every_colour_is_defined():
+    styles = "".join(path.read_text() for path in PAGE.iterdir() if path.name.endswith(".css"))
+    assert {*re.findall(r"var\((--\w+)", styles)} <= {*re.findall(r"(--\w+):", styles)}
 
 
 def test_the_page_is_small_and_reaches_nobody() -> None:

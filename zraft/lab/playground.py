@@ -84,11 +84,12 @@ class Playground:
     def act(self, at_ms: int, command: str) -> PlaygroundResult:
         """Run a `zraft` command at `at_ms`, discarding everything that happened later.
 
-        This does not wait for the result: the events show the outcome of a write.
+        This does not wait for the result: the events show the outcome of a write. The earliest
+        moment is the one at which `start` returned.
         """
         events = self.run(at_ms).events
         if self._world.now_ms > at_ms:
-            self._go_back(at_ms)
+            self._go_back(max(at_ms, self._copies[0].world.now_ms))
         try:
             run_command(self._world, f"{command} --timeout 0ms")
             ok, text = True, ""

@@ -14,7 +14,9 @@ import msgspec
 PAGE = files("zraft.web") / "page"
 FIRST = "app.js"
 _IMPORT = re.compile(r'^import (\{[^}]*\}) from "\./([a-z]+\.js)";$', re.MULTILINE)
-_COMMENT = re.compile(r"^ *//.*\n|^ +", re.MULTILINE)  # and indentation: for readers of the source
+# Comments and layout are for readers of the source.
+_COMMENT = re.compile(r"^ *(//.*)?\n|^ +| // .*", re.MULTILINE)
+_OF_STYLES = re.compile(r"/\*.*?\*/|(?<=[:;,{}])\s+|\s+(?=[{}])")
 _RECORDING = re.compile(r'id="recording">([^<]*)<')
 _EXPORT = re.compile(r"^export ((?:async )?(?:function|class|const) ([\w$]+))", re.MULTILINE)
 
@@ -30,7 +32,7 @@ def one_file(recording: object, language: str | None = None) -> str:
         f"default-src 'none'; script-src 'sha256-{digest}'; "
         "style-src 'unsafe-inline'; img-src data:"
     )
-    style = (PAGE / "style.css").read_text(encoding="utf-8")
+    style = _OF_STYLES.sub("", (PAGE / "style.css").read_text(encoding="utf-8"))
     data = base64.b64encode(zlib.compress(msgspec.json.encode(recording), 9)).decode()
     page = (PAGE / "index.html").read_text(encoding="utf-8")
     parts = {
@@ -71,4 +73,5 @@ def _modules(name: str, seen: set[str]) -> Iterable[str]:
             yield from _modules(other, seen)
     exported = ", ".join(found for _, found in _EXPORT.findall(text))
     body = _EXPORT.sub(r"\1", _IMPORT.sub(r'const \1 = modules["\2"];', text))
+    body = re.sub(r"(?<=[{,;])\n", "", body)
     yield f'modules["{name}"] = (() => {{\n{body}\nreturn {{ {exported} }};\n}})();\n'

@@ -2,7 +2,7 @@
 
     /                  the page; nothing in it is secret
     /events            a stream of events, one JSON array per line
-    /problems          the problems of the cluster, and what could not be checked
+    /problems          the problems of the cluster, what could not be checked, and who answers
     /do                one verb of `zraft.web.verbs`
     /contents/PART     classes, queues, jobs or locks (`zraft.web.contents`); needs the full token
 
@@ -36,6 +36,7 @@ from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Merger
 from zraft.cluster.logs.remote import open_logs
 from zraft.errors import ZraftError
 from zraft.protocol.node import Trace
+from zraft.protocol.supervisor import ALIVE
 from zraft.topology.paths import selected_cluster
 from zraft.web import contents
 from zraft.web.export import PAGE
@@ -52,6 +53,7 @@ POLL_NS = int(POLL_S * 1e9)
 DISCOVER_EVERY = 10  # polls
 TRACE_EVERY_S = 5
 TRACE_MS = 12_000  # long enough to survive one lost request
+MAY_APPEND = ("entries.appended", "trace.suppressed")
 TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css"}
 HEADERS = {
     "Content-Security-Policy": "default-src 'self'; img-src data:; base-uri 'none'; "
@@ -129,11 +131,18 @@ class DashboardRoutes:
         if self._right(request) is None:
             return _refusal()
         try:
-            health = evaluate(await self._facts.get())
+            facts = await self._facts.get()
         except ZraftError as error:
             return _json({"problems": [], "unchecked": [f"not checked: {error.what}"]})
-        problems = msgspec.to_builtins(health.problems, enc_hook=Advisor(self._link.name).render)
-        return _json({"problems": problems, "unchecked": [*map(str, health.unchecked)]})
+        health, render = evaluate(facts), Advisor(self._link.name).render
+        return _json(
+            {
+                "problems": msgspec.to_builtins(health.problems, enc_hook=render),
+                "unchecked": [*map(str, health.unchecked)],
+                "answering": [status.name for status in facts.answers],
+                "gone": [name for name in facts.silent if facts.rows[name].state not in ALIVE],
+            }
+        )
 
     async def _contents(self, request: Request) -> Response:
         if self._right(request) != "act":
@@ -234,10 +243,11 @@ class EventStream:
             self._files.discover()
         self._merger.add(self._files.read_new(self._choose))
         events = self._feed.tell(self._merger.ready(clock.monotonic_ns()))
-        self._unread |= any(event["event"] == "entries.appended" for event in events)
-        if self._unread and (texts := self._texts.read_new()):
+        # After a burst, the lines about the last entries may be among the suppressed ones.
+        self._unread |= any(event["event"] in MAY_APPEND for event in events)
+        if self._unread and self._texts.may_read:
             self._unread = False
-            events.insert(0, {"event": "entries.read", "entries": texts})
+            events.insert(0, {"event": "entries.read", "entries": self._texts.read_new()})
         return events
 
     def close(self) -> None:

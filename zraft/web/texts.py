@@ -29,11 +29,14 @@ class EntryTexts:
         self._known: dict[tuple[int, int], None] = {}
         self._next_ms = 0
 
+    @property
+    def may_read(self) -> bool:
+        """Whether the rate limit allows another read."""
+        return clock.now_ms() >= self._next_ms
+
     def read_new(self) -> list[Text]:
-        """Return the entries not returned before; nothing if the rate limit forbids a read."""
+        """Return the entries not returned before."""
         began_ms = clock.now_ms()
-        if began_ms < self._next_ms:
-            return []
         found = [text for log in self._logs for text in self._read(log)]
         self._next_ms = began_ms + COST * (clock.now_ms() - began_ms)
         for key in [*self._known][:-KNOWN]:

@@ -122,6 +122,11 @@ def test_a_leader_that_is_restarted_transfers_leadership_first(playground: Playg
     assert story == [("role.changed", "leader"), ("process.exited", None), ("node.ready", None)]
 
 
+def test_a_moment_before_the_start_is_the_start(playground):
+    done = playground.act(0, "fault partition n1")
+    assert (done.ok, done.now_ms) == (True, Playground().start(5, 4).now_ms)
+
+
 def test_a_write_does_not_wait(playground: Playground) -> None:
     """The events tell that it is committed, and what it says."""
     done = playground.act(LEADER_MS, "kv put x 7")

@@ -26,6 +26,7 @@ def picture_of(title: str, judgement: Judgement, language: str) -> dict[str, Any
             {"t": end_ms, "event": "run.failed", "text": reason.pick(language)},
         ],
         "values": False,
+        "scripted": True,
         "at": end_ms,
         "marked": reason.lost if isinstance(reason, Harm) else "",
     }

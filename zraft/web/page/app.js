@@ -1,19 +1,22 @@
 // The page's entry point: it connects a source, the history of its events, the playhead and the keyboard.
 
+import { followLink, linkTo } from "./address.js";
 import { Clicks } from "./clicks.js";
 import { History } from "./history.js";
+import { listenToKeys } from "./keys.js";
 import { written } from "./path.js";
 import { Player } from "./player.js";
+import { Reach } from "./reach.js";
 import { $, element, Screen } from "./screen.js";
-import { live, recording, Refused, unpack } from "./sources.js";
+import { live, pageToken, recording, Refused, unpack } from "./sources.js";
 import { shownAt } from "./timeline.js";
 import { pick } from "./language.js";
 import { applyPreferences } from "./preferences.js";
-import { showProblems } from "./warnings.js";
+import { showEnd, showProblems } from "./warnings.js";
 
 const PACES = [1, 0.25, 4];
 const HIDDEN = 30_000; // ms; a page that is hidden for this long disconnects
-const link = new URLSearchParams(location.hash.slice(1));
+const LINK_EVERY = 400; // ms; browsers limit how often the address may change
 const options = new URLSearchParams(location.search);
 const still = matchMedia("(prefers-reduced-motion: reduce)").matches;
 
@@ -31,15 +34,24 @@ export function show(next) {
   }
   source = next;
   history = new History(source.names, source);
-  player = new Player(history, { live: source.live, grows: source.can.fork, still });
+  player = new Player(history, { live: source.live, grows: source.can.fork, still, from: source.from });
   screen = new Screen(source, history, player);
   clicks = new Clicks(source, history, player, screen);
+  tidy();
   $("source").textContent = source.label;
   $("source").dataset.short = source.short;
   $("rule").textContent = source.rule ?? ""; // the one that a judged run has broken
   $("rule").hidden = !source.rule;
   document.title = `${source.cluster ?? source.short} · zraft`;
   return { history, player, screen };
+}
+
+// Close whatever the user has opened.
+export function tidy() {
+  clicks?.close();
+  $("keys").close();
+  document.body.classList.remove("asking");
+  asText(options.get("view") === "text" && hasTextView());
 }
 
 let drawn;
@@ -49,6 +61,7 @@ function frame(now) {
   drawn = now;
   player.tick(Math.min(60, passed));
   if (history.events.length) screen.draw(passed);
+  clicks.placeMenu();
   requestAnimationFrame(frame);
 }
 
@@ -66,17 +79,29 @@ export async function start(source) {
 }
 
 function begin() {
-  const moment = link.get("t") ?? source.at;
+  if (recorded && followLink(player, location.hash)) return;
   const cause = source.at !== undefined && history.events.find(event => event.rank === 1);
-  if (source.from !== undefined) player.at = history.time.toShown(source.from);
-  else if (cause && !link.has("t")) player.show(cause);
-  else if (moment !== undefined) player.seek(history.time.toShown(Number(moment)) + 0.01);
+  if (source.from !== undefined) player.put(0);
+  else if (cause) player.show(cause);
+  else if (source.at !== undefined) player.seek(history.time.toShown(source.at) + 0.01);
   else if (player.live) player.now();
   else player.at = Math.max(0, (history.turns[0]?.at ?? 0) - 900);
 }
 
+// The address of a recording names the displayed moment, so that a link opens at the same one.
+async function startRecording() {
+  await start(recording(await unpack(recorded.textContent)));
+  let link = linkTo(player);
+  const update = () => {
+    if (link !== linkTo(player)) window.history.replaceState(null, "", (link = linkTo(player)));
+  };
+  addEventListener("hashchange", () => followLink(player, location.hash));
+  addEventListener("blur", update); // the user may be on the way to the address bar
+  setInterval(update, LINK_EVERY);
+}
+
 async function startLive() {
-  const token = link.get("token") ?? "";
+  const token = pageToken();
   const control = new AbortController();
   let hidden;
   document.addEventListener("visibilitychange", () => {
@@ -86,85 +111,75 @@ async function startLive() {
   });
   try {
     const cluster = await live(token, control.signal);
+    const shown = start(cluster);
     if (cluster.can.warn) {
-      showProblems(cluster.problems, control.signal);
+      const reach = new Reach(history);
+      showProblems(cluster.problems, control.signal, answer => reach.take(answer));
       $("contents").href = `contents.html${location.search}#token=${encodeURIComponent(token)}`;
       $("contents").hidden = !cluster.can.act;
     }
-    await start(cluster);
+    await shown;
   } catch (error) {
     if (control.signal.aborted) return;
     if (!(error instanceof Refused || error instanceof TypeError)) throw error;
   }
-  document.body.classList.add("lost");
-  $("source").textContent = pick(
-    player
-      ? ["the connection has ended · a new page: zraft dashboard", "连接已结束 · 打开新页面：zraft dashboard"]
-      : [
-          "this link is no longer valid · a new one: zraft dashboard",
-          "此链接已失效 · 新链接：zraft dashboard",
-        ],
-  );
+  showEnd(player ? undefined : ["This link is no longer valid.", "此链接已失效。"]);
 }
 
 // -------------------------------------------------------------------------------------------- keys
 
-const KEYS = [
-  [[" "], "Space", ["play or pause", "播放或暂停"], () => toggle()],
-  [
-    ["ArrowLeft"],
-    "←",
-    ["the turn before (with Shift: the event)", "上一个转折（加 Shift：上一个事件）"],
-    event => move(() => player.jump(-1, event.shiftKey)),
-  ],
-  [
-    ["ArrowRight"],
-    "→",
-    ["the next turn (with Shift: the event)", "下一个转折（加 Shift：下一个事件）"],
-    event => move(() => player.jump(1, event.shiftKey)),
-  ],
-  [["Home"], "Home", ["the beginning", "开头"], () => move(() => player.seek(0))],
-  [["End", "Escape"], "End, Esc", ["now", "现在"], () => clicks.close() || player.now()],
-  [
-    ["w", "k", "p", "h"],
-    "w k p h",
-    ["write, kill the leader, split the network, heal it", "写入、终止领导者、分裂网络、恢复"],
-    event => clicks.press(event.key),
-  ],
-  [
-    [..."123456789"],
-    "1 – 9",
-    ["choose a node", "选择节点"],
-    event => clicks.choose(clicks.situation().names[event.key - 1]),
-  ],
-  [["t"], "t", ["the events as text", "以文字显示"], () => asText($("text").hidden)],
-  [["?"], "?", ["these keys", "这些按键"], () => $("keys").showModal()],
-];
-
-function onKey(event) {
-  const row = KEYS.find(([keys]) => keys.includes(event.key));
-  const isButtons = event.key === " " && event.target.closest("button, summary, [role=button]");
-  if (event.target.closest("textarea")) return;
-  if (!row || isButtons || event.ctrlKey || event.metaKey || event.altKey || $("keys").open) return;
-  event.preventDefault();
-  row[3](event);
-}
-
+const canAct = () => Boolean(source.can.act);
+const hasTextView = () => !document.body.classList.contains("teaching"); // it would hide the lesson
 const toggle = () => (player.running ? player.pause() : player.play());
 
-// The URL of a recording holds the displayed time, so that a link opens at the same moment.
-function move(how) {
-  how();
-  if (recorded) location.replace(`#t=${history.time.toReal(player.at).toFixed(3)}`);
-}
+const KEYS = [
+  { keys: [" "], name: "Space", words: ["play or pause", "播放或暂停"], act: toggle },
+  {
+    keys: ["ArrowLeft"],
+    name: "←",
+    words: ["the turn before (with Shift: the event)", "上一个转折（加 Shift：上一个事件）"],
+    act: event => player.jump(-1, event.shiftKey),
+  },
+  {
+    keys: ["ArrowRight"],
+    name: "→",
+    words: ["the next turn (with Shift: the event)", "下一个转折（加 Shift：下一个事件）"],
+    act: event => player.jump(1, event.shiftKey),
+  },
+  { keys: ["Home"], name: "Home", words: ["the beginning", "开头"], act: () => player.seek(0) },
+  { keys: ["End", "Escape"], name: "End, Esc", words: ["now", "现在"], act: () => clicks.close() || player.now() },
+  {
+    keys: ["w", "k", "p", "h"],
+    name: "w k p h",
+    words: ["write, kill the leader, split the network, heal it", "写入、终止领导者、分裂网络、恢复"],
+    act: event => clicks.press(event.key),
+    when: canAct,
+  },
+  {
+    keys: [..."123456789"],
+    name: "1 – 9",
+    words: ["choose a node", "选择节点"],
+    act: event => clicks.choose(clicks.situation().names[event.key - 1]),
+    when: canAct,
+  },
+  {
+    keys: ["t"],
+    name: "t",
+    words: ["the events as text", "以文字显示"],
+    act: () => asText($("text").hidden),
+    when: hasTextView,
+  },
+  { keys: ["?"], name: "?", words: ["these keys", "这些按键"], act: () => $("help").click() },
+];
 
 function scrub(event) {
   if (!event.buttons || !screen.range) return;
   const box = $("timeline").getBoundingClientRect();
-  move(() => player.seek(shownAt(event.clientX - box.left, screen.range, box.width)));
+  player.seek(shownAt(event.clientX - box.left, screen.range, box.width));
 }
 
 function asText(wanted) {
+  clicks?.close();
   $("text").hidden = !wanted;
   document.body.classList.toggle("astext", wanted);
   screen?.forget();
@@ -178,27 +193,27 @@ function copyFrom(area) {
 }
 
 async function copy() {
-  const [from, to] = screen.range.map(at => history.time.count(at));
+  const [from, to] = (screen.range ?? [-1, Infinity]).map(at => history.time.count(at));
   const lines = history.events.slice(from, to).map(({ i, ...event }) => `${JSON.stringify(event)}\n`);
-  if (navigator.clipboard) await navigator.clipboard.writeText(lines.join(""));
-  else copyFrom(element("textarea", { value: lines.join("") })); // some browsers deny the clipboard to file: pages
+  try {
+    await navigator.clipboard.writeText(lines.join(""));
+  } catch {
+    copyFrom(element("textarea", { value: lines.join("") })); // some browsers deny the clipboard to file: pages
+  }
   $("copy").textContent = pick([`${lines.length} events copied`, `已复制 ${lines.length} 个事件`]);
 }
 
 function listen() {
-  addEventListener("keydown", onKey);
+  listenToKeys(KEYS);
   $("play").onclick = toggle;
   $("lag").onclick = () => player.now();
   $("lag").title = $("lag-help").textContent;
-  $("back").onclick = () => move(() => player.jump(-1));
-  $("next").onclick = () => move(() => player.jump(1));
-  $("pace").onclick = () => {
-    player.pace = PACES[(PACES.indexOf(player.pace) + 1) % PACES.length];
-    $("pace").textContent = `${player.pace}×`;
-  };
+  $("back").onclick = () => player.jump(-1);
+  $("next").onclick = () => player.jump(1);
+  $("pace").onclick = () => (player.pace = PACES[(PACES.indexOf(player.pace) + 1) % PACES.length]);
   $("copy").onclick = copy;
   $("told").onclick = () => document.body.classList.toggle("asking");
-  $("why").onclick = event => event.target === $("why") && document.body.classList.remove("asking");
+  $("enough").onclick = () => document.body.classList.remove("asking");
   $("timeline").onpointerdown = event => {
     $("timeline").setPointerCapture(event.pointerId);
     scrub(event);
@@ -209,22 +224,14 @@ function listen() {
   $("logs").onclick = event => {
     const [index, term] = (event.target.closest("[data-entry]")?.dataset.entry ?? "").split(" ").map(Number);
     const first = index && written(history, { index, term });
-    if (first) move(() => player.show(first));
-  };
-  $("stage").onkeydown = event => {
-    if (["Enter", " "].includes(event.key)) clicks.choose(nodeOf(event)); // to return false would keep Tab here
+    if (first) player.show(first);
   };
 }
 
 // -------------------------------------------------------------------------------------------- start
 
 applyPreferences(options);
-$("help").onclick = () => $("keys").showModal();
-$("allkeys").append(
-  ...KEYS.flatMap(([, name, words]) => [element("dt", { text: name }), element("dd", { text: pick(words) })]),
-);
-if (options.get("view") === "text") asText(true);
 
 const recorded = $("recording");
-if (recorded) unpack(recorded.textContent).then(story => start(recording(story)));
+if (recorded) startRecording();
 else if (!document.documentElement.dataset.playground) startLive();

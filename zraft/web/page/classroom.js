@@ -1,7 +1,7 @@
 // Lessons and exercises in the playground. The URL selects the view: #lesson=NAME, #exercise=NAME, #lessons or
 // #exercises for their lists, or none.
 
-import { show } from "./app.js";
+import { show, tidy } from "./app.js";
 import { Course } from "./course.js";
 import { Exercises } from "./exercises.js";
 import { figure } from "./figure.js";
@@ -9,6 +9,7 @@ import { Lesson } from "./lesson.js";
 import { logs } from "./logs.js";
 import { paint } from "./paint.js";
 import { Panel } from "./panel.js";
+import { browserStorage } from "./preferences.js";
 import { $, element } from "./screen.js";
 import { pick } from "./language.js";
 
@@ -31,6 +32,7 @@ export function openClassroom(core, lessons, tasks, home, fail) {
     exercises.stop();
     document.body.classList.toggle("teaching", Boolean(about ?? task) || link.has("lessons") || link.has("exercises"));
     document.body.classList.toggle("solving", Boolean(task));
+    tidy();
     if (task) {
       isHome = false;
       exercises.open(task);
@@ -56,21 +58,14 @@ export function openClassroom(core, lessons, tasks, home, fail) {
     home();
   }
 
-  document.querySelector("aside").prepend(panel.place);
+  $("failure").after(panel.place);
   $("help").before(
     element("a", { className: "tolessons", href: "#lessons", text: pick(["Lessons", "课程"]) }),
     element("a", { className: "tolessons", href: "#exercises", text: pick(["Exercises", "练习"]) }),
   );
   addEventListener("hashchange", follow);
+  addEventListener("storage", () => /^#(lessons|exercises)$/.test(location.hash) && follow()); // another tab
   follow();
-}
-
-function browserStorage() {
-  try {
-    return localStorage;
-  } catch {
-    return undefined; // storage is disabled
-  }
 }
 
 function drawing(name) {
@@ -90,7 +85,7 @@ class Picture {
   // A cluster with these nodes; or Figure 16, whose axis of time has these marks.
   begin(names, marks = [], more = {}) {
     const label = pick(["the production core, in this page", "真正的核心代码，就在此页面中"]);
-    Object.assign(this, show({ names, label, short: pick(["lesson", "课程"]), can: {}, ...more }));
+    Object.assign(this, show({ names, label, short: pick(["lesson", "课程"]), can: {}, scripted: true, ...more }));
     document.body.classList.toggle("measuring", marks.length > 0);
     this.marks = marks;
     this.curves = new Map();
@@ -128,7 +123,7 @@ class Picture {
 
   async arrive() {
     const { player } = this;
-    while (player.at < player.end) await new Promise(requestAnimationFrame);
+    while (player.at < player.end && player === this.player) await new Promise(requestAnimationFrame);
   }
 
   now() {

@@ -7,6 +7,8 @@ import { pick } from "./language.js";
 import { BUTTONS, VERBS, verbsOf } from "./verbs.js";
 
 const GLIMPSE = 500; // ms on the screen; a branch that was shown for less leaves no shadow
+const GAP = 14; // px between a node and its menu
+const MARGIN = 8; // px between the menu and the edge of the window
 
 export class Clicks {
   constructor(source, history, player, screen) {
@@ -20,7 +22,7 @@ export class Clicks {
     );
     $("verbs").hidden = !source.can.act;
     $("command").hidden = !source.can.act && !source.repeat;
-    if (source.repeat) $("command").append(element("code", { text: source.repeat })); // the same once more
+    this.tell(source.repeat); // the same once more
   }
 
   // The state that a click acts on: the cluster's current one, which may not be the displayed one. If the
@@ -43,22 +45,45 @@ export class Clicks {
   }
 
   press(key) {
-    const wanted = this.source.can.act && BUTTONS.find(button => button.key === key)?.act(this.situation());
+    const button = BUTTONS.find(one => one.key === key);
+    const wanted = button.act(this.situation());
     if (wanted) this.act(...wanted);
+    else this.tell("", pick(button.whyNot), true);
   }
 
   async act(verb, details) {
+    const { source } = this;
     this.close();
     if (verb === "write") this.wrote = Number(details.value);
     if (this.player.live && !this.player.running) this.player.now();
-    const text = this.command(verb, details);
-    const reply = element("span", { text: this.source.waiting ?? "" });
-    $("command").replaceChildren(element("code", { text }), reply);
-    $("command").className = "";
-    const done = await (this.source.can.fork ? this.fork(text) : this.source.do(verb, details));
+    const command = this.command(verb, details);
+    const needsLeader = verb === "write" && !this.situation().leader;
+    const reply = this.tell(command, source.waiting ?? (needsLeader ? pick(["waits for a leader …", "等待领导者 …"]) : "…"));
+    const { ok, text } = await (source.can.fork ? this.fork(command) : source.do(verb, details));
     if (!reply.isConnected) return; // there is a newer one
-    reply.textContent = done.text;
-    $("command").classList.toggle("failed", !done.ok);
+    this.tell(command, ok && verb === "heal" ? this.unhealed() : text, !ok);
+  }
+
+  // Show a command and its result; return the result's element.
+  tell(command, text = "", hasFailed = false) {
+    const reply = element("span", { text });
+    $("command").replaceChildren(command ? element("code", { text: command }) : "", reply);
+    $("command").classList.toggle("failed", hasFailed);
+    return reply;
+  }
+
+  // Heal ends the faults of links, disks and clocks. It starts and resumes no process.
+  unhealed() {
+    const nodes = Object.values(this.state.nodes);
+    const left = (verb, words, applies) => {
+      const names = nodes.filter(applies).map(node => node.name).join(",");
+      return names && `${pick(words)} ${this.command(verb, { node: names })}`;
+    };
+    const parts = [
+      left("resume", ["Still paused; click on it, or:", "仍在暂停；点击该节点，或："], node => node.paused),
+      left("start", ["Still down; click on it, or:", "仍未运行；点击该节点，或："], node => !node.up),
+    ];
+    return parts.filter(Boolean).join(" · ");
   }
 
   // Fork at the displayed moment. The part of the old branch that was shown becomes a shadow.
@@ -76,6 +101,7 @@ export class Clicks {
     history.add(done.events);
     if (until - player.at > GLIMPSE) screen.ghost = { lanes, until };
     player.fork();
+    screen.forget();
     return done;
   }
 
@@ -85,8 +111,7 @@ export class Clicks {
 
   choose(name) {
     const node = this.state.nodes[name];
-    const place = this.screen.place.places[name];
-    if (!node || !place || !this.source.can.act) return;
+    if (!node || !this.source.can.act) return;
     const verbs = verbsOf(node, this.situation().next, !this.source.can.fork);
     const code = element("code", { text: this.command(...verbs[0]) });
     const buttons = verbs.map(([verb, details]) => {
@@ -104,31 +129,38 @@ export class Clicks {
     const menu = $("menu");
     menu.replaceChildren(...buttons, code);
     menu.hidden = false;
-    this.put(menu, place);
+    this.placeMenu();
     buttons[0].focus({ focusVisible: false });
   }
 
-  // Beside the node if there is room, else above or below it.
-  put(menu, { x, y }) {
-    const room = $("stage").getBoundingClientRect();
+  // Keep the menu at its node, wherever the ring moves: beside it if there is room, else above or below it.
+  placeMenu() {
+    const menu = $("menu");
+    if (menu.hidden) return;
+    const disc = this.shape?.querySelector(".disc").getBoundingClientRect();
+    if (!disc) return this.close();
     const { offsetWidth: width, offsetHeight: height } = menu;
-    const gap = this.screen.place.r + 16;
-    const within = (at, size, most) => Math.max(8, Math.min(at, most - size - 8));
-    let [left, top] = [x + gap, within(y - 30, height, room.height)];
-    if (left + width > room.width) left = x - gap - width;
-    if (left < 0) {
-      left = within(x - width / 2, width, room.width);
-      top = y > room.height / 2 ? y - gap - 18 - height : y + gap;
+    const within = (at, size, most) => Math.max(MARGIN, Math.min(at, most - size - MARGIN));
+    let [left, top] = [disc.right + GAP, disc.top];
+    if (left + width > innerWidth - MARGIN) left = disc.left - GAP - width;
+    if (left < MARGIN) {
+      left = disc.left + (disc.width - width) / 2;
+      top = disc.bottom + GAP + height > innerHeight - MARGIN ? disc.top - GAP - height : disc.bottom + GAP;
     }
-    menu.style.left = `${left}px`;
-    menu.style.top = `${top}px`;
+    menu.style.left = `${within(left, width, innerWidth)}px`;
+    menu.style.top = `${within(top, height, innerHeight)}px`;
+  }
+
+  // The drawing of the chosen node.
+  get shape() {
+    return document.querySelector(`[data-node="${CSS.escape(this.chosen)}"]`);
   }
 
   // Close the menu, and go back to its node; return whether it was open.
   close() {
     const wasOpen = !$("menu").hidden;
     $("menu").hidden = true;
-    if (wasOpen) document.querySelector(`[data-node="${CSS.escape(this.chosen)}"]`)?.focus();
+    if (wasOpen) this.shape?.focus();
     return wasOpen;
   }
 }

@@ -4,8 +4,8 @@
 import { pick } from "./language.js";
 import { applyPreferences } from "./preferences.js";
 import { $, element } from "./screen.js";
-import { readProblems, Refused } from "./sources.js";
-import { showProblems } from "./warnings.js";
+import { pageToken, readProblems, Refused } from "./sources.js";
+import { showEnd, showProblems } from "./warnings.js";
 
 const EVERY = 3000; // ms
 const STATES = {
@@ -15,8 +15,8 @@ const STATES = {
   dead: ["dead", "已死亡"],
 };
 const JOB_COLUMNS = [["job", "任务"], ["state", "状态"], ["attempts", "尝试次数"], ["value", "值"], ["details", "详情"]];
-const token = new URLSearchParams(location.hash.slice(1)).get("token") ?? "";
-const drawn = {}; // by part: the answer that is shown. An equal one keeps the focus and the selection
+const token = pageToken();
+const drawn = {}; // by part: the answer that is shown. An equal one keeps the selection
 const opened = new Set(); // the jobs that are shown in full
 let chosen; // the counts of the queue whose jobs are shown
 
@@ -44,7 +44,7 @@ const DRAW = {
     if (!queues.length) return [note(["No queue has a job.", "没有队列含有任务。"])];
     const columns = [[["queue", "队列"]], ...Object.values(STATES).map(words => [words, "number"])];
     const rows = queues.map(queue => [
-      element("button", { text: queue.name, ariaPressed: `${queue.name === chosen.name}`, onclick: event => choose(queue, event.target) }),
+      element("button", { id: `queue ${queue.name}`, text: queue.name, ariaPressed: `${queue.name === chosen.name}`, onclick: event => choose(queue, event.target) }),
       ...Object.keys(STATES).map(state =>
         element("span", { className: state === "dead" && queue.dead ? "bad" : "", text: number(queue[state]) }),
       ),
@@ -118,9 +118,9 @@ function jobRow(job) {
   return element(
     "details",
     { open: opened.has(job.id), ontoggle },
-    element("summary", { className: `job is-${job.state}` }, ...cells.map(text => element("span", { text }))),
+    element("summary", { id: `job ${job.id}`, className: `job is-${job.state}` }, ...cells.map(text => element("span", { text }))),
     element("dl", {}, ...facts.flatMap(([words, text]) => [element("dt", { text: pick(words) }), element("dd", { text })])),
-    ...(job.traceback ? [element("pre", { text: job.traceback })] : []),
+    ...(job.traceback ? [element("pre", { id: `traceback ${job.id}`, text: job.traceback })] : []),
   );
 }
 
@@ -134,7 +134,9 @@ function draw(part, answer, context = "") {
   const key = JSON.stringify([answer, context]);
   if (drawn[part] === key) return;
   drawn[part] = key;
+  const { id } = document.activeElement;
   $(part).replaceChildren(...(answer.error ? [note([answer.error, answer.error], "bad")] : DRAW[part](answer)));
+  if (id) $(id)?.focus({ preventScroll: true });
 }
 
 async function showQueues() {
@@ -164,19 +166,15 @@ function choose(queue, button) {
 
 // Counting rows reads whole tables, so it is not repeated unasked.
 async function showClasses() {
-  $("recount").disabled = true;
+  if ($("recount").ariaDisabled) return;
+  $("recount").ariaDisabled = "true"; // `disabled` would take the focus away
   draw("classes", await read("classes"));
-  $("recount").disabled = false;
+  $("recount").ariaDisabled = null;
 }
 
 function end(error) {
   if (!(error instanceof Refused || error instanceof TypeError)) throw error;
-  document.body.classList.add("lost");
-  $("source").textContent = pick(
-    error instanceof Refused
-      ? ["this page needs a link with full access: zraft dashboard", "此页面需要具有完全权限的链接：zraft dashboard"]
-      : ["the connection has ended · a new page: zraft dashboard", "连接已结束 · 打开新页面：zraft dashboard"],
-  );
+  showEnd(error instanceof Refused ? ["This page needs a link with full access.", "此页面需要具有完全权限的链接。"] : undefined);
 }
 
 async function follow() {

@@ -5,7 +5,12 @@ export class Course {
     this.place = place;
     this.lessons = lessons;
     this.storage = storage;
-    this.done = new Set(read(storage, place));
+    this.own = []; // those of this tab, in case there is no storage
+  }
+
+  // It is read each time, because another tab may have finished some.
+  get done() {
+    return new Set([...read(this.storage, this.place), ...this.own]);
   }
 
   get finished() {
@@ -18,7 +23,7 @@ export class Course {
   }
 
   finish(name) {
-    this.done.add(name);
+    this.own.push(name);
     this.storage?.setItem(this.place, JSON.stringify([...this.done]));
   }
 }

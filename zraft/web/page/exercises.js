@@ -38,9 +38,9 @@ export class Exercises {
     this.exercise = exercise;
     this.task = element(
       "details",
-      { open: true },
+      { open: true, className: "task" },
       element("summary", { text: pick(["The rule, and your arguments", "规则和参数"]) }),
-      element("pre", { text: task.join("\n\n") }),
+      ...task.map(text => element(/^ /m.test(text) ? "pre" : "p", { text })), // a table keeps its lines
     );
     this.editor = element("textarea", {
       value: storage?.getItem(place) || pick(exercise.start),
@@ -49,7 +49,10 @@ export class Exercises {
       autocapitalize: "off",
       wrap: "off",
       rows: 9,
-      oninput: () => storage?.setItem(place, this.editor.value),
+      oninput: () => {
+        storage?.setItem(place, this.editor.value);
+        this.outdate();
+      },
       onkeydown: event => this.press(event),
     });
     this.result = element("div", { id: "result" });
@@ -59,9 +62,26 @@ export class Exercises {
       ...lessons.map(name => element("a", { href: `#lesson=${name}`, text: name })),
     );
     panel.script.append(this.task, this.editor, this.result);
+    this.clear();
+  }
+
+  // Be ready for a check.
+  clear() {
+    this.stop();
+    this.result.replaceChildren();
     this.picture.wait(pick(["If a run breaks your rule, it appears here.", "如果有过程能打破你的规则，它会显示在这里。"]));
     this.offer();
     this.core.load();
+  }
+
+  // A verdict is about the code that was checked. The report of a mistake stays, to help with the repair.
+  outdate() {
+    const verdict = this.result.querySelector(".verdict");
+    if (this.run || verdict?.classList.contains("right")) this.clear();
+    else if (verdict) {
+      verdict.className = "ran";
+      verdict.textContent = pick(["Before your change:", "在你修改之前："]);
+    }
   }
 
   // Give up a check that is under way.
@@ -103,7 +123,7 @@ export class Exercises {
     this.result.replaceChildren();
     this.panel.offer(pick(["Stop", "停止"]), () => this.core.stop(pick(["You stopped it.", "你停止了检查。"])), "");
     this.panel.bar.prepend(element("span", { text: pick(["Searching for a run that breaks it …", "正在寻找反例 …"]) }));
-    const told = await this.judge(name, text);
+    const told = await this.judge(name, text, run);
     if (this.run !== run) return;
     this.run = undefined;
     this.tell(told, text);
@@ -111,7 +131,7 @@ export class Exercises {
     this.offer(...(told.verdict === "right" ? this.next() : []));
   }
 
-  async judge(name, text) {
+  async judge(name, text, run) {
     const endless = pick([
       "Your code did not finish, and was stopped. Is there an endless loop?",
       "你的代码一直没有结束，已被终止。是不是有死循环？",
@@ -124,7 +144,7 @@ export class Exercises {
     try {
       return await this.core.call("exercise.check", { name, text, language: pick(["en", "zh"]) }, limit);
     } catch (error) {
-      if (this.run) this.core.stop(""); // the answer may have broken this Python
+      if (this.run === run) this.core.stop(""); // the answer may have broken this Python
       return { verdict: "error", title: pick(["the check has no result", "检查没有结果"]), reason: error.message };
     } finally {
       limit(0);

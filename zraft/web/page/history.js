@@ -11,6 +11,8 @@ const COPY_EVERY = 200;
 const KEEP = 20_000;
 const MOST_TEXTS = 2000;
 const CALM = 400; // ms without a write, after which the next write is significant
+const BACKGROUND = /^(|lease|lock|election|queue|txn|compact)$/; // what recipes write all the time
+const QUIET = 5000; // ms without a write, after which even such a write is significant
 const SCENE = 60; // ms after a significant event in which every message is drawn
 const ELECTION = 2000; // ms in which the votes of an election matter
 const MOST = 150; // messages of a scene: under load there are thousands
@@ -19,9 +21,11 @@ const flightOf = kind => FLIGHT[kind] ?? 480; // ms on the screen
 const PAUSES = [20, 100, 420, 700]; // by weight
 
 export class History {
-  constructor(names, { scale = 0 } = {}) {
+  // `scripted`: someone has chosen each write, so none is routine.
+  constructor(names, { scale = 0, scripted = false } = {}) {
     this.names = names;
     this.scale = scale;
+    this.scripted = scripted;
     this.texts = new Map(); // index → term → what the entry says
     this.beats = {}; // node → times of the heartbeats that changed nothing else
     this.clear();
@@ -34,6 +38,7 @@ export class History {
     this.gone = gone;
     this.ended = new Set(); // the nodes whose process has ended, until they are back
     this.turns = []; // events with a sentence
+    this.lastStep = -Infinity; // the screen time of the newest turn that is more than a detail
     this.flights = [];
     this.open = new Map();
     this.lanes = {}; // node → when its role or term changed
@@ -42,7 +47,7 @@ export class History {
     this.head = state;
     this.copies = [[gone, structuredClone(state)]];
     this.shown = null;
-    this.scene = { until: -1, left: 0, write: -CALM, votes: -1, rounds: 0 };
+    this.scene = { until: -1, left: 0, write: -Infinity, named: -Infinity, votes: -1, rounds: 0 };
     this.rounds = new Map(); // (candidate, term) → when it first requested votes
   }
 
@@ -76,12 +81,12 @@ export class History {
   take(event) {
     if (event.event === "trace.suppressed") {
       this.untold.push([event.t, event.count]);
-      return;
+      if (!event.role) return; // else it may be the only line with the node's state after a burst
     }
     event.i = this.gone + this.events.length;
     this.prepare(event);
     const flight = this.arrival(event);
-    if (event.event === "process.exited") this.ended.add(event.name);
+    if (["process.exited", "node.unreachable"].includes(event.event)) this.ended.add(event.name);
     // A first start is a detail. A return is a step, or the node's end would remain the last word.
     const isBack = event.event === "node.ready" && this.ended.delete(event.node);
     const weight = isBack ? 2 : weigh(event);
@@ -97,6 +102,7 @@ export class History {
     apply(this.head, event);
     if (this.events.length % COPY_EVERY === 0) this.copies.push([event.i + 1, structuredClone(this.head)]);
     if (weight && matters) this.turns.push({ at, weight, event });
+    if (weight > 1 && matters) this.lastStep = at;
     this.changeLane(event, at);
   }
 
@@ -118,9 +124,7 @@ export class History {
   matters(event, weight) {
     const { scene } = this;
     const { event: kind, t } = event;
-    const writes = kind === "entries.appended" && event.peer === event.node;
-    const calm = writes && t - scene.write > CALM;
-    if (writes) scene.write = t;
+    const calm = kind === "entries.appended" && event.peer === event.node && this.standsOut(event);
     const round = roundOf(event);
     if (round) {
       if (!this.rounds.has(round)) {
@@ -137,6 +141,16 @@ export class History {
     if (event.kind?.startsWith("RequestVote") || /^(vote|election)/.test(kind)) return t <= scene.votes;
     const partOf = /^(rpc|entries|commit|peer\.down|node\.ready)/.test(kind) && !event.heartbeat;
     return partOf && t <= scene.until && scene.left-- > 0;
+  }
+
+  // Whether a leader's write follows a pause. Background writes do not end the pause for the others.
+  standsOut({ t, term, last_index: index }) {
+    const { scene } = this;
+    const isNamed = !BACKGROUND.test(this.texts.get(index)?.get(term) ?? "unknown");
+    const isAlone = isNamed ? t - scene.named > CALM : t - scene.write > QUIET;
+    scene.write = t;
+    if (isNamed) scene.named = t;
+    return isAlone || this.scripted;
   }
 
   // ------------------------------------------------------------------------------------ messages

@@ -37,7 +37,7 @@ export class Lesson {
       this.panel.progress((i + 1) / kinds.length);
       const isTold = i + 1 < kinds.length && !TEXTS.includes(kinds[i + 1]);
       if (kind === "ask") await this.panel.choose(step);
-      else if (kind === "say" && isTold) await this.panel.read();
+      if (TEXTS.includes(kind) && isTold && !isOver()) await this.panel.read(); // of a question, the verdict
       if (isOver()) return false;
     }
     return true;

@@ -2,16 +2,19 @@
 
 const READ = 1600; // ms per significant event, with reduced motion
 const IN_THE_AIR = 700; // a message is drawn only when its arrival is known
+const ROUTINE_LAG = 1900; // real ms
 const A_HAIR = 0.01; // just after an event, so that it is included
 
 export class Player {
   // `live`: events keep arriving, and the playhead follows their end. `grows`: events are generated a little
-  // ahead of the playhead, so the end is the furthest point shown. `still`: reduced motion.
-  constructor(history, { live = false, grows = false, still = false } = {}) {
+  // ahead of the playhead, so the end is the furthest point shown. `still`: reduced motion. `from`: the
+  // real time before which there is nothing to see.
+  constructor(history, { live = false, grows = false, still = false, from = 0 } = {}) {
     this.history = history;
     this.live = live;
     this.grows = grows;
     this.still = still;
+    this.from = from;
     this.at = 0;
     this.seen = 0;
     this.waits = false; // for the first events after a fork
@@ -46,10 +49,13 @@ export class Player {
     if (!this.live && !this.grows && this.at >= this.end) this.running = false;
   }
 
-  // After a significant event the picture lags behind the cluster, and then catches up.
+  // After a significant event the picture lags behind the cluster, and then catches up. Writes alone
+  // are not worth a growing lag.
   hurry() {
-    const behind = this.live ? Math.max(0, this.end - this.at - 1500) / 12_000 : 0;
-    return 1 + behind * behind;
+    if (!this.live) return 1;
+    const behind = Math.max(0, this.end - this.at - 1500) / 12_000;
+    const isRoutine = this.lag > ROUTINE_LAG && this.history.lastStep < this.at - READ;
+    return 1 + behind * behind + (isRoutine ? 4 : 0);
   }
 
   step(passed) {
@@ -66,7 +72,8 @@ export class Player {
   }
 
   put(at) {
-    this.at = Math.max(this.history.time.shown[0] ?? 0, Math.min(at, this.limit));
+    const { time } = this.history;
+    this.at = Math.max(time.shown[0] ?? 0, this.from && time.toShown(this.from), Math.min(at, this.limit));
     this.seen = Math.max(this.seen, this.at);
   }
 
@@ -99,7 +106,7 @@ export class Player {
   }
 
   show(event) {
-    this.seek(this.history.time.shown[event.i - this.history.gone] + A_HAIR, event);
+    this.seek(this.history.time.shown[event.i - this.history.gone] + A_HAIR || 0, event); // 0: it is forgotten
   }
 
   // Move to the previous or next significant event, or to the adjacent event.

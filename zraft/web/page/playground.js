@@ -8,9 +8,11 @@ import { openClassroom } from "./classroom.js";
 import { Core } from "./core.js";
 import { $ } from "./screen.js";
 import { pick } from "./language.js";
+import { showFailure } from "./warnings.js";
 
 const SCALE = 20; // a message flies for half a second, and a heartbeat comes every second
 const AHEAD_MS = 100; // the longest flight, and some time for the core
+const LOAD_MS = 30_000; // after this, a download may have stalled
 
 const core = new Core();
 
@@ -29,6 +31,7 @@ function playground({ setup, names, from, now_ms: recorded, events: opening }) {
     names,
     from,
     scale: SCALE,
+    scripted: true,
     can: { act: true, fork: true },
     greeting: pick(["There is no leader yet. Which node times out first?", "还没有领导者。哪个节点先超时？"]),
     label: pick(["recorded opening · the core is loading", "录制的开场 · 核心正在加载"]),
@@ -37,10 +40,12 @@ function playground({ setup, names, from, now_ms: recorded, events: opening }) {
     async *events(moment) {
       yield opening;
       await ready;
+      if (moment() === Infinity) return; // the core belongs to another view now
       source.waiting = undefined;
       $("source").textContent = pick(["the production core, in this page", "真正的核心代码，就在此页面中"]);
       for (;;) {
         while (moment() + AHEAD_MS < known) await new Promise(requestAnimationFrame);
+        if (moment() === Infinity) return;
         yield take(await core.call("playground.run", { until_ms: known + AHEAD_MS }));
       }
     },
@@ -62,12 +67,20 @@ function playground({ setup, names, from, now_ms: recorded, events: opening }) {
 const told = name => JSON.parse($(name).textContent);
 const home = () => start(playground(told("opening"))).catch(fail);
 
-function fail(error) {
-  document.body.classList.add("lost");
-  $("source").textContent = pick([
-    `the core does not run: ${error.message}`,
-    `核心无法运行：${error.message}`,
-  ]);
+function fail({ message }) {
+  showFailure(pick([`The core does not run: ${message}`, `核心无法运行：${message}`]));
 }
 
+async function watchLoading() {
+  const timer = setTimeout(() => showFailure(pick(["The core is still loading.", "核心仍在加载。"])), LOAD_MS);
+  try {
+    await core.call("lesson.course");
+    showFailure("");
+  } catch (error) {
+    fail(error);
+  }
+  clearTimeout(timer);
+}
+
+watchLoading();
 openClassroom(core, told("course"), told("tasks"), home, fail);

@@ -2,13 +2,19 @@
 
 import { pick, speak } from "./language.js";
 
-
-function kept() {
+// The browser's storage; nothing if it is disabled, as it may be for a file: page.
+export function browserStorage() {
   try {
-    return localStorage.getItem("theme");
+    return localStorage;
   } catch {
-    return null; // a file: page may have no storage
+    return undefined;
   }
+}
+
+const kept = name => browserStorage()?.getItem(name);
+
+function keep(name, value) {
+  if (location.protocol !== "file:") browserStorage()?.setItem(name, value);
 }
 
 function setTheme(theme) {
@@ -17,14 +23,23 @@ function setTheme(theme) {
 
 export function applyPreferences(options) {
   setTheme(
-    options.get("theme") ?? kept() ?? (matchMedia("(prefers-color-scheme: light)").matches ? "light" : "dark"),
+    options.get("theme") ?? kept("theme") ?? (matchMedia("(prefers-color-scheme: light)").matches ? "light" : "dark"),
   );
   document.getElementById("theme").onclick = () => {
     setTheme(document.documentElement.dataset.theme === "light" ? "dark" : "light");
-    if (location.protocol !== "file:") localStorage.setItem("theme", document.documentElement.dataset.theme);
+    keep("theme", document.documentElement.dataset.theme);
   };
-  speak(options.get("lang") ?? document.documentElement.dataset.lang ?? navigator.language);
+  speak(options.get("lang") ?? document.documentElement.dataset.lang ?? kept("lang") ?? navigator.language);
   document.documentElement.lang = pick(["en", "zh-Hans"]);
+  Object.assign(document.getElementById("language"), {
+    textContent: pick(["中文", "EN"]),
+    lang: pick(["zh-Hans", "en"]),
+    onclick() {
+      keep("lang", pick(["zh", "en"]));
+      options.set("lang", pick(["zh", "en"]));
+      location.search = options;
+    },
+  });
   for (const one of document.querySelectorAll("[data-zh]")) {
     if (one.ariaLabel) one.title = one.ariaLabel = pick([one.ariaLabel, one.dataset.zh]);
     else one.textContent = pick([one.textContent, one.dataset.zh]);

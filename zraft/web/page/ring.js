@@ -17,7 +17,7 @@ export function layout(names, width, height) {
   const bottom = r + 36;
   const depth = count % 2 && count > 1 ? 1 + Math.cos(Math.PI / count) : 2;
   const high = count > 1 ? (height - top - bottom) / depth : 0;
-  const wide = count > 1 ? Math.min(width / 2 - r - 22, high * 1.3) : 0;
+  const wide = count > 1 ? Math.min(width / 2 - r - 22, Math.max(high * 1.3, 140)) : 0;
   const middle = count > 1 ? top + high : height / 2;
   const places = {};
   [...names].sort(byName).forEach((name, i) => {

@@ -27,10 +27,15 @@ export function element(tag, { text, ...properties }, ...children) {
   return made;
 }
 
+function setText(id, text) {
+  if ($(id).textContent !== text) $(id).textContent = text;
+}
+
 export class Screen {
   constructor(source, history, player) {
     Object.assign(this, { source, history, player });
     this.ghost = NO_GHOST; // the last abandoned branch
+    this.explained = null; // unlike undefined, this differs from every moment
     this.forget();
     this.pulse = 0;
     this.spoken = -SPEAK; // when a sentence was spoken, and the screen time of its event
@@ -52,7 +57,8 @@ export class Screen {
     this.drawRing(state, t);
     this.drawTimeline();
     this.calls?.draw(t);
-    $("clock").textContent = this.clock(t);
+    setText("clock", this.clock(t));
+    setText("pace", `${player.pace}×`);
     this.drawLag();
     document.body.classList.toggle("playing", player.running);
     this.speak();
@@ -62,7 +68,7 @@ export class Screen {
       history.shown.done,
       history.texts.size,
       lost.length,
-      innerWidth,
+      $("logs").parentElement.clientWidth,
       innerHeight,
       player.event?.i,
       player.isAtEnd,
@@ -101,7 +107,7 @@ export class Screen {
     const first = history.time.shown[0];
     const room = player.grows ? Math.max(player.end, ghost.until, first + SPAN) : player.end;
     const range = windowOf(first, Math.max(room, first + 1), player.at, this.range);
-    const key = [range, size.width, history.events.length, player.end].join();
+    const key = [range, size.width, size.height, history.events.length, player.end].join();
     const grows = player.live || player.grows;
     if (this.strips !== key && !(this.strips && grows && performance.now() - this.built < REBUILD)) {
       this.strips = key;
@@ -118,15 +124,14 @@ export class Screen {
   // The picture may show a leader that the cluster lost long ago, so the page says how old it is.
   drawLag() {
     const seconds = Math.floor(this.player.lag / 1000);
-    const text = seconds ? pick([`${seconds} s behind`, `落后 ${seconds} 秒`]) : "";
-    if ($("lag").textContent !== text) $("lag").textContent = text;
+    setText("lag", seconds ? pick([`${seconds} s behind`, `落后 ${seconds} 秒`]) : "");
   }
 
   drawLogs(state, lost) {
     const width = $("logs").parentElement.clientWidth - 32;
     const { shapes, height } = logs(
       { state, texts: this.history.texts, lost, marked: this.source.marked },
-      { width, compact: innerWidth <= 900 },
+      { width, compact: innerWidth <= 900 || innerHeight <= 700 },
     );
     $("logs").setAttribute("height", height);
     paint($("logs"), shapes);

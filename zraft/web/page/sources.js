@@ -4,15 +4,25 @@
 //   label, short     its description, and a one-word version
 //   can              { act, fork, warn }: what it lets you do
 //   problems()       with `can.warn`: the cluster's problems now
-//   events(moment)   an async iterator of arrays of events; `moment()` is the time that is shown
+//   events(moment)   an async iterator of arrays of events; `moment()` is the time that is shown,
+//                    or Infinity once another source is
 //   do(verb, …)      acts now, and returns { ok, text }
 //   fork(command, t) or acts at any moment: also returns `events`, which replace all later ones
 //   scale            if the source has slow time of its own: screen milliseconds for each real one
+//   scripted         someone has chosen each write, so each gets its time on the screen
 //   from, greeting   the time at which the picture begins, and the text shown before any event
 
+import { valueIn } from "./address.js";
 import { pick } from "./language.js";
 
 const count = (names, one, many) => `${names.length} ${names.length === 1 ? one : many}`;
+
+// The token in the page's address. A browser does not load a link that differs only there, so we do.
+export function pageToken() {
+  const token = valueIn(location.hash, "token");
+  addEventListener("hashchange", () => valueIn(location.hash, "token") !== token && location.reload());
+  return token;
+}
 
 export async function readProblems(token, signal) {
   const reply = await fetch("problems", { headers: { "X-Zraft-Token": token }, signal, cache: "no-store" });
@@ -41,12 +51,16 @@ export async function live(token, signal) {
     problems: () => readProblems(token, signal),
     async do(verb, details) {
       const body = JSON.stringify({ verb, ...details });
-      const reply = await fetch("do", {
-        method: "POST",
-        headers: { ...headers, "Content-Type": "application/json" },
-        body,
-      });
-      return reply.ok ? reply.json() : { ok: false, text: await reply.text() };
+      try {
+        const reply = await fetch("do", {
+          method: "POST",
+          headers: { ...headers, "Content-Type": "application/json" },
+          body,
+        });
+        return reply.ok ? await reply.json() : { ok: false, text: await reply.text() };
+      } catch {
+        return { ok: false, text: pick(["no connection to the dashboard", "无法连接到仪表盘"]) };
+      }
     },
   };
 }

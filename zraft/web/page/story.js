@@ -117,6 +117,9 @@ const OF_A_NODE = {
 
 const OF_THE_SUPERVISOR = {
   "process.exited": (state, event) => end(state.nodes[event.name]),
+  // These two come from the cluster's status: a host that has failed logs nothing.
+  "node.unreachable": (state, event) => reach(state.nodes[event.name], false),
+  "node.reachable": (state, event) => reach(state.nodes[event.name], true),
   "process.paused": (state, event) => pause(state.nodes[event.name], true),
   "process.resumed": (state, event) => pause(state.nodes[event.name], false),
   "supervisor.member_removed"(state, event) {
@@ -147,6 +150,10 @@ function decide(node, candidate, yes) {
 function end(node) {
   if (node)
     Object.assign(node, { up: false, paused: false, role: "follower", votes: {}, peers: {}, timer: null });
+}
+
+function reach(node, up) {
+  if (node) node.up = up;
 }
 
 function pause(node, paused) {

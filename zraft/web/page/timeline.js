@@ -69,6 +69,7 @@ export function timeline(history, range, { width, height }, known = history.time
         tag: "text",
         key: name,
         class: "lane",
+        "font-size": Math.min(12, lane).toFixed(1),
         x: 0,
         y: (TOP + (i + 0.5) * lane + 4).toFixed(1),
         text: name,

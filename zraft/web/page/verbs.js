@@ -27,11 +27,13 @@ export const BUTTONS = [
     key: "k",
     label: ["Kill the leader", "终止领导者"],
     act: ({ leader }) => leader && ["kill", { node: leader }],
+    whyNot: ["There is no leader to kill.", "现在没有领导者可以终止。"],
   },
   {
     key: "p",
     label: ["Split the network", "分裂网络"],
     act: ({ names, leader }) => names.length > 1 && ["split", { nodes: minority(names, leader) }],
+    whyNot: ["One node has no network to split.", "只有一个节点，没有网络可以分裂。"],
   },
   { key: "h", label: ["Heal", "恢复"], act: () => ["heal", {}] },
 ];

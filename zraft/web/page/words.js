@@ -109,6 +109,8 @@ const SENTENCES = {
     e.signal
       ? [`${e.name} is dead: ${e.signal}.`, `${e.name} 死了：${e.signal}。`]
       : [`${e.name} has ended.`, `${e.name} 已结束。`],
+  "node.unreachable": e => [`${e.name} does not answer.`, `${e.name} 没有回应。`],
+  "node.reachable": e => [`${e.name} answers again.`, `${e.name} 恢复了回应。`],
   "node.failed"({ node, error, why, exit_code: code }) {
     const text = [error, code === DISK_ERROR && why].filter(Boolean).join(": ") || `exit code ${code}`;
     return [`${node} stops: ${text}.`, `${node} 因故障停止：${text}。`];
@@ -249,13 +251,15 @@ export function say(event) {
   if (event.said !== undefined) return event.said;
   const isMessage = event.event.startsWith("rpc.");
   const pair = isMessage ? sayMessage(event) : (sentence(event) ?? DETAILS[event.event]?.(event));
-  return pair ? pick(pair) : "";
+  if (!pair) return "";
+  return (event.earlier ? pick(["Earlier: ", "此前："]) : "") + pick(pair);
 }
 
 const TURNS = [
   "call.touched",
   "program.paused",
   "process.exited",
+  "node.unreachable",
   "process.paused",
   "entries.truncated",
   "fault.injected",
@@ -268,6 +272,7 @@ const TURNS = [
 ];
 const STEPS = [
   "node.failed",
+  "node.reachable",
   "election.started",
   "check_quorum.lost",
   "transfer.started",
