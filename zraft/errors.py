@@ -590,3 +590,10 @@ def say_last_words(text: str) -> None:
     """
     with contextlib.suppress(OSError):
         os.write(2, text.encode(errors="backslashreplace"))
+
+
+class SystemFailure(ZraftError):
+    """The operating system refused something, e.g. because a disk is full."""
+
+    code = "os"
+    exit_code = EXIT_IO

@@ -16,8 +16,8 @@ from tests.judge.conftest import MARK
 from tests.judge.variants import node_with
 from tests.support.processes import with_variable
 from zraft import clock
+from zraft.cli.commands.lab.stages import StageReport, closing_lines
 from zraft.cli.main import main
-from zraft.cli.render.stages import StageReport, closing_lines
 from zraft.lab.judge import cluster, director, faults, program, stages, starter
 from zraft.lab.judge.scenes import surveys
 from zraft.lab.judge.verdict import Verdict

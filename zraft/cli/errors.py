@@ -20,9 +20,8 @@ from zraft import clock
 from zraft._version import __version__
 from zraft.advice import Text
 from zraft.cli.held_warnings import why_with_warnings
-from zraft.cli.output import Output, printable, terminal_width, to_json, wrapped
+from zraft.cli.output import Output, printable, terminal_width, wrapped
 from zraft.errors import (
-    EXIT_IO,
     Conflict,
     ControlError,
     InvalidCommand,
@@ -31,6 +30,7 @@ from zraft.errors import (
     did_you_mean,
 )
 from zraft.inputs.text import escape_controls
+from zraft.protocol.results import to_json
 
 EXIT_OK = 0
 EXIT_INTERNAL = 1
@@ -71,13 +71,6 @@ class MethodRaised(InvalidCommand):
     def __init__(self, what: str, *, details: dict[str, Any], why: str) -> None:
         super().__init__(what, why=why)
         self.details = details
-
-
-class SystemFailure(ZraftError):
-    """The operating system refused something, e.g. because a disk is full."""
-
-    code = "os"
-    exit_code = EXIT_IO
 
 
 def error_document(error: ZraftError) -> dict[str, Any]:

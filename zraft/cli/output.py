@@ -12,7 +12,6 @@ All text is escaped here, by `displayed`, so commands pass users' text on as it 
 from __future__ import annotations
 
 import io
-import json
 import os
 import re
 import select
@@ -29,11 +28,11 @@ from zraft import clock
 from zraft.advice import Advisor, Text
 from zraft.cli.held_warnings import HeldWarnings
 from zraft.errors import ControlError
-from zraft.inputs.text import escape_controls, escape_controls_in_json
+from zraft.inputs.text import escape_controls
 from zraft.inputs.text import join_and as join_and  # noqa: PLC0414
 from zraft.inputs.text import plural as plural  # noqa: PLC0414
 from zraft.inputs.text import printable as printable  # noqa: PLC0414  # commands take it from here
-from zraft.protocol.results import Result
+from zraft.protocol.results import Result, to_json
 
 Mode = Literal["table", "wide", "json", "plain"]
 MODES: tuple[Mode, ...] = ("table", "wide", "json", "plain")
@@ -81,14 +80,6 @@ def wants_color(stream: TextIO, environ: Mapping[str, str], *, no_color: bool) -
 def displayed(text: str, *, keeps_lines: bool = False) -> str:
     """Return text in which no control character takes effect, except for `Output.paint`'s."""
     return escape_controls(text, keeps_lines=keeps_lines).replace(_STYLE_MARK, "\x1b[")
-
-
-def to_json(value: object) -> str:
-    """Return JSON on one line. Texts may be invalid UTF-8, because arguments may hold any byte."""
-    try:
-        return escape_controls_in_json(msgspec.json.encode(value).decode())
-    except UnicodeEncodeError:
-        return escape_controls_in_json(json.dumps(value))
 
 
 class Output:

@@ -1,6 +1,10 @@
 """The base of what an operation returns, and what its command prints with `--json`."""
 
-import msgspec
+import json
+
+import msgspec.json
+
+from zraft.inputs.text import escape_controls_in_json
 
 
 class Result(msgspec.Struct, tag_field="schema", kw_only=True):
@@ -10,3 +14,11 @@ class Result(msgspec.Struct, tag_field="schema", kw_only=True):
     """
 
     ok: bool = True
+
+
+def to_json(value: object) -> str:
+    """Return JSON on one line. Texts may be invalid UTF-8, because arguments may hold any byte."""
+    try:
+        return escape_controls_in_json(msgspec.json.encode(value).decode())
+    except UnicodeEncodeError:
+        return escape_controls_in_json(json.dumps(value))

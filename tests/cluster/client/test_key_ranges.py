@@ -6,8 +6,7 @@ import pytest
 
 import zraft
 from tests.cluster.client.test_users import site  # noqa: F401
-from zraft.cli.commands.kv.listing import Listing
-from zraft.cli.commands.kv.options import ReadOptions
+from zraft.kv_text.listing import Listing, ReadOptions
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.faults.test_check_run import place  # noqa: F401
 from tests.cluster.faults.test_cli_run import zraft_run  # noqa: F401
-from zraft.cli.commands.run.child import Unattended, run_under_faults
+from zraft.testing.live.run.waiting import Unattended, run_under_faults
 
 pytestmark = pytest.mark.cluster
 

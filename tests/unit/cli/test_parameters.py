@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 import typer
 
+from zraft.cli.commands.fault.effects import parse_clock_rate
 from zraft.cli.main import NOUNS, VERBS, load_command, main
 from zraft.cli.options import GLOBAL_FLAGS
 from zraft.cli.parameters import convert_directly
-from zraft.cli.render.node_faults import parse_clock_rate
 from zraft.cli.shared.etcd_flags import EtcdFlags
 from zraft.errors import ControlError
 from zraft.testing.live.faults.nemesis import parse_nemeses

@@ -5,11 +5,11 @@ import json
 
 import pytest
 
-from zraft.cli.commands.kv.dumps import Dump, Record
-from zraft.cli.commands.kv.json_stream import JsonStream
 from zraft.cli.commands.user import _new_hash
 from zraft.cli.main import main
 from zraft.inputs.files import STDIN, read_pieces
+from zraft.kv_text.dumps import Dump, Record
+from zraft.kv_text.json_stream import JsonStream
 from zraft.topology.passwords import verify_password
 
 

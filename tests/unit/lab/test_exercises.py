@@ -12,9 +12,9 @@ import pytest
 
 from tests.unit.lab.answers import RIGHT, WRONG
 from zraft.cli.commands.explain import all_topics
+from zraft.cli.commands.lab.grades import JudgementReport
 from zraft.cli.main import main
 from zraft.cli.output import Output
-from zraft.cli.render.judgement import JudgementReport
 from zraft.core import election
 from zraft.lab.exercises.answer import Call, running_here
 from zraft.lab.exercises.arguments import Voter, VoteRequest

@@ -72,7 +72,7 @@ print(os.getpid())
 time.sleep(600)'''])
 """
 COMMAND = """
-from zraft.cli.shared.child import Child
+from zraft.wrapping.child import Child
 child = Child(["sleep", "600"], {}, [])
 print(child.pid)
 """

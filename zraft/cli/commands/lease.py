@@ -23,15 +23,9 @@ from zraft.cli.shared.connect import (
     repeatable,
     writing,
 )
-from zraft.cli.shared.values import (
-    format_lease,
-    format_left,
-    key_fields,
-    parse_lease,
-    served_fields,
-    shown,
-)
+from zraft.cli.shared.values import format_left, parse_lease, served_fields, shown
 from zraft.errors import Busy, ControlError, NotFound, OutcomeUnknown, Unavailable
+from zraft.kv_text.values import format_lease, key_fields
 
 if TYPE_CHECKING:
     from zraft.client.sync.kv import KvClient

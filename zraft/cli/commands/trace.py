@@ -19,7 +19,7 @@ from zraft.advice import suggest
 from zraft.cli.commands.logs import open_files, report_gaps
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
-from zraft.cli.output import join_and, to_json
+from zraft.cli.output import join_and
 from zraft.cli.render.logs import time_of
 from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.cluster.logs.blocks import HELD_LINES, BackwardScan, Block, Selection
@@ -30,6 +30,7 @@ from zraft.cluster.logs.streams import Span, Stream
 from zraft.errors import ControlError, NotFound, RequestError
 from zraft.inputs.text import printable
 from zraft.protocol.node import Trace
+from zraft.protocol.results import to_json
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from zraft.cli.commands.backup.contents import shown_path
 from zraft.cli.output import plural
-from zraft.cli.render.backups import shown_path
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.sqlite.importing import Imported

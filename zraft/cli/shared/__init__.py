@@ -6,7 +6,6 @@ values          parsing and printing of keys, values and lease ids
 users           requests about users and roles, and printing of rights
 before          the option `--before`
 language        the option `--lang`
-child           the process of a user's command, and its descendants
 etcd_flags      the `--etcd…` flags of `cluster up` and `backup restore`
 hosts           the steps of `cluster up` that bootstrap from a hosts file
 recordings      building the recordings that the dashboard plays

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zraft.advice import Advice, suggest
 from zraft.cli.options import CommandContext
 from zraft.cli.output import plural
-from zraft.cli.shared.values import format_lease
 from zraft.errors import (
     ControlError,
     InvalidCommand,
@@ -22,17 +20,15 @@ from zraft.errors import (
     RequestError,
     Unavailable,
 )
+from zraft.kv_text.values import format_lease
 from zraft.topology.copies import isolate_copy, why_stopped
 
 if TYPE_CHECKING:
     from zraft.client.sync.client import Client
     from zraft.client.sync.kv import KvClient
-    from zraft.client.values.arguments import ReadLevel
-    from zraft.client.values.results import CallResult
     from zraft.topology.paths import ClusterFile
 
 DEFAULT_TIMEOUT_MS = 5_000
-MAX_IN_FLIGHT = 128
 
 
 @contextmanager
@@ -87,30 +83,6 @@ def no_such_lease(lease: int) -> NotFound:
         why="it has expired, was revoked, or never existed; lease ids are hexadecimal",
         try_=suggest("lease list"),
     )
-
-
-def call_each(
-    client: Client, bodies: Sequence[bytes], level: ReadLevel, at: str | None = None
-) -> list[CallResult]:
-    """Send requests together, and return their answers in order. A write may be applied twice."""
-    from zraft.client.values.results import call_result
-    from zraft.protocol.client import Consistency
-
-    submit = partial(
-        client.submit,
-        consistency=level.consistency,
-        max_staleness_ms=level.max_staleness_ms,
-        at=at,
-        idempotent=level.consistency is Consistency.WRITE,
-    )
-    answers: list[CallResult] = []
-    for start in range(0, len(bodies), MAX_IN_FLIGHT):
-        ids = [submit(body) for body in bodies[start : start + MAX_IN_FLIGHT]]
-        ended: dict[int, CallResult] = {}
-        while len(ended) < len(ids):
-            ended |= {one.request_id: call_result(client.core, one) for one in client.wait()}
-        answers += [ended[request_id] for request_id in ids]
-    return answers
 
 
 @contextmanager

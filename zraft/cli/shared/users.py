@@ -11,12 +11,13 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, connected
-from zraft.cli.shared.values import encode_text, excerpt, key_fields, shown
+from zraft.cli.shared.values import shown
 from zraft.client.engine.reasons import (
     Reason,
     reason_of,
 )
 from zraft.errors import Conflict, ControlError, InvalidCommand, NotFound, ZraftError
+from zraft.kv_text.values import encode_text, excerpt, key_fields
 from zraft.machine.kv.commands import prefix_end
 from zraft.machine.levels import WITH_USERS
 from zraft.machine.rights import messages

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-import base64
-import binascii
 import os
-import re
 from typing import TYPE_CHECKING, Any
 
 from zraft.advice import suggest
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import usage_error
 from zraft.errors import ControlError, TooLargeError
-from zraft.inputs.text import escape_controls, printable, printable_bytes
+from zraft.inputs.text import escape_controls, printable_bytes
+from zraft.kv_text.values import (
+    decode,
+    encode_text,
+    excerpt,
+    format_lease,
+    key_fields,
+    lease_id,
+)
 
 if TYPE_CHECKING:
     from zraft.cli.output import Output
@@ -22,9 +27,6 @@ if TYPE_CHECKING:
 ENCODINGS = ("utf8", "base64", "hex", "raw")
 MAX_VALUE_BYTES = 1600 << 10  # the largest request
 MAX_ENCODED_BYTES = 10 << 20  # hex with spaces, saved as UTF-16, takes six bytes for one
-MAX_EXCERPT = 200
-
-_LEASE_ID = re.compile(r"(?:0[xX])?0*([0-9a-fA-F]{1,16})")
 
 
 def to_bytes(argument: str) -> bytes:
@@ -36,15 +38,6 @@ def check_encoding(encoding: str | None) -> None:
     """Raise ControlError unless `--encoding` names an encoding."""
     if encoding is not None and encoding not in ENCODINGS:
         raise usage_error(f'--encoding: no encoding "{encoding}"', ENCODINGS, encoding)
-
-
-def decode(data: bytes, encoding: str | None) -> bytes:
-    """Return the bytes that encoded text stands for; ValueError for bad base64 or hex."""
-    if encoding == "hex":
-        return binascii.unhexlify(b"".join(data.split()))
-    if encoding == "base64":
-        return base64.b64decode(b"".join(data.split()), validate=True)
-    return data
 
 
 def parse_value(argument: str, encoding: str | None) -> bytes:
@@ -65,12 +58,6 @@ def _read_value(encoding: str | None) -> bytes:
     return read_bytes(STDIN, what="the value", limit_bytes=MAX_VALUE_BYTES, error=TooLargeError)
 
 
-def lease_id(text: str) -> int | None:
-    """Return the lease that hexadecimal digits name, 0 for no lease; None for any other text."""
-    found = _LEASE_ID.fullmatch(text)
-    return int(found[1], 16) if found else None
-
-
 def parse_lease(argument: str) -> int:
     """Return the lease that an argument names."""
     lease = lease_id(argument.strip())
@@ -83,26 +70,9 @@ def parse_lease(argument: str) -> int:
     return lease
 
 
-def format_lease(lease: int) -> str:
-    """Return a lease id as all commands print it. JSON has this text too, never a number."""
-    return f"{lease:016x}"
-
-
 def format_left(left_ms: int) -> str:
     """Return what is left of a lease, which the store knows to within a second."""
     return f"{left_ms // 1000}s" if left_ms < 60_000 else format_ms(left_ms)
-
-
-def encode_text(data: bytes, encoding: str | None) -> tuple[str, str]:
-    """Return a value as text and the name of the encoding: UTF-8 if it is that, else base64."""
-    if encoding == "hex":
-        return data.hex(), "hex"
-    if encoding != "base64":
-        try:
-            return data.decode(), "utf8"
-        except UnicodeDecodeError:
-            pass
-    return base64.b64encode(data).decode(), "base64"
 
 
 def shown(data: bytes, encoding: str | None = None) -> str:
@@ -113,13 +83,6 @@ def shown(data: bytes, encoding: str | None = None) -> str:
         return escape_controls(data.decode())
     except UnicodeDecodeError:
         return printable_bytes(data)
-
-
-def excerpt(text: str | bytes) -> str:
-    """Return the start of a user's text, for a message."""
-    start = text[:MAX_EXCERPT]
-    more = "…" if len(text) > MAX_EXCERPT else ""
-    return (printable_bytes(start) if isinstance(start, bytes) else printable(start)) + more
 
 
 def explain_no_match(out: Output, prefix: str) -> None:
@@ -158,12 +121,6 @@ def served_fields(answer: Answer) -> dict[str, Any]:
         "term": answer.term,
         "index": answer.index,
     }
-
-
-def key_fields(data: bytes) -> dict[str, Any]:
-    """Return the JSON fields of a key; they name the encoding if it is not UTF-8."""
-    key, encoding = encode_text(data, None)
-    return {"key": key} if encoding == "utf8" else {"key": key, "key_encoding": encoding}
 
 
 def item_fields(item: KeyValue, encoding: str | None, keys_only: bool = False) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from zraft.advice import Advisor
-from zraft.cli.render.backups import print_revived_keys
+from zraft.cli.commands.backup.contents import print_revived_keys
 from zraft.cluster.provision.hosts_file import HostsFile
 from zraft.topology.addresses import KnownKey
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from zraft.cli.render.backups import revision_note, revision_warnings
+from zraft.cli.commands.backup.contents import revision_note, revision_warnings
 from zraft.cluster.backup.revisions import EPOCH_NS, SavedStore, choose_first_revision, saved_store
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta

@@ -11,12 +11,12 @@ from typing import Annotated, Any
 import msgspec
 
 from zraft.advice import suggest
+from zraft.cli.commands.backup.chains import TransferReporter, print_chains, print_event
 from zraft.cli.commands.backup.verbs import app
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.render.chains import TransferReporter, print_chains, print_event
 from zraft.cli.shared.before import Before, parse_time
 from zraft.errors import ControlError
 from zraft.inputs.text import is_url

@@ -8,12 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from zraft.advice import joined, suggest
-from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, parse_host_flags
-from zraft.cli.commands.cluster.up import first_invitation
-from zraft.cli.confirm import confirm
-from zraft.cli.options import CommandContext
-from zraft.cli.output import plural
-from zraft.cli.render.backups import (
+from zraft.cli.commands.backup.contents import (
     backup_document,
     key_documents,
     print_revived_keys,
@@ -21,7 +16,17 @@ from zraft.cli.render.backups import (
     revision_warnings,
     settings_lines,
 )
-from zraft.cli.render.etcd_snapshots import contents, etcd_document, etcd_warnings, left_out
+from zraft.cli.commands.backup.etcd_snapshots import (
+    contents,
+    etcd_document,
+    etcd_warnings,
+    left_out,
+)
+from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, parse_host_flags
+from zraft.cli.commands.cluster.up import first_invitation
+from zraft.cli.confirm import confirm
+from zraft.cli.options import CommandContext
+from zraft.cli.output import plural
 from zraft.cli.render.imports import import_document, import_warnings, imported_rows
 from zraft.cli.render.up import join_command, print_etcd_api, show_progress
 from zraft.cli.shared.etcd_flags import EtcdFlags

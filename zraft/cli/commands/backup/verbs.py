@@ -7,6 +7,13 @@ from typing import Annotated
 
 from zraft import clock
 from zraft.advice import suggest
+from zraft.cli.commands.backup.contents import (
+    backup_document,
+    key_documents,
+    print_backup,
+    print_rows,
+)
+from zraft.cli.commands.backup.etcd_snapshots import etcd_document, etcd_rows, etcd_warnings
 from zraft.cli.commands.backup.importing import import_database
 from zraft.cli.commands.backup.restore import RestoreFlags, restore_backup
 from zraft.cli.commands.backup.streams import input_file, refuse_url, writes_stdout
@@ -16,8 +23,6 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.render.backups import backup_document, key_documents, print_backup, print_rows
-from zraft.cli.render.etcd_snapshots import etcd_document, etcd_rows, etcd_warnings
 from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdInsecure, EtcdKey
 from zraft.cli.stdout import reserved_stdout
 from zraft.errors import ControlError

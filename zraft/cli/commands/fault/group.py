@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Annotated
 
 from zraft.advice import suggest
+from zraft.cli.commands.fault.effects import explain_node_fault
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, noun
@@ -15,7 +16,6 @@ from zraft.cli.render.faults import (
     explain,
     fault_document,
 )
-from zraft.cli.render.node_faults import explain_node_fault
 from zraft.cli.targets import ResolvedTargets, resolve_targets
 from zraft.cluster.faults.views import FaultView
 from zraft.errors import NotRunning

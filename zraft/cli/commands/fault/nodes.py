@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Annotated, get_args
 
 from zraft.advice import Text, suggest
+from zraft.cli.commands.fault.effects import parse_choice, parse_clock_rate, parse_jump_ms
 from zraft.cli.commands.fault.group import (
     For,
     app,
@@ -19,7 +20,6 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.render.faults import parse_ms, parse_rate
-from zraft.cli.render.node_faults import parse_choice, parse_clock_rate, parse_jump_ms
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
 from zraft.cluster.faults.faults import CLI, NodeOptions
 from zraft.cluster.faults.views import FaultView, check_allowed

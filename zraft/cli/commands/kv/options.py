@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar, NamedTuple, cast
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, cast
 
 import typer
 from typer.main import get_group
@@ -15,10 +15,10 @@ from zraft.cli.options import ZraftGroup
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
 from zraft.inputs import units
+from zraft.kv_text.listing import ReadOptions
 
 if TYPE_CHECKING:
     from zraft.client.values.arguments import ReadConsistency
-    from zraft.protocol.client import Answer
 
 LEVELS = ("linearizable", "lease", "stale")
 
@@ -48,19 +48,6 @@ Bound = Annotated[
 ]
 Limit = Annotated[int | None, option("N", "Show at most N keys; say if more are left.", min=1)]
 KeysOnly = Annotated[bool, switch("Show only the keys, without values.")]
-
-
-class ReadOptions(NamedTuple):
-    """The revision, consistency level and staleness bound of a read."""
-
-    revision: int = 0
-    consistency: ReadConsistency = "linearizable"
-    max_staleness: float | None = None
-
-    def fields(self, answer: Answer) -> dict[str, Any]:
-        """Return the JSON fields. The age of a stale read is null if the node cannot know it."""
-        age = {"staleness_ms": answer.staleness_ms} if self.consistency == "stale" else {}
-        return {"consistency": self.consistency, **age}
 
 
 def read_options(revision: int, consistency: str, max_staleness: str | None) -> ReadOptions:

@@ -7,7 +7,6 @@ from typing import Any
 
 from zraft.advice import suggest
 from zraft.cli.commands.kv.bounds import Bounds, End, Exact
-from zraft.cli.commands.kv.listing import Listing
 from zraft.cli.commands.kv.options import (
     At,
     Bound,
@@ -23,7 +22,7 @@ from zraft.cli.commands.kv.options import (
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
-from zraft.cli.output import Output, plural, to_json
+from zraft.cli.output import Output, plural
 from zraft.cli.shared.connect import connected, repeatable
 from zraft.cli.shared.values import (
     check_encoding,
@@ -33,8 +32,10 @@ from zraft.cli.shared.values import (
     shown,
     to_bytes,
 )
+from zraft.kv_text.listing import Listing
 from zraft.machine.kv.commands import DeleteRange, Txn, prefix_end
 from zraft.machine.kv.results import KeyValue
+from zraft.protocol.results import to_json
 
 verbs = verb_group()
 

@@ -5,15 +5,9 @@ from __future__ import annotations
 from zraft.cli.commands.kv.options import At, Key, verb_group
 from zraft.cli.options import CommandContext, command
 from zraft.cli.shared.connect import connected
-from zraft.cli.shared.values import (
-    excerpt,
-    format_lease,
-    format_left,
-    key_fields,
-    served_fields,
-    to_bytes,
-)
+from zraft.cli.shared.values import format_left, served_fields, to_bytes
 from zraft.errors import NotFound
+from zraft.kv_text.values import excerpt, format_lease, key_fields
 
 verbs = verb_group()
 

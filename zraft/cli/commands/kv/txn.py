@@ -7,21 +7,16 @@ from typing import Any
 
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Encoding, RequestId, verb_group
-from zraft.cli.commands.kv.txn_text import FORMATS, parse_txn
 from zraft.cli.errors import EXIT_OK, CasConflict, usage_error
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import plural
 from zraft.cli.parameters import argument, option
 from zraft.cli.shared.connect import is_missing_lease, writing
-from zraft.cli.shared.values import (
-    check_encoding,
-    excerpt,
-    item_fields,
-    served_fields,
-    shown,
-)
+from zraft.cli.shared.values import check_encoding, item_fields, served_fields, shown
 from zraft.errors import InvalidCommand
 from zraft.inputs.files import STDIN, name_of, read_text
+from zraft.kv_text.txn_text import FORMATS, parse_txn
+from zraft.kv_text.values import excerpt
 from zraft.machine.kv.commands import MAX_DELETED_KEYS, Operation, Range, RangeFlag, Take, Txn
 from zraft.machine.kv.results import KeyValue, RangeResult, Response, TxnResult
 

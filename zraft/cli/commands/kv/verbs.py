@@ -33,9 +33,7 @@ from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.connect import connected, needing_lease, writing
 from zraft.cli.shared.values import (
     check_encoding,
-    excerpt,
     item_fields,
-    key_fields,
     parse_lease,
     parse_value,
     served_fields,
@@ -43,6 +41,7 @@ from zraft.cli.shared.values import (
     write_value,
 )
 from zraft.errors import ControlError, NotFound
+from zraft.kv_text.values import excerpt, key_fields
 
 if TYPE_CHECKING:
     from zraft.machine.kv.results import CasResult, DeleteResult, KeyValue, PutResult

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft.advice import quoted, suggest
+from zraft.cli.commands.lab.grades import JudgementReport
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
-from zraft.cli.render.judgement import JudgementReport
 from zraft.errors import ControlError, did_you_mean
 from zraft.inputs.files import name_of
 from zraft.inputs.text import printable

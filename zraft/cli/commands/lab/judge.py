@@ -9,9 +9,9 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.advice import quoted, suggest
+from zraft.cli.commands.lab.stages import StageReport, closing_lines, title_of
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
-from zraft.cli.render.stages import StageReport, closing_lines, title_of
 from zraft.errors import ControlError, did_you_mean
 from zraft.inputs.text import printable
 from zraft.lab.judge import verdict

@@ -1,7 +1,6 @@
 """`zraft lock` and `zraft elect`: run a command on one machine at a time.
 
-lock     `zraft lock`, and the flags of both commands
-elect    `zraft elect`
-runner   supervision of the command: forwards signals, and stops it before the lock expires
-renewer  the helper process that renews the lock while zraft is suspended (Ctrl-Z)
+lock    `zraft lock`, and the flags of both commands
+elect   `zraft elect`
+runner  supervision of the command: forwards signals, and stops it before the lock expires
 """

@@ -8,6 +8,7 @@ import typer
 
 from zraft.cli.commands.lock.lock import Owner, Program, Ttl, parse_ttl_s
 from zraft.cli.errors import EXIT_OK
+from zraft.cli.commands.lock.runner import print_message
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, switch
 
@@ -38,13 +39,9 @@ def elect(
     renewed, the command is stopped before another leader is elected, and started again after this
     machine's next election. Candidates and --follow wait through outages of the cluster.
     """
-    from zraft.cli.commands.lock.runner import (
-        print_holder,
-        report_wait,
-        run_while_held,
-        waiting_client,
-    )
-    from zraft.cli.shared.child import find_program
+    from zraft.cli.commands.lock.runner import print_holder, report_wait, waiting_client
+    from zraft.wrapping.child import find_program
+    from zraft.wrapping.locked import run_while_held
 
     ttl_s = parse_ttl_s(ttl)
     wait_ms = run.timeout_ms(-1)
@@ -63,5 +60,5 @@ def elect(
                 if not follow:
                     break
             return EXIT_OK
-        ended = election.run(partial(run_while_held, run, program))
+        ended = election.run(partial(run_while_held, run.cluster, program, tell=partial(print_message, run)))
     return ended.repeat()

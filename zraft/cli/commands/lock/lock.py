@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.commands.lock.runner import print_message
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, option, switch
@@ -57,13 +58,9 @@ def lock(
     renewed, the command and its process group are stopped before another client gets it (exit code
     7). $ZRAFT_LOCK_TOKEN holds the fencing token, which is larger than all earlier ones.
     """
-    from zraft.cli.commands.lock.runner import (
-        print_holder,
-        report_wait,
-        run_while_held,
-        waiting_client,
-    )
-    from zraft.cli.shared.child import find_program
+    from zraft.cli.commands.lock.runner import print_holder, report_wait, waiting_client
+    from zraft.wrapping.child import find_program
+    from zraft.wrapping.locked import run_while_held
 
     ttl_s = parse_ttl_s(ttl)
     wait_ms = 0 if no_wait else run.timeout_ms(-1)
@@ -78,5 +75,5 @@ def lock(
             return print_holder(run, wanted, wanted.holder(), "the lock is free")
         wanted.on_wait = partial(report_wait, run, wanted)
         with wanted:
-            ended = run_while_held(run, program, wanted)
+            ended = run_while_held(run.cluster, program, wanted, partial(print_message, run))
     return ended.repeat()

@@ -10,20 +10,20 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated
 
 from zraft.advice import suggest
+from zraft.cli.commands.queue import tables as render
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural, printable
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.render import queues as render
 from zraft.cli.shared.connect import connected
-from zraft.cli.shared.values import excerpt
 from zraft.client.recipes.job_keys import is_job_id, short_id
 from zraft.client.sync.queueing.inspection import Inspector
 from zraft.client.sync.queueing.schedules import all_schedules, schedules_of
 from zraft.client.values.job_documents import job_document, schedule_document
 from zraft.client.values.job_info import STATES, JobState, QueueCounts
 from zraft.errors import ControlError, NotFound, PermissionDenied
+from zraft.kv_text.values import excerpt
 
 if TYPE_CHECKING:
     from zraft.client.sync.queues import Queue

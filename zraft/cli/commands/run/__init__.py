@@ -1,9 +1,6 @@
 """`zraft run`: run a command against a temporary cluster under faults.
 
-run        the command
-variables  which variables of the environment are settings of the cluster
-shrinking  the runs of `--shrink`
-searching  the runs of `--exhaustive`
-progress   the time that those two have left
-child      the wait for the user's command, with signals and faults
+run             the command
+summary         the summary of `zraft run`
+search_summary  the verdict of `zraft run --exhaustive`
 """

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.commands.check.verbs import OutDirectory
 from zraft.cli.commands.cluster.up import Machine, Objects
@@ -22,10 +23,10 @@ from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 
 if TYPE_CHECKING:
-    from zraft.cli.commands.run.child import Unattended
-    from zraft.cli.render.runs import Result
     from zraft.local import LocalCluster
     from zraft.testing.live.run.replay import Replay
+    from zraft.testing.live.run.results import Result
+    from zraft.testing.live.run.waiting import Unattended
 
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
@@ -41,11 +42,11 @@ Seed = Annotated[int | None, option("N", "Choose the same faults again (default:
 Nodes = Annotated[
     int | None, option("N", "Number of nodes (default: 3).", names="-n", min=1, max=9)
 ]
-Shrink = Annotated[bool, switch("After a failure, run again and again to find its fewest faults.")]
 Prefix = Annotated[
     str | None, option("PREFIX", "With --exhaustive: strike only keys with this prefix.")
 ]
 
+LINE_EVERY_MS = 10_000  # of progress, if stderr is no terminal
 EXHAUSTIVE_RUNS = 500
 SHRINK_RUNS = 40
 SHRINK_REPLAYS = 3  # until the failure of a recording comes again
@@ -93,7 +94,7 @@ def run(
     replay: Path | None = option("DIR", "Inject the faults of this recording again."),
     repeat: int = option("N", "Try up to N seeds, until the command fails.", default=1, min=1),
     no_values: bool = switch("Keep no keys and values in the recording."),
-    shrink: Shrink = False,
+    shrink: bool = switch("After a failure, run again and again to find its fewest faults."),
     shrink_runs: int | None = option("N", "Shrink in up to N runs (default: 40).", min=1),
     exhaustive: bool = switch(
         "Run once for each place where a request, a reply, a lease or an event can be lost."
@@ -115,13 +116,13 @@ def run(
 
     from msgspec.structs import replace
 
-    from zraft.cli.commands.run.searching import Searching
-    from zraft.cli.commands.run.shrinking import Shrinking
-    from zraft.cli.render.runs import write_summary
-    from zraft.cli.render.searches import write_verdict
-    from zraft.cli.shared.child import find_program
+    from zraft.cli.commands.run.search_summary import write_verdict
+    from zraft.cli.commands.run.summary import write_summary
     from zraft.cluster.checks.gateways import INSECURE
     from zraft.testing.live.run.replay import Replay
+    from zraft.testing.live.run.searching import Searching
+    from zraft.testing.live.run.shrinking import Shrinking
+    from zraft.wrapping.child import find_program
 
     if not program:
         raise ControlError('"zraft run" needs a command', try_=suggest("run -- make test"))
@@ -177,11 +178,23 @@ def run(
         if run.out.mode != "json":
             run.out.message(f"zraft run: {text}")
 
+    line_due_ms = 0
+
+    def show_progress(text: str) -> None:
+        nonlocal line_due_ms
+        if run.out.interactive:
+            run.out.show_progress(f"zraft run: {text}")
+        elif clock.now_ms() >= line_due_ms:
+            line_due_ms = clock.now_ms() + LINE_EVERY_MS
+            tell(text)
+
     if exhaustive:
         if etcd_insecure:
             tell(INSECURE)
         budget = exhaustive_runs or EXHAUSTIVE_RUNS
-        search = Searching(plan, budget, run_once, run.out, tell).run(os.fsencode(prefix or ""))
+        searching = Searching(plan, budget, run_once, tell, run.out.warning, show_progress)
+        search = searching.run(os.fsencode(prefix or ""))
+        run.out.clear_progress()
         with suppress(OSError):  # the exit code has to arrive, even if the text cannot
             write_verdict(run.out, search, program, again)
         return search.status().repeat()
@@ -214,7 +227,7 @@ def _settings(
     run: CommandContext, file: Path | None, overrides: dict[str, object], objects: Sequence[str]
 ) -> Settings:
     """Return the cluster's settings. No variable keeps the command from running."""
-    from zraft.cli.commands.run.variables import usable_variables
+    from zraft.testing.live.run.variables import usable_variables
 
     variables = usable_variables(run.environ, run.out.warning)
     try:
@@ -274,13 +287,13 @@ def _run_once(
     """Run the command against a new cluster, and keep its recording in a new directory."""
     from msgspec.structs import replace
 
-    from zraft.cli.commands.run.child import run_under_faults
-    from zraft.cli.render.runs import Result
     from zraft.cluster.checks.gateways import INSECURE
     from zraft.local import LocalCluster, up_spec
     from zraft.system.reaper import reaping
     from zraft.testing.live.directory import run_directory
     from zraft.testing.live.run.program import ProgramFaults
+    from zraft.testing.live.run.results import Result
+    from zraft.testing.live.run.waiting import run_under_faults
 
     etcd, etcd_insecure = bool(settings["etcd"]["listen"]), bool(settings["etcd"]["insecure"])
     cluster = LocalCluster(replace(up_spec(nodes=plan.nodes), settings=settings), run.environ)
@@ -310,7 +323,7 @@ def _run_once(
             variables,
             faults,
             reaper,
-            run.out,
+            run.out.warning,
             ends_leftovers=ends_leftovers,
             unattended=unattended,
         )

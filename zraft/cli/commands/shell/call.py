@@ -15,9 +15,10 @@ from zraft.cli.errors import MethodRaised
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected
-from zraft.cli.shared.values import excerpt, to_bytes, write_value
+from zraft.cli.shared.values import to_bytes, write_value
 from zraft.errors import ControlError, OutcomeUnknown, Unsupported, ZraftError
 from zraft.inputs.text import escape_controls_in_json, printable
+from zraft.kv_text.values import excerpt
 from zraft.machine.objects import shell
 
 if TYPE_CHECKING:

@@ -12,8 +12,9 @@ from zraft.cli.commands.shell.session import Csv, Dialect, Script, Session, chec
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected
-from zraft.cli.shared.values import MAX_VALUE_BYTES, excerpt
+from zraft.cli.shared.values import MAX_VALUE_BYTES
 from zraft.errors import ControlError, InvalidCommand
+from zraft.kv_text.values import excerpt
 from zraft.machine.objects.shell import Selected, Sql
 
 DIALECT = Dialect(

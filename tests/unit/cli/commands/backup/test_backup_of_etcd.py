@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.etcd_files import database, delete, lease, message, put, with_hash
+from zraft.cli.commands.backup.etcd_snapshots import etcd_warnings
 from zraft.cli.main import main
 from zraft.cli.output import Output
-from zraft.cli.render.etcd_snapshots import etcd_warnings
 from zraft.cluster.backup.etcd_backups import EtcdBackup
 from zraft.cluster.backup.restoring import resumed_revision
 from zraft.cluster.backup.sources import read_source

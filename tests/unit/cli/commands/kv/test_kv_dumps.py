@@ -7,10 +7,11 @@ import json
 
 import pytest
 
-from zraft.cli.commands.kv.dumps import Dump, Record
-from zraft.cli.commands.kv.importing import LeasePolicy, batches
-from zraft.cli.commands.kv.json_stream import JsonStream
+from zraft.cli.commands.kv.importing import lease_policy
 from zraft.errors import ControlError
+from zraft.kv_text.dumps import Dump, Record
+from zraft.kv_text.importing import batches
+from zraft.kv_text.json_stream import JsonStream
 
 EXPORT = """\
 {"schema":"zraft.kv.export/1","revision":7,"prefix":""}
@@ -136,7 +137,7 @@ def test_an_endless_entry_is_refused_at_the_limit():
 )
 def test_keys_with_leases_follow_the_choice(choice, left_ms, skipped):
     records = [Record(b"a", b""), *(Record(b"b", b"", 9, left) for left in (500, 0, None))]
-    policy = LeasePolicy(choice)
+    policy = lease_policy(choice)
     kept = list(policy.apply(records))
     assert [record.left_ms for record in kept] == left_ms
     assert all(bool(record.lease) == bool(record.left_ms) for record in kept)

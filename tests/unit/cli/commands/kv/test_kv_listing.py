@@ -5,12 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.support.kv_store import Store
-from zraft.cli.commands.kv.listing import HELD_PAGES, Listing
-from zraft.cli.commands.kv.options import ReadOptions
 from zraft.client.engine.outcomes import RequestContext, refused
 from zraft.client.sync.kv import KvClient
 from zraft.client.values.results import CallResult
 from zraft.errors import Compacted
+from zraft.kv_text.listing import HELD_PAGES, Listing, ReadOptions
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import encode_compact
 from zraft.machine.kv.store import KV

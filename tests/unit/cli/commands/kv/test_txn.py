@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from zraft.cli.commands.kv.txn_text import parse_txn
 from zraft.errors import ControlError
+from zraft.kv_text.txn_text import parse_txn
 from zraft.machine.kv.commands import (
     Compare,
     Delete,

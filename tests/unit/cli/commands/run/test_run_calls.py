@@ -10,14 +10,15 @@ import pytest
 
 from tests.unit.cli.shared.test_recordings import export, line, write_logs
 from zraft.call_faults.records import CallRecord, EndedLease
-from zraft.cli.commands.lock.runner import ExitStatus
+from zraft.cli.commands.run.summary import write_summary
 from zraft.cli.output import Output
-from zraft.cli.render.runs import Result, Shrunk, write_summary
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.node.call_facts import describe_request, operation_of
 from zraft.protocol.client import Consistency, Request
 from zraft.testing.live.faults.nemesis import CLIENT_KINDS, NEMESES, parse_nemeses
 from zraft.testing.live.run.calls import FIRST_CALLS, MAX_CALLS, select_calls
+from zraft.testing.live.run.results import Result, Shrunk
+from zraft.wrapping.child import ExitStatus
 
 LOST = {
     "outcome": "error",

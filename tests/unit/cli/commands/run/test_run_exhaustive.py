@@ -12,16 +12,16 @@ from zraft import clock
 from zraft.call_faults.injection_points import Place
 from zraft.call_faults.injections import Strike
 from zraft.call_faults.records import CallRecord
-from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.commands.run import run
-from zraft.cli.commands.run.progress import Progress
 from zraft.cli.main import main
 from zraft.cli.output import Output
-from zraft.cli.render.runs import Result
 from zraft.errors import SupervisorError
 from zraft.testing.live.directory import make_directory
 from zraft.testing.live.run.calls import select_calls
 from zraft.testing.live.run.places import KINDS
+from zraft.testing.live.run.progress import Progress
+from zraft.testing.live.run.results import Result
+from zraft.wrapping.child import ExitStatus
 
 NUMBERS = range(1, 9)
 PLACES = [

@@ -9,15 +9,15 @@ from types import SimpleNamespace
 import pytest
 
 from zraft.call_faults.injections import Strike
-from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.commands.run import run
 from zraft.cli.main import main
-from zraft.cli.render.runs import Result
 from zraft.errors import SupervisorError
 from zraft.testing.live.directory import make_directory
 from zraft.testing.live.run.calls import select_calls
 from zraft.testing.live.run.replay import read_replay
+from zraft.testing.live.run.results import Result
 from zraft.testing.live.run.shrink import Shrinker
+from zraft.wrapping.child import ExitStatus
 
 FAULTS = [Strike("lose-reply" if number % 4 else "expire", number) for number in range(120)]
 WORDS = "run --nemesis client --seed 1 --shrink".split()

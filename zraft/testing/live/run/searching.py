@@ -13,24 +13,21 @@ from msgspec.structs import replace
 
 from zraft import clock
 from zraft.call_faults.injections import Strike
-from zraft.cli.commands.lock.runner import ExitStatus
-from zraft.cli.commands.run.child import Unattended
-from zraft.cli.commands.run.progress import Progress
-from zraft.cli.output import Output, plural
-from zraft.cli.render.runs import Result
-from zraft.cli.render.searches import Failure, Search, Trial
 from zraft.errors import ZraftError
-from zraft.inputs.text import printable
+from zraft.inputs.text import plural, printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 from zraft.testing.live.run.places import firsts_first, is_under
+from zraft.testing.live.run.progress import Progress
 from zraft.testing.live.run.replay import Replay
+from zraft.testing.live.run.results import Failure, Result, Search, Trial
+from zraft.testing.live.run.waiting import Unattended
+from zraft.wrapping.child import ExitStatus
 
 ATTEMPTS = 2  # to reach a place again
 FAILURES_PER_CHECK = 5  # in a row, before the command has to pass without faults again
 RECOVERY_MS = 90_000  # a lost unlock costs a lease, which lasts 60 s in etcd's clients
 SLOWDOWN = 5  # of a run under a fault, beyond which it counts as hung
 OUTPUT_BYTES = 2_000  # of the end of a failed run's output
-LINE_EVERY_MS = 10_000  # of progress, if stderr is no terminal
 
 
 class _Stop(Exception):
@@ -48,16 +45,17 @@ class Searching:
         plan: Replay,
         budget: int,
         run_once: Callable[[Replay, Unattended | None], Result],
-        out: Output,
         tell: Callable[[str], None],
+        warn: Callable[[str], None],
+        show_progress: Callable[[str], None],
     ) -> None:
         self._plan = plan
         self._budget = budget
         self._run_once = run_once
-        self._out = out
+        self._warn = warn
+        self._show = show_progress
         self._tell = tell
         self._progress = Progress()
-        self._line_due_ms = 0
         self._unchecked: list[Trial] = []  # the failures since the last run that passed
 
     def run(self, prefix: bytes) -> Search:
@@ -84,12 +82,11 @@ class Searching:
         except SystemExit as signalled:
             search.interrupt(ExitStatus(int(signalled.code or 0)))
         except ZraftError as error:  # the results so far have cost many runs
-            self._out.warning(f"the search cannot go on: {printable(error.what)}")
+            self._warn(f"the search cannot go on: {printable(error.what)}")
             search.interrupt(ExitStatus(error.exit_code))
         # No run has passed since these failures, so state from an earlier run may explain them.
         for trial in self._unchecked:
             trial.verdict = "unconfirmed"
-        self._out.clear_progress()
         return search
 
     def _try_all(self) -> None:
@@ -155,9 +152,4 @@ class Searching:
         runs_per_place = search.runs / (done + 1)
         left = min(round((places - done) * runs_per_place), self._budget - search.runs)
         text = f"{done} of {places} places, {len(search.failed())} failed"
-        text += f" {self._progress.bar(search.runs, left)}"
-        if self._out.interactive:
-            self._out.show_progress(f"zraft run: {text}")
-        elif clock.now_ms() >= self._line_due_ms:
-            self._line_due_ms = clock.now_ms() + LINE_EVERY_MS
-            self._tell(text)
+        self._show(f"{text} {self._progress.bar(search.runs, left)}")

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from zraft._pickling import PicklableError
 from zraft.advice import Text, suggest
-from zraft.cli.shared.values import decode, excerpt, lease_id
+from zraft.kv_text.values import decode, excerpt, lease_id
 from zraft.machine.kv.commands import (
     MAX_KEY_BYTES,
     MAX_RAISED_OPERATIONS,

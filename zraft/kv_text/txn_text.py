@@ -22,8 +22,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from zraft.advice import suggest
-from zraft.cli.commands.kv.txn_etcdctl import EtcdctlParser, begins_with_compare, failure_block_line
-from zraft.cli.commands.kv.txn_parts import (
+from zraft.errors import ControlError, did_you_mean
+from zraft.kv_text.txn_etcdctl import EtcdctlParser, begins_with_compare, failure_block_line
+from zraft.kv_text.txn_parts import (
     RELATIONS,
     BadLine,
     Operands,
@@ -31,9 +32,8 @@ from zraft.cli.commands.kv.txn_parts import (
     add_operation,
     lease,
 )
-from zraft.cli.commands.kv.txn_words import Word, split_words
-from zraft.cli.shared.values import excerpt, lease_id
-from zraft.errors import ControlError, did_you_mean
+from zraft.kv_text.txn_words import Word, split_words
+from zraft.kv_text.values import excerpt, lease_id
 from zraft.machine.kv.commands import (
     MAX_DEPTH,
     MAX_RAISED_OPERATIONS,

@@ -12,9 +12,9 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from zraft.cli.commands.kv.json_stream import JsonStream
-from zraft.cli.shared.values import decode, excerpt, lease_id
 from zraft.errors import InvalidCommand, TooLargeError
+from zraft.kv_text.json_stream import JsonStream
+from zraft.kv_text.values import decode, excerpt, lease_id
 from zraft.machine.kv.commands import MAX_TTL_MS, Set, encode_put, encode_set
 from zraft.protocol.entries import MAX_U64
 

@@ -8,16 +8,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import IO, NamedTuple
 
 from zraft import clock
-from zraft.cli.commands.lock.runner import ExitStatus
-from zraft.cli.durations import format_ms
-from zraft.cli.output import Output
-from zraft.cli.shared.child import Child
 from zraft.errors import ZraftError
 from zraft.inputs.text import printable
+from zraft.inputs.units import format_ms
 from zraft.system.commands import Received, receive_signal
 from zraft.system.processes import read_stat
 from zraft.system.reaper import GRACE_S, Reaper
 from zraft.testing.live.run.program import ProgramFaults
+from zraft.wrapping.child import Child, ExitStatus
 
 POLL_MS = 50  # for the end of leftover processes
 EXIT_HUNG = 124  # as from timeout(1)
@@ -35,7 +33,7 @@ def run_under_faults(
     variables: Mapping[str, str],
     faults: ProgramFaults,
     reaper: Reaper,
-    out: Output,
+    warn: Callable[[str], None],
     *,
     ends_leftovers: bool,
     unattended: Unattended | None = None,
@@ -57,7 +55,7 @@ def run_under_faults(
                     faults.step(child.pid)
                 faults.undo_all()
             except ZraftError as error:
-                out.warning(f"no more faults are injected: {printable(error.what)}")
+                warn(f"no more faults are injected: {printable(error.what)}")
             finally:
                 faults.stop_pausing()
             while (ended := waiter.wait(1000)) is None:

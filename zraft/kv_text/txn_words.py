@@ -12,8 +12,8 @@ import re
 from typing import NamedTuple
 
 from zraft.advice import quoted
-from zraft.cli.commands.kv.txn_parts import MAX_WORDS, BadLine
-from zraft.cli.shared.values import MAX_EXCERPT, excerpt
+from zraft.kv_text.txn_parts import MAX_WORDS, BadLine
+from zraft.kv_text.values import MAX_EXCERPT, excerpt
 
 _QUOTED_PIECE = r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]++|\\.)*+)"|\\(?P<escaped>.)"""
 _SHELL_SYNTAX = frozenset(" \t!\"#$&'()*,;<>?[\\]^`{|}~")  # what `printf %q` escapes

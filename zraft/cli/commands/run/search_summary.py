@@ -2,27 +2,22 @@
 
 from __future__ import annotations
 
-import signal
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
-from pathlib import Path
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING
 
 from zraft.advice import quoted
-from zraft.call_faults.injection_points import Place
 from zraft.call_faults.kinds import key_text
-from zraft.cli.output import Output, plural, to_json
-from zraft.cli.render.runs import FENCING, Result, name_of, replay_words, run_document, shortened
-from zraft.testing.live.run.findings import Narrator, ranked
+from zraft.cli.commands.run.summary import FENCING, name_of, replay_words, run_document, shortened
+from zraft.cli.output import Output, plural
+from zraft.protocol.results import to_json
 from zraft.testing.live.run.places import describe
+from zraft.testing.live.run.results import Failure, Search, Trial, Verdict
 
 if TYPE_CHECKING:
-    from zraft.cli.commands.lock.runner import ExitStatus
+    pass
 
-Verdict = Literal["survived", "failed", "unconfirmed", "unreached", "untried"]
 
-OUTPUT_LINES = 5
 WORDS: dict[Verdict, str] = {
     "survived": "survived",
     "failed": "failed",
@@ -30,67 +25,6 @@ WORDS: dict[Verdict, str] = {
     "unreached": "could not be reached again",
     "untried": "not tried",
 }
-
-
-class Failure(NamedTuple):
-    """What is kept of a run that has failed. Like failures have the same `topic`."""
-
-    ended: ExitStatus
-    directory: Path
-    finding: str
-    topic: str
-    output: list[str]
-
-    @classmethod
-    def of(cls, result: Result, output: bytes) -> Failure:
-        """Describe a run with at most one fault, given the end of its output."""
-        found = ranked(Narrator(result.calls).findings())
-        finding, topic = (found[0].text, found[0].topic) if found else ("", "")
-        text = output.decode(errors="backslashreplace") if result.calls.values else ""
-        lines = [line for line in text.splitlines() if line.strip()]
-        return cls(result.ended, result.directory, finding, topic, lines[-OUTPUT_LINES:])
-
-
-@dataclass
-class Trial:
-    """A place, and what its fault did to the command."""
-
-    place: Place
-    verdict: Verdict = "untried"
-    failure: Failure | None = None
-
-
-@dataclass
-class Search:
-    """What a search has found. `first` is its run without faults."""
-
-    first: Result
-    trials: list[Trial] = field(default_factory=list)
-    runs: int = 1
-    ended: Literal["done", "budget", "interrupted", "fails-without-faults"] = "done"
-    without_faults: Failure | None = None
-    _early_end: ExitStatus | None = None
-
-    def interrupt(self, ended: ExitStatus) -> None:
-        """Note an early end. That is no success, even if the command has exited with 0."""
-        self.ended = "interrupted"
-        self._early_end = ended._replace(code=ended.code or 128 + signal.SIGINT)
-
-    def fail_without_faults(self, failure: Failure) -> None:
-        """Note a failure that no fault has caused."""
-        self.ended = "fails-without-faults"
-        self.without_faults = failure
-        self._early_end = failure.ended
-
-    def failed(self) -> list[tuple[Trial, Failure]]:
-        """Return the failures in their order, but those that were confirmed first."""
-        found = [(trial, trial.failure) for trial in self.trials if trial.failure]
-        return sorted(found, key=lambda pair: pair[0].verdict != "failed")
-
-    def status(self) -> ExitStatus:
-        """Return how zraft has to end."""
-        otherwise = self._early_end or self.first.ended
-        return next((failure.ended for _, failure in self.failed()), otherwise)
 
 
 def write_verdict(

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from zraft.cli.commands.backup.contents import shown_path
 from zraft.cli.output import plural
-from zraft.cli.render.backups import shown_path
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup

@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from zraft.cli.commands.kv.txn_parts import (
+from zraft.kv_text.txn_parts import (
     MAX_WORDS,
     RELATIONS,
     BadLine,
@@ -24,7 +24,7 @@ from zraft.cli.commands.kv.txn_parts import (
     lease,
     number,
 )
-from zraft.cli.shared.values import excerpt
+from zraft.kv_text.values import excerpt
 from zraft.machine.kv.commands import (
     Compare,
     Delete,

@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from zraft.advice import quoted
-from zraft.cli.output import Output, plural, to_json
+from zraft.cli.output import Output, plural
+from zraft.protocol.results import to_json
 from zraft.testing.live.run.findings import Narrator, Weight, ranked
+from zraft.testing.live.run.results import Result, Shrunk
 
 if TYPE_CHECKING:
-    from zraft.call_faults.injection_points import Place
-    from zraft.call_faults.injections import Strike
-    from zraft.cli.commands.lock.runner import ExitStatus
     from zraft.testing.live.run.calls import KeptCalls, Touched
 
 SHOWN = 6
@@ -26,33 +25,6 @@ FENCING = (
     "zraft ended the lease early, as a long stall would. Its holder goes on without knowing,\n"
     "so a write must be fenced, or safe to repeat: docs/build/locks.md#fencing-tokens"
 )
-
-
-class Result(NamedTuple):
-    """How one run ended. `faults` counts those that had an effect, by kind."""
-
-    ended: ExitStatus
-    is_interrupted: bool
-    seed: int
-    faults: Mapping[str, int]
-    directory: Path
-    calls: KeptCalls
-    struck: Sequence[Strike] = ()
-    in_cluster: Sequence[str] = ()  # the faults of nodes and links
-    is_restricted: bool = False  # to the faults that shrinking has left
-    places: Sequence[Place] = ()  # if the run has listed them
-
-
-class Shrunk(msgspec.Struct, kw_only=True):
-    """What `--shrink` has achieved: the faults `before` and `after` its `runs`."""
-
-    before: int
-    after: int = 0
-    runs: int = 0
-    ended: Literal["done", "budget", "interrupted"] = "done"
-    replays: int = 0
-    replays_failed: int = 0
-    first_directory: str
 
 
 def write_summary(

@@ -21,12 +21,15 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import IO
+from typing import IO, TYPE_CHECKING, NamedTuple
 
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.system import commands
 from zraft.system.processes import parents_and_groups
+
+if TYPE_CHECKING:
+    pass
 
 EXIT_NOT_RUN = 126  # the shells' exit code for a command that cannot be executed
 SHELL = "/bin/sh"
@@ -237,3 +240,18 @@ def _descendants(without: set[int]) -> dict[int, int]:
         found |= generation
         parents += generation
     return found
+
+
+class ExitStatus(NamedTuple):
+    """The exit status of a command. As in a shell, `code` is 128 + n for signal n."""
+
+    code: int
+    by_ctrl_c: bool = False
+
+    def repeat(self) -> int:
+        """End zraft in the same way, once it has released the lock."""
+        if self.by_ctrl_c and os.getsid(0) != os.getpid():
+            # A shell leaves its loop or script only if Ctrl-C has killed its child, not at 130.
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+            signal.raise_signal(signal.SIGINT)
+        return self.code

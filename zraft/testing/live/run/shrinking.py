@@ -8,14 +8,13 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zraft.call_faults.injections import Strike
-from zraft.cli.commands.run.progress import Progress
-from zraft.cli.output import plural
-from zraft.cli.render.runs import Result, Shrunk
 from zraft.errors import ZraftError
-from zraft.inputs.text import printable
+from zraft.inputs.text import plural, printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 from zraft.testing.live.run.findings import Narrator, Weight
+from zraft.testing.live.run.progress import Progress
 from zraft.testing.live.run.replay import Replay
+from zraft.testing.live.run.results import Result, Shrunk
 from zraft.testing.live.run.shrink import Shrinker
 
 WITHOUT_FAULTS = 2  # runs at the start

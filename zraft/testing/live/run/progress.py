@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zraft import clock
-from zraft.cli.durations import format_ms
+from zraft.inputs.units import format_ms
 
 WIDTH = 20
 
