@@ -14,12 +14,11 @@ from zraft.errors import Compacted, InvalidCommand, RequestError
 from zraft.machine.kv.results import KeyValue, RangeResult
 
 if TYPE_CHECKING:
+    from zraft.client.sync.kv import KvClient
     from zraft.client.values.arguments import ReadConsistency
+    from zraft.client.values.key_ranges import KeyRange
     from zraft.protocol.client import Answer
 
-if TYPE_CHECKING:
-    from zraft.client.sync.kv import KvClient
-    from zraft.client.values.key_ranges import KeyRange
 
 Result = TypeVar("Result")
 

@@ -73,7 +73,7 @@ def test_a_command_that_hangs_is_ended():
     with tempfile.TemporaryFile() as output:
         options = {"ends_leftovers": True, "unattended": Unattended(output, 0)}
         ended, is_interrupted = run_under_faults(
-            ["sleep", "600"], {}, faults, reaper, None, **options
+            ["sleep", "600"], {}, faults, reaper, pytest.fail, **options
         )
         output.seek(0)
         assert b"seemed to hang" in output.read()

@@ -2,5 +2,5 @@
 
 lock    `zraft lock`, and the flags of both commands
 elect   `zraft elect`
-runner  supervision of the command: forwards signals, and stops it before the lock expires
+runner  their client, and their messages
 """

@@ -7,8 +7,8 @@ from functools import partial
 import typer
 
 from zraft.cli.commands.lock.lock import Owner, Program, Ttl, parse_ttl_s
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.commands.lock.runner import print_message
+from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, switch
 
@@ -60,5 +60,7 @@ def elect(
                 if not follow:
                     break
             return EXIT_OK
-        ended = election.run(partial(run_while_held, run.cluster, program, tell=partial(print_message, run)))
+        ended = election.run(
+            partial(run_while_held, run.cluster, program, tell=partial(print_message, run))
+        )
     return ended.repeat()

@@ -14,8 +14,6 @@ from zraft.call_faults.injection_points import Place
 from zraft.testing.live.run.findings import Narrator, ranked
 
 if TYPE_CHECKING:
-    from zraft.wrapping.child import ExitStatus
-if TYPE_CHECKING:
     from zraft.call_faults.injection_points import Place
     from zraft.call_faults.injections import Strike
     from zraft.testing.live.run.calls import KeptCalls
