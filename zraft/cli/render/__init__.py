@@ -1,7 +1,6 @@
 """Results as text and as JSON documents. Nothing here defines a command.
 
 up         `cluster up`: progress, summary and next steps
-imports    what a restore has taken from an SQLite file
 logs       log lines, with heartbeats folded
 log_texts  the sentences of pre-votes and of messages
 story      the rows of a plain `logs tail`

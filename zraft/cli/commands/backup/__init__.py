@@ -8,4 +8,5 @@ importing       `backup restore` of an SQLite file
 chains          the log and the listing of a continuous backup
 etcd_snapshots  what a restore takes from a snapshot of etcd, and what it leaves out
 contents        a backup's contents, and what a restore has changed
+sqlite_files    what a restore has taken from an SQLite file
 """

@@ -22,12 +22,12 @@ from zraft.cli.commands.backup.etcd_snapshots import (
     etcd_warnings,
     left_out,
 )
+from zraft.cli.commands.backup.sqlite_files import import_document, import_warnings, imported_rows
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, parse_host_flags
 from zraft.cli.commands.cluster.up import first_invitation
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext
 from zraft.cli.output import plural
-from zraft.cli.render.imports import import_document, import_warnings, imported_rows
 from zraft.cli.render.up import join_command, print_etcd_api, show_progress
 from zraft.cli.shared.etcd_flags import EtcdFlags
 from zraft.cli.shared.hosts import wait_for_hosts
