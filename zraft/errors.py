@@ -94,7 +94,7 @@ class ZraftError(PicklableError):
 
     @property
     def advice(self) -> tuple[Text, ...]:
-        """The values from which `try_` is rendered. Assign to this, and not to `try_`."""
+        """For zraft's own code: the values from which `try_` is rendered."""
         return self.try_ if self.__advice__ is None else self.__advice__
 
     @advice.setter
@@ -590,10 +590,3 @@ def say_last_words(text: str) -> None:
     """
     with contextlib.suppress(OSError):
         os.write(2, text.encode(errors="backslashreplace"))
-
-
-class SystemFailure(ZraftError):
-    """The operating system refused something, e.g. because a disk is full."""
-
-    code = "os"
-    exit_code = EXIT_IO

@@ -159,7 +159,7 @@ def test_every_error_and_every_type_that_the_api_returns_is_exported(today):
         if path != "zraft:Cluster"  # its module exports its results
         for name, member in told.get("members", {}).items()
         for cls in member["gives"]
-        if name != "client" and "kv.commands" not in cls
+        if name not in {"client", "advice"} and "kv.commands" not in cls  # for zraft's own use
     }
     raised = {
         f"zraft.errors:{name}"

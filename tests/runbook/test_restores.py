@@ -55,7 +55,7 @@ def test_a_backup_brings_back_hosts_settings_and_clients():
         a.sh("zraft kv put hello later && zraft key revoke contractor")
 
         restored, value, _ = site.run(recipe("Restore a backup"))
-        assert 'testing.faults: "refused" → "allowed"' in restored
+        assert "testing.faults" not in restored, "a restore keeps faults refused"
         assert value == "world\n"
 
         said = "".join(site.run(recipe("Restore onto several hosts")))

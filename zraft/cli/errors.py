@@ -22,6 +22,7 @@ from zraft.advice import Text
 from zraft.cli.held_warnings import why_with_warnings
 from zraft.cli.output import Output, printable, terminal_width, wrapped
 from zraft.errors import (
+    EXIT_IO,
     Conflict,
     ControlError,
     InvalidCommand,
@@ -71,6 +72,13 @@ class MethodRaised(InvalidCommand):
     def __init__(self, what: str, *, details: dict[str, Any], why: str) -> None:
         super().__init__(what, why=why)
         self.details = details
+
+
+class SystemFailure(ZraftError):
+    """The operating system refused something, e.g. because a disk is full."""
+
+    code = "os"
+    exit_code = EXIT_IO
 
 
 def error_document(error: ZraftError) -> dict[str, Any]:

@@ -206,9 +206,8 @@ def _prepare_streams() -> None:
 
 def _refused(error: OSError, arguments: Sequence[str]) -> int:
     """Report an error of the operating system, which is not a bug in zraft."""
-    from zraft.cli.errors import render_error
+    from zraft.cli.errors import SystemFailure, render_error
     from zraft.cli.held_warnings import why_with_warnings
-    from zraft.errors import SystemFailure
 
     what = f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror or error)
     failure = SystemFailure(what, why=why_with_warnings("the operating system refused it", error))

@@ -10,7 +10,6 @@ the store's revision is raised above the dump's.
 
 from __future__ import annotations
 
-import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -23,7 +22,7 @@ import msgpack
 from zraft.advice import suggest
 from zraft.client.engine.reasons import Reason, reason_of
 from zraft.client.values.arguments import ReadLevel
-from zraft.errors import ControlError, InvalidCommand, SystemFailure, Unsupported
+from zraft.errors import ControlError, InvalidCommand, Unsupported
 from zraft.inputs.files import name_of
 from zraft.kv_text.calls import call_each
 from zraft.kv_text.dumps import Dump, Record
@@ -86,12 +85,6 @@ def check_into(records: Iterable[Record], spool: IO[bytes], progress: Callable[[
     except ControlError as error:
         error.why = "; ".join(filter(None, (error.why, "nothing was imported")))
         raise
-    except OSError as error:
-        raise SystemFailure(
-            f"{tempfile.gettempdir()}: {error.strerror}; nothing was imported",
-            why="the keys wait in a temporary file until the whole export is checked",
-            try_="set TMPDIR to a directory with room for the export",
-        ) from None
     return total
 
 

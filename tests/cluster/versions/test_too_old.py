@@ -61,7 +61,9 @@ def test_nothing_is_stopped_beside_an_older_member_and_the_advice_works(tmp_path
         advice = refusals[0].stderr
         assert f"n1 runs {TOO_OLD}, n2 runs {TOO_OLD}" in str(advice)
         assert "upgrading.md#before-you-stop" in str(advice)
-        for command in re.findall(rf"zraft (cluster \w+ -C {NAME})", str(advice)):
+        commands = re.findall(rf"zraft (-C {NAME} cluster \w+)", str(advice))
+        assert len(commands) == 2
+        for command in commands:
             new.zraft(command)
         assert {one["version"] for one in new.zraft("cluster status")["nodes"]} == {__version__}
         assert new.zraft("kv get a")["value"] == "1"

@@ -18,13 +18,13 @@ from zraft.cli.commands.kv.options import (
     read_options,
     verb_group,
 )
+from zraft.cli.errors import SystemFailure
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import plural
 from zraft.cli.parameters import option
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import explain_no_match, write_bytes
 from zraft.cli.stdout import make_file_private
-from zraft.errors import SystemFailure
 from zraft.inputs.text import printable
 from zraft.kv_text.exporting import (
     Expiries,

@@ -9,7 +9,7 @@ from typing import IO, TYPE_CHECKING
 
 from zraft.advice import Advice, suggest
 from zraft.cli.commands.kv.options import parse_ttl_ms, verb_group
-from zraft.cli.errors import usage_error
+from zraft.cli.errors import SystemFailure, usage_error
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, plural
 from zraft.cli.parameters import argument, option, switch
@@ -78,7 +78,14 @@ def import_(
     with tempfile.TemporaryFile() as spool, out.working("checking"):
         pieces = read_pieces(file, what="the export", limit_bytes=MAX_FILE_BYTES)
         dump = Dump(JsonStream(pieces, name_of(file)), format_)
-        total = check_into(policy.apply(dump.records()), spool, out.progress)
+        try:
+            total = check_into(policy.apply(dump.records()), spool, out.progress)
+        except OSError as error:
+            raise SystemFailure(
+                f"{tempfile.gettempdir()}: {error.strerror}; nothing was imported",
+                why="the keys wait in a temporary file until the whole export is checked",
+                try_="set TMPDIR to a directory with room for the export",
+            ) from None
         written = Written()
         if not dry_run:
             again = suggest("kv import", file, format=format_, leased_keys=leased)
