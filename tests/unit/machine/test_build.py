@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from zraft.cluster.code.bytecode import drop_stale_bytecode
+from zraft.cluster.code.installed import drop_stale_bytecode
 from zraft.machine.build import Build, imported_build, imported_files
 from zraft.machine.own_modules import own_modules
 

@@ -29,8 +29,10 @@ from zraft.system.signals import end_with_parent
 from zraft.transport.deadlines import Deadline
 
 
-def _try(job: TrialJob, path: Path) -> list[str]:
-    view = ClusterView.open(job.cluster, os.environ)
+def _try(job: TrialJob) -> list[str]:
+    link, path = Path(os.fsdecode(job.link)), Path(os.environ["TMPDIR"], "trial.zbak")
+    load_access_file(link.name, os.environ)
+    view = ClusterView(link, read_cluster(link), os.environ)
     settings = recorded_config(with_host_settings(view, job.node)).machine
     machine, objects, _ = load_with_build(settings)
     with closing(Replica(machine, objects=objects)) as replica:
@@ -75,18 +77,7 @@ def run_due_migrations(replica: Replica) -> list[str]:
     return [database.failed_migration for database in databases if database.failed_migration]
 
 
-def _main(job: TrialJob) -> None:
-    if not end_with_parent(job.parent):
-        return
-    reply_path = Path(os.fsdecode(job.reply_path))
-    reply: list[str] | ControlFailure
-    try:
-        reply = _try(job, reply_path.with_name("trial.zbak"))
-    except ZraftError as error:
-        reply = ControlFailure.of(error)
-    reply_path.write_bytes(msgspec.json.encode(reply))
-    os._exit(0)  # A thread that an import has started must not keep this process alive.
 
 
 if __name__ == "__main__":
-    _main(msgspec.json.decode(sys.stdin.buffer.read(), type=TrialJob))
+    serve(TrialJob, _try)

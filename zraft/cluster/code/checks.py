@@ -1,45 +1,31 @@
-"""Loads a cluster's classes as a node would, in a process of its own.
+"""Two ways to load the user's classes on this host as a node would, each in a `Child`.
 
-A supervisor runs this before a restart or a deploy, while the nodes still run the code that they
-loaded earlier. It takes a new process to see what is installed now, and the user's code may crash
-or hang.
+A `ClassCheck` precedes a restart or a deploy, and may refuse it. `review_import` precedes a start.
+It needs no cluster, and only warns.
 """
 
 from __future__ import annotations
 
-import os
-import signal
-import subprocess
-import sys
-import tempfile
-from collections.abc import Mapping
-from contextlib import ExitStack, closing, suppress
-from pathlib import Path
+from contextlib import closing, suppress
 
-import msgspec
-
-from zraft.cluster.connect.supervisors.variables import child_environment
+from zraft.cluster.code.child import Child, Job
 from zraft.config import Machine
-from zraft.errors import ConfigError
-from zraft.protocol.node import ControlFailure
-from zraft.protocol.supervisor import CheckClasses, ClassesReply
-from zraft.storage.private import disk_errors
 
-PROGRAM = "zraft.cluster.lifecycle.class_check"
-OUTPUT_TAIL_BYTES = 1000
+CHECK_PROGRAM = "zraft.cluster.lifecycle.class_check"
+IMPORT_PROGRAM = "zraft.cluster.code.import_watch"
+IMPORT_TIMEOUT_MS = 30_000
+_READ_AT_START = ("TZ", "LANG", "HOME", "TMPDIR", "SQLITE_TMPDIR")
 
 
-class CheckJob(msgspec.Struct):
-    """The arguments of the child process."""
+class CheckJob(Job, kw_only=True):
+    """The arguments of a check. A running supervisor of the last release sends these too."""
 
     directory: bytes
     request: CheckClasses
-    parent: int
-    reply_fd: int
-    settings: Machine | None = None
+    settings: Machine | None = None  # name the classes, for a machine that has no node
 
 
-class ClassCheck:
+class ClassCheck(Child):
     """A running check. Close it when done."""
 
     def __init__(
@@ -49,55 +35,24 @@ class ClassCheck:
         environ: Mapping[str, str],
         settings: Machine | None = None,
     ) -> None:
-        """Start the child with this process's Python. Raises StorageError if the system refuses.
-
-        `settings` name the classes, for a machine that has no node.
-        """
+        """Raises StorageError if the system refuses to start the child."""
         self._timeout_ms = request.timeout_ms
-        with ExitStack() as files, disk_errors(directory):
-            self._reply = files.enter_context(tempfile.TemporaryFile())
-            self._output = files.enter_context(tempfile.TemporaryFile())
-            job = CheckJob(
-                os.fsencode(directory), request, os.getpid(), self._reply.fileno(), settings
-            )
-            self.process = subprocess.Popen(
-                [sys.executable, "-P", "-m", PROGRAM, msgspec.json.encode(job).decode()],
-                stdin=subprocess.DEVNULL,
-                stdout=self._output,
-                stderr=self._output,
-                pass_fds=[job.reply_fd],
-                cwd="/",
-                env=child_environment(environ),
-                start_new_session=True,
-            )
-            self._files = files.pop_all()
+        job = CheckJob(directory=os.fsencode(directory), request=request, settings=settings)
+        with disk_errors(directory):
+            super().__init__(CHECK_PROGRAM, job, environ)
 
     def result(self) -> ClassesReply | ControlFailure:
         """Return the child's answer. Call this once the child has ended, or its time is up."""
-        code = self.process.poll()
-        self._reply.seek(0)
-        if code == 0 and (reply := self._reply.read()):
-            found: ClassesReply | ControlFailure
-            found = msgspec.json.decode(reply, type=ClassesReply | ControlFailure)
+        found: ClassesReply | ControlFailure | None = self.reply(ClassesReply)
+        if found is not None:
             return found
-        if code is None:
+        if (code := self.process.returncode) is None:
             what = f"importing the classes takes more than {self._timeout_ms} ms"
         else:
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
             what = f"importing the classes ends the process with {how}"
-        size_bytes = self._output.seek(0, os.SEEK_END)
-        self._output.seek(max(0, size_bytes - OUTPUT_TAIL_BYTES))
-        why = self._output.read().decode(errors="replace").strip()
         advice = 'put what a module does when it runs below: if __name__ == "__main__":'
-        return ControlFailure.of(ConfigError(what, why=why, try_=advice))
-
-    def close(self) -> None:
-        """End the child if it still runs. This is idempotent."""
-        if not self._reply.closed:
-            with suppress(OSError):  # also what the import has started, such as a pool
-                os.killpg(self.process.pid, signal.SIGKILL)
-        self.process.wait()
-        self._files.close()
+        return ControlFailure.of(ConfigError(what, why=self.output_tail(), try_=advice))
 
 
 def run_check(
@@ -108,6 +63,75 @@ def run_check(
 ) -> ClassesReply | ControlFailure:
     """Start a `ClassCheck`, and wait for its result."""
     with closing(ClassCheck(directory, request, environ, settings)) as check:
-        with suppress(subprocess.TimeoutExpired):  # the result says so
-            check.process.wait(request.timeout_ms / 1000)
+        check.wait(request.timeout_ms)
         return check.result()
+
+
+class ImportJob(Job, kw_only=True):
+    """The arguments of a trial import."""
+
+    settings: Machine
+    project: bytes  # the command's working directory
+
+
+class ImportReport(msgspec.Struct, tag=True, kw_only=True):
+    """What an import has done. Its variables may be secrets, so it stays on this host."""
+
+    variables: dict[bytes, bytes] = {}
+    warnings: list[str] = []
+
+    def has_set(self, name: str, value: str) -> bool:
+        """Return whether the import has left a variable with this value."""
+        return self.variables.get(os.fsencode(name)) == os.fsencode(value)
+
+
+def probe_import(settings: Machine, environ: Mapping[str, str]) -> ImportReport:
+    """Import the classes with these variables. The report is empty if that crashes or hangs."""
+    with suppress(OSError, UnicodeError, msgspec.DecodeError):
+        job = ImportJob(settings=settings, project=os.fsencode(Path.cwd()))
+        with closing(Child(IMPORT_PROGRAM, job, environ)) as child:
+            child.wait(IMPORT_TIMEOUT_MS)
+            if isinstance(report := child.reply(ImportReport), ImportReport):
+                return report
+    return ImportReport()
+
+
+def review_import(section: Mapping[str, object], environ: Mapping[str, str]) -> list[str]:
+    """Take back the variables that this command's import has set, if nodes set them too.
+
+    Passed on to a supervisor, variables from `load_dotenv()` would hide every later edit of `.env`.
+
+    Call this with the settings' section `machine`, before a supervisor starts. Returns warnings of
+    all that differs in a node's import.
+    """
+    try:
+        settings = msgspec.convert(section, Machine)
+    except msgspec.ValidationError:  # the supervisor refuses these, and says why
+        return []
+    if settings == Machine():
+        return []
+    earlier = guard.earlier_values
+    names = sorted(name for name in earlier if name in environ and not _is_read_at_start(name))
+    original = {**environ} | {name: earlier[name] for name in names}
+    given = {name: value for name, value in original.items() if value is not None}
+    report = probe_import(settings, given)
+    kept = [name for name in names if not report.has_set(name, environ[name])]
+    for name in {*names} - {*kept}:
+        if name in given:
+            os.environ[name] = given[name]
+        else:
+            os.environ.pop(name, None)
+    if not kept:
+        return report.warnings
+    warning = (
+        f"importing your classes sets {', '.join(kept)} here, but a trial in /, where nodes run,"
+        " did not set the same. Nodes get these values only if this command starts their"
+        " supervisor, and no deploy changes them. If they come from a file, load it by an"
+        " absolute path; then stop and start the cluster"
+    )
+    return [*report.warnings, warning]
+
+
+def _is_read_at_start(name: str) -> bool:
+    """Return whether a node's own import would set a variable too late."""
+    return name in _READ_AT_START or name.startswith("LC_") or is_of_installation(name)

@@ -26,7 +26,7 @@ from zraft.cluster.code.holding import (
     check_snapshots,
     follows,
 )
-from zraft.cluster.code.host_checks import REPLICAS_VARIABLE, check_replicas, check_same_classes
+from zraft.cluster.code.preflight import REPLICAS_VARIABLE, check_replicas, check_same_classes
 from zraft.cluster.code.preflight import compare_working_copy
 from zraft.cluster.code.trial import try_migrations
 from zraft.cluster.connect.contexts import may_ask_supervisors

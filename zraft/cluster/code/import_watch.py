@@ -107,3 +107,14 @@ def _hidden_modules(directories: Collection[Path]) -> Iterator[str]:
                     f"nodes import {entry.stem} from {used or 'Python itself'}, which hides {own}."
                     " If your classes mean that file, rename it or move it into a package"
                 )
+
+
+def _report(job: ImportJob) -> ImportReport:
+    watch = ImportWatch(job.settings)
+    with suppress(ZraftError, SystemExit):  # a node reports that, and a warning may explain it
+        load_with_build(job.settings)
+    return ImportReport(variables={**os.environb}, warnings=watch.warnings(os.fsdecode(job.project)))
+
+
+if __name__ == "__main__":
+    serve(ImportJob, _report)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from zraft.advice import suggest
-from zraft.cluster.code.bytecode import drop_stale_bytecode
+
 from zraft.cluster.code.import_watch import ImportWatch
 from zraft.cluster.code.kept_lines import lines_to_keep
 from zraft.cluster.connect.supervisors.record import recorded_config
@@ -31,6 +31,13 @@ from zraft.machine.objects.table import fingerprint_of
 from zraft.protocol.node import GetClasses, LoggedClasses
 from zraft.protocol.supervisor import CheckClasses, ClassesReply
 from zraft.topology.paths import read_cluster
+import warnings
+from collections.abc import Iterable
+from contextlib import suppress
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from pathlib import Path
+from zraft.machine.own_modules import imported_modules, namespace_of
+
 
 if TYPE_CHECKING:  # importing SQLite would change the build
     from zraft.machine.database.machine import DatabaseMachine
@@ -54,7 +61,7 @@ def check_installed(
     except ConfigError as error:
         error.why = "\n".join([error.why, *watch.warnings()])
         raise
-    warnings = watch.warnings()
+    import_warnings = watch.warnings()
     drop_stale_bytecode(build.modules)
     classes = {
         kind.__name__: cast(ObjectMachine, make_machine(kind, kind.__name__)) for kind in kinds
@@ -90,7 +97,7 @@ def check_installed(
         migrating=[one.kind.__name__ for one, version in due if version < one.last_script],
         is_ahead=any(one.needed_conversion(version) for one, version in due),
         directories=[*map(printable, watch.directories())],
-        warnings=warnings,
+        warnings=import_warnings,
     )
 
 
@@ -157,3 +164,32 @@ def check_fit(classes: Mapping[str, ObjectMachine], logged: ClassVersion, *, hel
         raise LevelError(
             f"the commands of {name} have changed", why=error.why, try_=suggest("cluster deploy")
         ) from error
+
+
+def drop_stale_bytecode(module_names: Iterable[str]) -> None:
+    """Delete the outdated caches of all that is imported of these modules' packages, if allowed.
+
+    Python trusts a cache if the source has the same size, and the same time in whole seconds. Both
+    hold if a script replaces a digit within one second, or if an archive gives all files one time.
+    A node would then run the old code, while its build describes the new source.
+    """
+    packages = {name.partition(".")[0] for name in module_names}
+    for name, module in imported_modules().items():
+        spec = namespace_of(module).get("__spec__") if name.partition(".")[0] in packages else None
+        if isinstance(spec, ModuleSpec) and isinstance(spec.loader, SourceFileLoader):
+            with suppress(OSError):
+                if spec.cached and _is_stale(spec.loader, Path(spec.cached)):
+                    Path(spec.cached).unlink()
+
+
+def _is_stale(loader: SourceFileLoader, cache: Path) -> bool:
+    source = Path(loader.path)
+    # Compiling large libraries takes many seconds. No tool can set a file's ctime back.
+    if "site-packages" in source.parts and cache.stat().st_mtime_ns > source.stat().st_ctime_ns:
+        return False
+    with warnings.catch_warnings(action="ignore"):
+        try:
+            current = loader.source_to_code(loader.get_data(loader.path), loader.path)
+        except SyntaxError:
+            return True
+        return loader.get_code(loader.name) != current

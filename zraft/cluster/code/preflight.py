@@ -1,4 +1,4 @@
-"""Trying the installed classes on every host, before a node is stopped for them."""
+"""The checks of all hosts that precede a restart or a deploy: their classes, and their number."""
 
 from __future__ import annotations
 
@@ -15,6 +15,11 @@ from zraft.machine.build import Build
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import CheckClasses, ClassesReply, SupervisorReply, SupervisorRequest
 from zraft.transport.control import error_of
+import re
+from collections.abc import Collection, Mapping
+from zraft.advice import suggest
+from zraft.errors import ConfigError
+
 
 MARGIN_MS = 5_000  # for a supervisor to report that its child took too long
 
@@ -22,6 +27,8 @@ AskHosts = Callable[
     [Mapping[Host | None, SupervisorRequest], int], dict[Host | None, SupervisorReply]
 ]
 """Sends requests to supervisors, with a timeout. None is this host."""
+REPLICAS_VARIABLE = "ZRAFT_REPLICAS"
+_POD = re.compile(r"(.+)-(?P<ordinal>\d+)\.\1\.")  # the chart's NAME-0.NAME.NAMESPACE.svc
 
 
 def check_hosts(
@@ -152,3 +159,38 @@ def _refusal(cluster: ClusterView, host: Host | None, failure: ControlFailure) -
 
 def _host_name(host: Host | None) -> str:
     return "this host" if host is None else host.name
+
+
+def check_same_classes(by_host: Mapping[str, list[str]], preferred: Collection[str]) -> None:
+    """Raise ConfigError if hosts name different classes: they would never have one build."""
+    # Of a class that moves to another module, only the last name is advised.
+    ranked = sorted((name in preferred, name) for names in by_host.values() for name in names)
+    wanted = {name.rpartition(":")[2]: name for _, name in ranked}.values()
+    missing = [(host, name) for host in by_host for name in wanted if name not in by_host[host]]
+    if missing:
+        raise ConfigError(
+            "the hosts name different classes",
+            why="; ".join(f"{host} lacks {name}" for host, name in missing),
+            try_=tuple(suggest("cluster up", object=name, on=host) for host, name in missing),
+        )
+
+
+def check_replicas(text: str, host_by_voter: Mapping[str, str]) -> None:
+    """Raise ConfigError if this number of pods leaves out the host of a voter."""
+    if not text.isdecimal():
+        raise ConfigError(f"{REPLICAS_VARIABLE} is {text!r}", try_="give the number of pods")
+    hosts = {*host_by_voter.values()}
+    # A StatefulSet stops its highest ordinals, even if a lower one has no voter.
+    pods = filter(None, map(_POD.match, hosts))
+    needed = max((int(pod["ordinal"]) + 1 for pod in pods), default=len(hosts))
+    if int(text) < needed:
+        raise ConfigError(
+            f"a release with replicas={text} would stop a voter",
+            why="\n".join(f"{name} votes on {host}" for name, host in host_by_voter.items()),
+            try_=(
+                f"set replicas to {needed}; in place of a rollback, release the old image",
+                suggest(
+                    "node remove NODE", on="a host", note="for each of the last pods, to scale down"
+                ),
+            ),
+        )

@@ -28,23 +28,21 @@ from zraft.storage.state_directories import STATE_DIRECTORY
 from zraft.system.disk_space import used_bytes
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import IdleTimeout
+from zraft.cluster.code.child import Child, Job
 
 PROGRAM = "zraft.cluster.backup.trial_process"
 COPIES = 3  # two snapshots and a backup; later the tables, and a journal of twice their size
 ASK_MS = 5_000
-OUTPUT_TAIL_BYTES = 1000
 _ELSEWHERE = "set TMPDIR to a writable directory with more room"
 
 
-class TrialJob(msgspec.Struct, kw_only=True):
+class TrialJob(Job, kw_only=True):
     """The arguments of the child process."""
 
-    cluster: str
+    link: bytes  # STATE/<name>
     node: str
     index: int  # the copy has this entry
     shape: int  # of the classes that are to be deployed
-    parent: int
-    reply_path: bytes
 
 
 def try_migrations(
@@ -59,47 +57,32 @@ def try_migrations(
     Raises:
         ZraftError: the trial could not run, or not to its end.
     """
+    link = os.fsencode(cluster.link.absolute())
+    job = TrialJob(link=link, node=leader.name, index=leader.applied, shape=shape)
     try:
         with Scratch.within() as scratch:
             _check_room(cluster, leader, scratch)
-            job = TrialJob(
-                cluster=cluster.name,
-                node=leader.name,
-                index=leader.applied,
-                shape=shape,
-                parent=os.getpid(),
-                reply_path=os.fsencode(scratch / "reply"),
-            )
-            return _run(job, child_environment(environ) | {"TMPDIR": str(scratch)}, timeout_ms)
+            with closing(Child(PROGRAM, job, {**environ, "TMPDIR": str(scratch)})) as child:
+                child.wait(None if isinstance(timeout_ms, IdleTimeout) else timeout_ms)
+                return _failures(child, timeout_ms)
     except OSError as error:
         raise StorageError("a copy cannot be made", why=str(error), try_=_ELSEWHERE) from error
 
 
-def _run(job: TrialJob, environ: Mapping[str, str], timeout_ms: int) -> list[str]:
-    try:
-        done = subprocess.run(
-            [sys.executable, "-P", "-m", PROGRAM],
-            input=msgspec.json.encode(job),
-            capture_output=True,
-            env=environ,
-            timeout=None if isinstance(timeout_ms, IdleTimeout) else timeout_ms / 1000,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        what = f"the trial takes more than {format_ms(timeout_ms)}"
-        raise Unavailable(what, try_="the same command with a longer --timeout") from None
-    if done.returncode:
-        raise Unavailable(
-            f"the trial's process has ended with code {done.returncode}",
-            why=done.stderr[-OUTPUT_TAIL_BYTES:].decode(errors="replace").strip(),
-            try_="give this command as much memory as a node has",
-        )
-    reply: list[str] | ControlFailure = msgspec.json.decode(
-        Path(os.fsdecode(job.reply_path)).read_bytes(), type=list[str] | ControlFailure
-    )
+def _failures(child: Child, timeout_ms: int) -> list[str]:
+    reply: list[str] | ControlFailure | None = child.reply(list[str])
     if isinstance(reply, ControlFailure):
         raise error_of(reply)
-    return reply
+    if reply is not None:
+        return reply
+    if child.process.returncode is None:
+        what = f"the trial takes more than {format_ms(timeout_ms)}"
+        raise Unavailable(what, try_="the same command with a longer --timeout")
+    raise Unavailable(
+        f"the trial's process has ended with code {child.process.returncode}",
+        why=child.output_tail(),
+        try_="give this command as much memory as a node has",
+    )
 
 
 def _check_room(cluster: ClusterView, leader: NodeStatus, scratch: Path) -> None:

@@ -23,7 +23,7 @@ from zraft._version import __version__
 from zraft.advice import Text, suggest
 from zraft.cluster.checks.gateways import gateway_failure, gateway_warnings
 from zraft.cluster.checks.refusals import check_data_dir, check_nodes, check_platform, check_same
-from zraft.cluster.code.import_probe import review_import
+from zraft.cluster.code.checks import review_import
 from zraft.cluster.connect.supervisors.launch import (
     LaunchOptions,
     SupervisorHandle,

@@ -24,7 +24,7 @@ import msgspec
 from zraft import clock
 from zraft.advice import suggest
 from zraft.cluster.checks.gateways import settings_for_host
-from zraft.cluster.code.import_probe import review_import
+from zraft.cluster.code.checks import review_import
 from zraft.cluster.connect.credentials import JoinCode
 from zraft.cluster.connect.ports import address_towards, can_bind, free_block
 from zraft.cluster.connect.supervisors.launch import service_host

@@ -11,7 +11,7 @@ import pytest
 import zraft
 from tests.unit.cluster.lifecycle.scripted import Scripted
 from zraft.advice import Advisor
-from zraft.cluster.code.bytecode import drop_stale_bytecode
+from zraft.cluster.code.installed import drop_stale_bytecode
 from zraft.cluster.code.installed import check_all_fit, check_fit
 from zraft.cluster.code.preflight import check_restart, compare_hosts, compare_working_copy
 from zraft.errors import ConfigError, ControlError, LevelError

@@ -174,7 +174,7 @@ def _open_unless_first_start(run: CommandContext, deadline: Deadline) -> Cluster
 
 
 def _unchecked(run: CommandContext, deadline: Deadline) -> StepResult:
-    from zraft.cluster.code.host_checks import REPLICAS_VARIABLE
+    from zraft.cluster.code.preflight import REPLICAS_VARIABLE
     from zraft.cluster.code.image_deploy import StepResult
 
     run.out.warning(UNCHECKED)

@@ -1,9 +1,4 @@
-"""The environment variables with which a supervisor starts. Its nodes get them for its whole life.
-
-A command that has imported the user's classes also has the variables that the import has set, as by
-`load_dotenv()`. Passed on, they would hide every later edit of `.env`. So a supervisor gets only
-those that a node's own import would not set.
-"""
+"""The environment variables with which a supervisor starts, and which its nodes inherit."""
 
 from __future__ import annotations
 
