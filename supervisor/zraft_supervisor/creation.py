@@ -289,7 +289,7 @@ def with_settings(up: Up, cluster: ClusterFile, *, alive: bool) -> ClusterFile:
         return cluster
     only_classes = {change.key for change in changes} <= {"machine.objects", "machine.directory"}
     if alive and not (only_classes and wanted["machine"].get("objects")):
-        found = [f"{key} is {old}, not {new}" for key, old, new in changes]
+        found = [f"{one.key} is {one.old}, not {one.new}" for one in changes]
         raise ControlError(
             f'cluster "{cluster.name}" runs with other settings',
             why="nodes read their settings when they start: " + "; ".join(found),

@@ -25,7 +25,7 @@ from zraft.cluster.connect.supervisors.record import LockFile, supervisor_dir
 from zraft.cluster.lifecycle.aliases import claim
 from zraft.cluster.provision.container import is_own_volume
 from zraft.cluster.provision.rekey_files import remove_staged
-from zraft.errors import ControlError, NotRunning, StorageError, ZraftError
+from zraft.errors import ControlError, StorageError, ZraftError
 from zraft.storage.directory import BOOT_FILE, MEMBER_FILE, WAL_DIRECTORY, open_member
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, write_new_file
 from zraft.storage.private import disk_errors, make_private, not_private, sync_names
@@ -42,7 +42,6 @@ from zraft.topology.paths import (
     ClusterFile,
     check_cluster_name,
     missing_target,
-    read_cluster_file,
 )
 
 _OF_A_NODE = frozenset({MEMBER_FILE, BOOT_FILE, WAL_DIRECTORY, LOCK_FILE, "log.jsonl", "err"})
@@ -140,14 +139,6 @@ def _check_unused(target: Path, name: str) -> None:
 def _is_lost_ephemeral(link: Path) -> bool:
     target = Path(os.readlink(link))
     return target.name.startswith(EPHEMERAL_PREFIX) and not target.exists()
-
-
-def find_cluster(directory: Path) -> ClusterFile | None:
-    """Return the cluster file in a directory, None when there is none."""
-    try:
-        return read_cluster_file(directory)
-    except NotRunning:
-        return None
 
 
 def write_lock_file(

@@ -30,7 +30,12 @@ from zraft._version import __version__
 from zraft.advice import Advisor, suggest
 from zraft.cluster.backup.last_backup import record_backup
 from zraft.cluster.checks.refusals import check_same, check_same_id
-from zraft.cluster.connect.supervisors.record import has_users_code, recorded_config, supervisor_dir
+from zraft.cluster.connect.supervisors.record import (
+    find_cluster,
+    has_users_code,
+    recorded_config,
+    supervisor_dir,
+)
 from zraft.cluster.faults.views import check_allowed
 from zraft.config import Logging
 from zraft.errors import (
@@ -105,7 +110,6 @@ from zraft_supervisor.inviting import MAX_OFFERS, PendingOffer
 from zraft_supervisor.layout import (
     ClusterDirs,
     durability_warning,
-    find_cluster,
     remove_data,
     remove_sockets,
     write_lock_file,

@@ -12,13 +12,12 @@ from msgspec.structs import replace
 from tests.etcd.certificates import AUTHORITY, issue
 from tests.support.data_directories import make_cluster
 from zraft import clock
-from zraft.cli.commands.cluster.restart import restart_document
-from zraft.cli.commands.key import etcd as key_etcd
 from zraft.cli.main import main
 from zraft.cli.render.up import _etcd_text
 from zraft.cluster.checks.gateway_tls import certificates_in
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.doctor.environment import check_clusters
+from zraft.cluster.provision import etcd_keys
 from zraft.cluster.restart.rolling import RestartResult, RollingRestart, kill_and_restart_all
 from zraft.errors import ConfigError, NotRunning
 from zraft.protocol.node import ControlFailure
@@ -80,11 +79,8 @@ def test_files_do_not_hold_up_a_restart_that_can_succeed(file, tmp_path):
 def test_a_node_counts_as_restarted_although_its_gateway_failed(runs, restarted):
     failure = ControlFailure("supervisor", "it did not start")
     one = ActionResult(name="n1", action="restart", changed=runs, failure=failure)
-    result = RestartResult(
-        results=[one], handovers_ms=[], left=[], leader=None, term=None, elapsed_ms=0
-    )
-    document = restart_document(result, rolling=True)
-    assert (document["restarted"], document["ok"]) == (restarted, False)
+    result = RestartResult.of([one], None, 0, rolling=True)
+    assert (result.restarted, result.ok) == (restarted, False)
 
 
 @pytest.mark.slow
@@ -118,12 +114,12 @@ def test_up_says_when_every_certificate_has_all_rights(file):
 
 
 def test_key_add_warns_of_a_path_as_a_name_and_of_a_cas_certificate(file, tmp_path, monkeypatch):
-    monkeypatch.setattr(key_etcd, "known_keys", lambda *_: SimpleNamespace(keys=[]))
-    run = SimpleNamespace(cluster="t", environ=os.environ, cluster_file=lambda: file)
+    monkeypatch.setattr(etcd_keys, "known_keys", lambda *_: SimpleNamespace(keys=[]))
+    cluster = SimpleNamespace(file=file)
     issue(tmp_path, "app", "ca", ["basicConstraints=CA:FALSE"])
-    assert key_etcd.listed_name(run, "app", 1).warnings == []
-    assert key_etcd.listed_certificate(run, tmp_path / "app.pem").warnings == []
-    (warning,) = key_etcd.listed_name(run, "app.pem", 1).warnings
+    assert etcd_keys.for_common_name(cluster, "k", "client", "app", 1).warnings == []
+    assert etcd_keys.for_certificate(file, "k", "client", tmp_path / "app.pem").warnings == []
+    (warning,) = etcd_keys.for_common_name(cluster, "k", "client", "app.pem", 1).warnings
     assert "app.pem is a file" in warning
-    (warning,) = key_etcd.listed_certificate(run, tmp_path / "ca.pem").warnings
+    (warning,) = etcd_keys.for_certificate(file, "k", "client", tmp_path / "ca.pem").warnings
     assert "ca.pem is a CA's certificate" in warning

@@ -47,7 +47,7 @@ def seen_from(host):
 
 
 def change_key(host):
-    return rekey.rekey("default", host.environ, 60_000, lambda _text: None)
+    return rekey.rekey("default", host.environ, 60_000, lambda _text: None).key
 
 
 def test_a_key_is_rotated_without_losing_the_quorum(monkeypatch):

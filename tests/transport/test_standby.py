@@ -11,7 +11,7 @@ import pytest
 
 from zraft import clock
 from zraft.cluster.connect.supervisors.record import RunningSupervisor
-from zraft.cluster.provision import bootstrap
+from zraft.cluster.provision import forming
 from zraft.cluster.provision.hosts_file import new_entries
 from zraft.cluster.provision.join_listener import JoinListener
 from zraft.protocol.supervisor import Hello
@@ -59,10 +59,11 @@ def test_a_supervisor_gets_the_port_in_the_middle_of_a_request(
     monkeypatch.setattr(
         ThreadedResolver, "begin", lambda _lookups, _names: None
     )  # no answer ever comes
-    monkeypatch.setattr(bootstrap, "find_supervisor", supervisor_after_the_call)
-    monkeypatch.setattr(bootstrap, "ASK_EVERY_MS", LONG_MS)
+    monkeypatch.setattr(forming, "find_supervisor", supervisor_after_the_call)
+    monkeypatch.setattr(forming, "ASK_EVERY_MS", LONG_MS)
     hosts = new_entries([f"{HOST}:{port}", f"{HOST}:{silent.getsockname()[1]}", "third.test"])
-    waiting = bootstrap.JoinWaiter("t", hosts, HOST, {"ZRAFT_HOME": str(tmp_path)}, pytest.fail)
+    spec = forming.HostSpec(link=tmp_path / "t", address=HOST)
+    waiting = forming.Forming(spec, hosts, {"ZRAFT_HOME": str(tmp_path)}, pytest.fail, pytest.fail)
     began_ms = clock.now_ms()
-    waiting.wait()
+    waiting._wait_to_join()
     assert clock.now_ms() - began_ms < LONG_MS

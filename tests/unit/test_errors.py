@@ -2,7 +2,6 @@
 
 import builtins
 import copy
-import dataclasses
 import inspect
 import pickle
 import re
@@ -16,7 +15,7 @@ from zraft.cluster.lifecycle.up import UpResult
 
 ROOT = Path(__file__).parents[2]
 CLASS = re.compile(r"^class (\w+)\(([\w., ]+)\):", re.MULTILINE)
-RESULT = UpResult(**{field.name: None for field in dataclasses.fields(UpResult)})
+RESULT = UpResult(**dict.fromkeys(UpResult.__struct_fields__))
 SAMPLES = {"int": 7, "bool": True, "try_": ("this", "that"), "UpResult": RESULT}
 
 
@@ -69,5 +68,6 @@ def test_every_error_survives_pickle_and_copy():
 
 
 def test_a_failed_start_is_pickled_without_the_handle_of_its_supervisor():
-    error = zraft.UpFailed("no leader", result=dataclasses.replace(RESULT, foreground=lambda: 0))
+    error = zraft.UpFailed("no leader", result=copy.copy(RESULT))
+    error.result.foreground = lambda: 0
     assert pickle.loads(pickle.dumps(error)).result == RESULT  # noqa: S301

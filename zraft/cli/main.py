@@ -123,7 +123,6 @@ MODULES = {
         "cluster.restart",
         "cluster.deploy",
         "cluster.join",
-        "cluster.renew",
     ),
     "node": ("node.lifecycle", "node.membership", "node.leadership"),
     "kv": ("kv.verbs",),
@@ -137,7 +136,7 @@ MODULES = {
     "elect": ("lock.elect",),
     "doctor": ("doctor.diagnose",),
     "run": ("run.run",),
-    **{noun: (f"{noun}.verbs",) for noun in ("check", "key", "lab", "sim")},
+    **{noun: (f"{noun}.verbs",) for noun in ("check", "lab", "sim")},
 }
 """Where a command is in `zraft.cli.commands`, if not in the module of its name.
 

@@ -50,15 +50,7 @@ from zraft.cluster.lifecycle.environments import (
     temporary_warnings,
 )
 from zraft.cluster.lifecycle.listing import ClusterSummary, list_clusters
-from zraft.cluster.lifecycle.up import (
-    Foreground,
-    Settings,
-    UpEvent,
-    UpFailed,
-    UpOperation,
-    UpResult,
-    UpSpec,
-)
+from zraft.cluster.lifecycle.up import Foreground, UpEvent, UpFailed, UpOperation, UpResult, UpSpec
 from zraft.cluster.lifecycle.versions import check_versions
 from zraft.cluster.members.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.members.membership import MemberEvent, MemberResult, MembershipOperation
@@ -77,6 +69,7 @@ from zraft.errors import (
     SupervisorError,
     ZraftError,
 )
+from zraft.inputs.settings import Settings
 from zraft.protocol.node import Campaign, ControlFailure, StepDown
 from zraft.protocol.supervisor import (
     STOPPING,
@@ -428,11 +421,9 @@ class Cluster(ClusterView):
         )
         self._check_versions()
         check_files(self, self.file.names)  # before commands are held
-        for warning in new_supervisor_warnings(self.directory, self.file):
-            deploy.warn(warning)
+        deploy.warn(*new_supervisor_warnings(self.directory, self.file))
         if note := move_here(self.link, self.file, self._environ):
-            for warning in (note, *temporary_warnings()):
-                deploy.warn(warning)
+            deploy.warn(note, *temporary_warnings())
         return deploy.run(hold_only=hold_only)
 
     # --------------------------------------------------------------------------------- membership

@@ -209,24 +209,30 @@ class GetSettings(msgspec.Struct, tag="settings", frozen=True):
 
 
 class Up(msgspec.Struct, tag="up", frozen=True, kw_only=True):
-    """Create the cluster if it is new, and start every node."""
+    """Create the cluster if it is new, and start every node.
+
+    None, 0 and "" mean the recorded value, or the default for a new cluster.
+
+    Other `settings` than the recorded ones are refused while a node runs. Otherwise they replace
+    those; only a missing `testing.faults` keeps its value.
+    """
 
     name: str
     nodes: int | None = None
     transport: Literal["ipc", "tcp"] | None = None
     settings: dict[str, dict[str, int | bool | str]] | None = None
-    ephemeral: bool = False
-    restart: bool | None = None
-    restore: str | None = None
-    restore_revision: int = 0  # see `ClusterFile`
-    restore_users: bool = False
-    restore_converted: str = ""  # a temporary backup with the state of that snapshot of etcd
-    restore_secret: str = ""  # in that state; see `ClusterFile`
-    host: str = ""  # this host's advertised address; empty: as recorded
-    port: int = 0  # the first port; 0: as recorded, or a free one
-    listen: str | None = None  # where to listen, if not at `host`; None: as it is recorded
-    http: str | None = None  # HOST:PORT or "off"; None: as it is recorded
-    etcd: dict[str, str | bool] = {}  # `etcd` settings that override the others
+    ephemeral: bool = False  # a temporary directory, removed at `down`
+    restart: bool | None = None  # False: --no-restart; None: the setting supervisor.restart
+    restore: str | None = None  # the path of a backup: a new cluster begins with its state
+    restore_revision: int = 0  # at which its store begins; 0: the leader chooses one of 15 digits
+    restore_users: bool = False  # of a snapshot of etcd
+    restore_converted: str = ""  # a temporary backup of that snapshot, which saves converting it
+    restore_secret: str = ""  # which signs the tokens of the users in that backup, in hex
+    host: str = ""  # the address at which other hosts reach this one; a new cluster has one node
+    port: int = 0  # the first of its ports
+    listen: str | None = None  # the address to listen on, if it differs from `host`
+    http: str | None = None  # the HTTP listen address: HOST:PORT or "off"
+    etcd: dict[str, str | bool] = {}  # `etcd` settings that override the others: {"listen": "0"}
     timeout_ms: int = 30_000
     extends: bool = False  # the timeout does not run while a node loads its data
     accept_replay: bool = False  # stopped nodes forget which results their logs had

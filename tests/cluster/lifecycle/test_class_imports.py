@@ -159,15 +159,12 @@ def test_a_command_says_so_if_it_gives_a_new_supervisor_its_variables(project, l
     assert project.call("sell") == 8
 
 
-@pytest.mark.parametrize(
-    ("line", "code"), [("node start n1", 78), ("cluster restart --all-at-once", 6)]
-)
-def test_with_json_that_warning_does_not_precede_an_error(project, line, code):
+def test_with_json_that_warning_does_not_precede_an_error(project):
     project.write("shop.py", source())
     project.run(UP)
     project.run("cluster down")
     project.write("shop.py", "raise ValueError")
-    printed = project.run(f"{line} --json", exits=code)
+    printed = project.run("node start n1 --json", exits=78)
     documents = [json.loads(line) for line in printed.splitlines()]
     assert "this command starts one" in documents[-1]["error"]["why"]
 

@@ -15,7 +15,7 @@ import zmq
 from tests.cluster.supervised import Home, home
 from tests.support.ports import own_address
 from zraft.cluster.connect.supervisors.remote import Host, ask_hosts
-from zraft.cluster.provision.keyring import authorize_key, revoke_keys
+from zraft.cluster.provision.keyring import authorize_keys, revoke_keys
 from zraft.errors import EXIT_LOCKED, SupervisorError
 from zraft.protocol.node import ControlFailure, NewKey
 from zraft.protocol.supervisor import Act, ActReply, AskToJoin, GetTable, TableReply
@@ -61,7 +61,7 @@ def test_a_host_obeys_its_own_key_and_administrators(place: Home, tmp_path: Path
     admin, guest, stranger = new_key_pair(), new_key_pair(), new_key_pair()
     for pair, role in ((admin, Role.ADMIN), (guest, Role.JOIN)):
         new = NewKey(key=pair.public.hex(), role=role, label=role, for_ms=60_000)
-        authorize_key(place.cluster(), pair, new, 10_000)
+        authorize_keys(place.cluster(), [new], 10_000)
     with sockets_with(stranger, tmp_path / "s") as theirs:
         assert theirs.ask_supervisors({port: GetTable()}).finish(500) == {}
     with sockets_with(guest, tmp_path / "g") as theirs:
@@ -85,7 +85,7 @@ def test_an_invited_host_can_neither_end_a_supervisor_nor_fill_it(place: Home) -
     """A key that is none, and more calls than it makes at one time."""
     guest = new_key_pair()
     new = NewKey(key=guest.public.hex(), role=Role.JOIN, label="", for_ms=60_000)
-    authorize_key(place.cluster(), guest, new, 10_000)
+    authorize_keys(place.cluster(), [new], 10_000)
     nowhere = AskToJoin(address=f"{own_address(2)}:21000/0", key=guest.public.hex())
     requests = [msgspec.structs.replace(nowhere, key="zz")] + [nowhere] * (MAX_OFFERS + 1)
     with zmq.Context() as context, context.socket(zmq.DEALER) as dealer:

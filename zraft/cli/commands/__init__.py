@@ -20,7 +20,7 @@ backup/     save, follow and restore backups
 doctor/     check the installation, and recover a lost cluster
 config      write, validate and show settings
 host        run this machine's nodes under systemd or in a container
-key/        add, list and revoke access keys
+key         add, list and revoke access keys
 user        users, their passwords and their roles
 role        roles, and their rights on keys
 dashboard   open the web dashboard, or export a recording

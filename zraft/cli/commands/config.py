@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 import tomli_w
 import typer
 
-from zraft.advice import Text, suggest
+from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural
 from zraft.errors import ConfigError, ControlError, NotRunning
-from zraft.inputs.settings import Settings, with_absolute_paths
+from zraft.inputs.settings import Settings
 from zraft.inputs.text import escape_controls_in_json
+from zraft.protocol.results import Result
 from zraft.system.files import fsync
 
 if TYPE_CHECKING:
@@ -58,6 +60,8 @@ def cluster_settings(
     machine: str | None,
     objects: Sequence[str] = (),
     like: Config | None = None,
+    *,
+    is_new_code: bool = False,
 ) -> Settings | None:
     """Return all settings for `cluster up`; None if none are given, to keep the recorded ones.
 
@@ -67,7 +71,12 @@ def cluster_settings(
         ConfigError: impossible settings, or a state machine that cannot be loaded.
         ControlError: the cluster has another state machine.
     """
-    from zraft.cluster.settings_resolver import Given, OtherMachine, resolve_settings
+    from zraft.cluster.settings_resolver import (
+        Given,
+        OtherMachine,
+        check_new_code,
+        resolve_settings,
+    )
     from zraft.config import given_keys
 
     flags: dict[str, object] = {} if machine is None else {"machine.name": machine}
@@ -79,7 +88,11 @@ def cluster_settings(
     except OtherMachine as error:
         raise _other_machine(run, error) from None
     _warn(run, resolved)
-    return resolved.settings if file or objects or given_keys(resolved.origins) else None
+    if not (file or objects or given_keys(resolved.origins)):
+        return None
+    if is_new_code:  # and not that of a backup; a file or a variable may name classes too
+        check_new_code(resolved.config.machine, _recorded(run))
+    return resolved.settings
 
 
 def _warn(run: CommandContext, resolved: Resolved) -> None:
@@ -109,46 +122,12 @@ def temporary_settings(
     return resolved.settings
 
 
-def warn_of_unused_settings(
-    run: CommandContext, warn: Callable[[Text], None] | None = None
-) -> None:
-    """Name the variables and keys of ./zraft.toml that the cluster's recorded settings contradict.
-
-    For the commands that start nodes without changing settings.
-    """
-    from zraft.cluster.checks.settings import differences, value_text
-    from zraft.config import given_keys, load_config, to_jsonable
-
-    warn = warn or run.out.warning
-    try:
-        if (recorded := _recorded(run)) is None or not run.cluster_file().members:
-            return
-        config, origins = load_config(None, run.environ, {}, recorded=recorded)
-    except ConfigError as error:
-        warn(error.what)
-        return
-    given = given_keys(origins) - {"etcd.listen", "machine.directory"}  # recorded as resolved
-    if {*config.machine.objects.replace(",", " ").split()} <= {*recorded.machine.objects.split()}:
-        given.discard("machine.objects")  # `up` only adds to them
-    for key, old, _ in differences(to_jsonable(recorded), with_absolute_paths(to_jsonable(config))):
-        if key in given:
-            warn(
-                f"{key} stays {value_text(old)} in spite of {origins[key]}; to change it:"
-                " "
-                + suggest("cluster down --here")
-                + " (stops this host's nodes), then "
-                + suggest("cluster up")
-            )
-
-
 def _recorded(run: CommandContext) -> Config | None:
     """Return the settings of the cluster; None if there is no such cluster yet."""
-    from zraft.cluster.connect.supervisors.record import recorded_config
+    from zraft.cluster.connect.supervisors.record import find_cluster, recorded_config
 
-    try:
-        return recorded_config(run.cluster_file())
-    except NotRunning:
-        return None
+    cluster = find_cluster(run.directory)
+    return None if cluster is None else recorded_config(cluster)
 
 
 def _other_machine(run: CommandContext, error: OtherMachine) -> ControlError:
@@ -162,10 +141,17 @@ def _other_machine(run: CommandContext, error: OtherMachine) -> ControlError:
     )
 
 
-def effective_settings(
-    run: CommandContext, file: Path | None
-) -> tuple[Sections, dict[str, str], str]:
-    """Return the settings, the origin of each dotted key, and a sentence about what they are.
+class EffectiveSettings(Result, tag="zraft.config.show/1"):
+    """Settings, a sentence about what they are, and the origin of each dotted key."""
+
+    cluster: str
+    about: str
+    settings: Sections
+    origins: dict[str, str]
+
+
+def effective_settings(run: CommandContext, file: Path | None) -> EffectiveSettings:
+    """Return the settings that `config show` prints.
 
     If settings were given here (a file, the environment), these are what `up` would use now;
     without any, a cluster that exists keeps those that it has recorded.
@@ -180,17 +166,17 @@ def effective_settings(
     here = to_jsonable(config)
     if file is not None or given_keys(origins):
         origins = {key: path if origin == RECORDED else origin for key, origin in origins.items()}
-        return here, origins, "what zraft cluster up would use here"
+        return EffectiveSettings(run.cluster, "what zraft cluster up would use here", here, origins)
     try:
         recorded = run.cluster_file().settings
     except NotRunning:
-        return here, origins, f'the defaults, because there is no cluster "{run.cluster}" yet'
+        about = f'the defaults, because there is no cluster "{run.cluster}" yet'
+        return EffectiveSettings(run.cluster, about, here, origins)
     stored = {f"{section}.{key}" for section, keys in recorded.items() for key in keys}
     merged = {section: {**keys, **recorded.get(section, {})} for section, keys in here.items()}
-    return (
-        merged,
-        {key: path if key in stored else "default" for key in origins},
-        f'the settings of cluster "{run.cluster}"',
+    origins = {key: path if key in stored else "default" for key in origins}
+    return EffectiveSettings(
+        run.cluster, f'the settings of cluster "{run.cluster}"', merged, origins
     )
 
 
@@ -215,30 +201,28 @@ def show(
     Flags override the environment, and that overrides ./zraft.toml, or else the settings that the
     cluster has recorded. Other keys have their defaults.
     """
-    settings, origins, about = effective_settings(run, file)
-    document = {
-        "schema": "zraft.config.show/1",
-        "ok": True,
-        "cluster": run.cluster,
-        "about": about,
-        "settings": settings,
-        "origins": origins,
-    }
+    from zraft.cluster.checks.settings import by_key
+
+    result = effective_settings(run, file)
 
     def human() -> None:
-        run.out.message(run.out.paint_err(f"# {about}", "dim"))
+        run.out.message(run.out.paint_err(f"# {result.about}", "dim"))
         if origin:
-            rows = [
-                (f"{section}.{key}", _toml(value), origins[f"{section}.{key}"])
-                for section, keys in settings.items()
-                for key, value in keys.items()
-            ]
+            values = by_key(result.settings).items()
+            rows = [(key, _toml(value), result.origins[key]) for key, value in values]
             run.out.table(("KEY", "VALUE", "ORIGIN"), rows)
-            return
-        _print_toml(run, tomli_w.dumps(settings))
+        else:
+            _print_toml(run, tomli_w.dumps(result.settings))
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK
+
+
+class Written(Result, tag="zraft.config.init/1"):
+    """A new settings file."""
+
+    file: str
+    source: str = msgspec.field(name="from")
 
 
 @command(
@@ -288,15 +272,22 @@ def init(
             why="it may hold your settings",
             try_="replace it with --force",
         ) from error
-    document = {"schema": "zraft.config.init/1", "ok": True, "file": str(path), "from": source}
-    text = run.out.render(f"wrote {path}; edit it, then run: " + suggest("config validate", path))
-    run.out.result(document, lambda: run.out.line(text))
+    result = Written(str(path), source)
+    line = f"wrote {path}; edit it, then run: " + suggest("config validate", path)
+    run.out.result(result, lambda: run.out.line(line))
     return EXIT_OK
 
 
 def _commented(line: str) -> str:
     is_key = bool(line) and not line.startswith(("#", "["))
     return f"#{line}" if is_key else line
+
+
+class Valid(Result, tag="zraft.config.validate/1"):
+    """What a valid settings file sets, by dotted key."""
+
+    file: str
+    settings: dict[str, object]
 
 
 @command(
@@ -314,6 +305,7 @@ def validate(
     ] = None,
 ) -> int:
     """Check a settings file without the environment. Exit 78 if it is invalid."""
+    from zraft.cluster.checks.settings import by_key
     from zraft.cluster.settings_resolver import Resolved, find_machine
     from zraft.config import DEFAULT_FILE, check_owner, load_config, to_jsonable
     from zraft.machine.object_settings import found_here
@@ -325,24 +317,15 @@ def validate(
     _warn(run, Resolved(config, origins))
     find_machine(config.machine)
     found_here(config.machine)
-    flat = {
-        f"{section}.{key}": value
-        for section, keys in to_jsonable(config).items()
-        for key, value in keys.items()
-    }
+    flat = by_key(to_jsonable(config))
     given = {key: flat[key] for key, origin in origins.items() if origin != "default"}
-    document = {
-        "schema": "zraft.config.validate/1",
-        "ok": True,
-        "file": str(path),
-        "settings": given,
-    }
+    result = Valid(str(path), given)
 
     def human() -> None:
         _print_toml(run, "".join(f"{key} = {_toml(value)}\n" for key, value in given.items()))
         run.out.message(f"{path} is valid; it sets {plural(len(given), 'key')}")
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK
 
 

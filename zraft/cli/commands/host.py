@@ -5,19 +5,20 @@ from __future__ import annotations
 import sys
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NoReturn
+from typing import TYPE_CHECKING, Annotated
 
 import typer
+from msgspec import UNSET, UnsetType
 
-from zraft.advice import Text, quoted, suggest
+from zraft.advice import quoted, suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
-from zraft.errors import ControlError, NotRunning, Unavailable, ZraftError
+from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import printable
+from zraft.protocol.results import Result
 
 if TYPE_CHECKING:
-    from zraft.cluster.logs.service import ServiceLog
     from zraft.cluster.provision.hosts_file import HostsFile
 
 REKEY_TIMEOUT_MS = 60_000
@@ -27,6 +28,15 @@ app = noun(
     "Keep this machine's nodes running, also after a reboot.",
     ["zraft host install", "zraft host install --print", "zraft host run"],
 )
+
+
+class Installed(Result, tag="zraft.host.install/1"):
+    """The unit, and the commands that have started it."""
+
+    cluster: str
+    unit: str
+    text: str
+    done: list[str]
 
 
 @command(app, "host install", examples=["zraft host install", "zraft host install --print"])
@@ -43,14 +53,7 @@ def install(
     run.cluster_file()  # refuses a cluster that is not there
     unit = unit_for(run.cluster, Path(sys.argv[0]).absolute(), run.environ)
     done = [] if only_print else install_unit(unit)
-    document = {
-        "schema": "zraft.host.install/1",
-        "ok": True,
-        "cluster": run.cluster,
-        "unit": str(unit.path),
-        "text": unit.text,
-        "done": done,
-    }
+    result = Installed(run.cluster, str(unit.path), unit.text, done)
 
     def human() -> None:
         service = unit.path.stem
@@ -67,7 +70,7 @@ def install(
             run.out.line(f"  {tick} {step}")
         run.out.line(f"After an upgrade: systemctl --user reload {service}")
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK
 
 
@@ -117,11 +120,29 @@ def run_(
     if container.is_pid_1():
         container.exit_on_stop_signals()
 
+    from zraft.cli.shared.hosts import hosts_path
+    from zraft.cluster.connect.ports import parse_host, parse_http
     from zraft.cluster.logs.service import ServiceLog
+    from zraft.cluster.provision.forming import HostSpec, run_host
 
     with closing(ServiceLog(run.directory, quiet=run.out.quiet)) as log:
         try:
-            _serve(run, log, host, http, hosts, no_create=no_create)
+            address, port = ("", 0) if host is None else parse_host(host, "--host")
+            spec = HostSpec(
+                link=run.directory,
+                hosts=hosts_path(run, hosts),
+                may_create=not no_create,
+                address=address,
+                port=port,
+                http=parse_http(http),
+                quiet=run.out.quiet,
+            )
+            run_host(
+                spec,
+                run.environ,
+                waiting=lambda text: log.emit("host.waiting", text=run.out.render(text)),
+                warn=lambda text: log.emit("host.warned", text=run.out.render(text)),
+            )
         except ZraftError as error:
             if run.out.machine or run.out.stderr.isatty():
                 raise
@@ -129,81 +150,10 @@ def run_(
             return error.exit_code
 
 
-def _serve(
-    run: CommandContext,
-    log: ServiceLog,
-    host: str | None,
-    http: str | None,
-    hosts: Path | None,
-    *,
-    no_create: bool,
-) -> NoReturn:
-    """Form the cluster of a hosts file if there is one; then become the supervisor."""
-    from msgspec.structs import replace
+class Reloaded(Result, tag="zraft.host.reload/1"):
+    """The supervisor that was replaced, if there was one."""
 
-    from zraft.cli.commands.config import warn_of_unused_settings
-    from zraft.cli.shared.hosts import hosts_path
-    from zraft.cluster.connect.ports import parse_host, parse_http
-    from zraft.cluster.connect.supervisors.launch import become_supervisor
-    from zraft.cluster.lifecycle.versions import check_versions_at
-    from zraft.cluster.provision import container
-    from zraft.cluster.provision.first_start import is_unfinished
-    from zraft.cluster.provision.forming import Forming
-    from zraft.cluster.provision.hosts_file import read_hosts_file
-    from zraft.topology.paths import runtime_root
-
-    def waiting(text: Text) -> None:
-        log.emit("host.waiting", text=run.out.render(text))
-
-    def warn(text: Text) -> None:
-        log.emit("host.warned", text=run.out.render(text))
-
-    address, port = ("", 0) if host is None else parse_host(host, "--host")
-    listen = parse_http(http)
-    path = hosts_path(run, hosts)
-    for directory in (run.directory, runtime_root(run.environ)):
-        container.remove_group_access(directory)
-    is_first_start = path is not None and (_first_port(run) is None or is_unfinished(run.directory))
-    if path is not None and is_first_start:
-        file = read_hosts_file(path)
-        if not file.access_keys:
-            waiting("no cluster yet: " + suggest("cluster up") + f" on {file.hosts[0].name}")
-        Forming(
-            link=run.directory,
-            hosts=replace(file, create_until=0) if no_create else file,
-            address=address,
-            port=port,
-            http=listen,
-            environ=run.environ,
-            report=waiting,
-            warn=warn,
-        ).run()
-    first_port = _first_port(run)
-    if port not in {0, first_port}:
-        raise ControlError(
-            f"--host: {address} has a port that is not the cluster's",
-            why="the cluster keeps the ports that cluster up, join or a hosts file chose",
-            try_=f"--host {address}",
-        )
-    if first_port is None:
-        waiting(
-            "no cluster yet: "
-            + suggest("cluster up --host ADDRESS")
-            + ", or "
-            + suggest("cluster join")
-        )
-    check_versions_at(run.directory, run.environ)
-    warn_of_unused_settings(run, warn)
-    if container.is_pid_1():
-        container.hold_stop_signals()
-    become_supervisor(
-        run.directory,
-        run.environ,
-        host=address,
-        http=listen,
-        quiet=run.out.quiet,
-        is_first_start=is_first_start,
-    )
+    old_pid: int | None
 
 
 @command(app, "host reload", examples=["zraft host reload"])
@@ -214,18 +164,9 @@ def reload(run: CommandContext) -> int:
     """
     from zraft.cluster.provision.service import reload as reload_service
 
-    old_pid = reload_service(run.environ)
-    document = {"schema": "zraft.host.reload/1", "ok": True, "old_pid": old_pid}
-    run.out.result(document, lambda: None)  # the service's log has only JSON lines
+    result = Reloaded(reload_service(run.environ))
+    run.out.result(result, lambda: None)  # the service's log has only JSON lines
     return EXIT_OK
-
-
-def _first_port(run: CommandContext) -> int | None:
-    """Return the first of the cluster's ports on this machine; None if there is no cluster."""
-    try:
-        return run.cluster_file().base_port
-    except NotRunning:
-        return None
 
 
 @command(
@@ -255,8 +196,8 @@ def find_(
     places = [parse_host(address, "zraft host find", ours=False) for address in addresses]
     cluster = ClusterView.open(run.cluster, run.environ)
     with run.out.working("searching"):
-        found, missing = search(cluster, places)
-    if not found:
+        result = search(cluster, places)
+    if not result.found:
         run.may_be_outdated = False  # it would ask at the old addresses
         raise Unavailable(
             f'no other machine of cluster "{run.cluster}" answers there',
@@ -269,25 +210,26 @@ def find_(
                 + suggest("host code"),
             ),
         )
-    document = {
-        "schema": "zraft.host.find/1",
-        "ok": True,
-        "found": {name: str(address) for name, address in found.items()},
-        "missing": {member.name: member.address for member in missing},
-    }
     tick, mark = run.out.paint("✓", "green"), run.out.paint("!", "yellow")
 
     def human() -> None:
-        for name, address in sorted(found.items()):
-            run.out.line(f"  {tick} {name} is at {str(address).partition('/')[0]}")
-        for member in missing:
-            last = member.address.partition("/")[0]
-            run.out.line(f"  {mark} {member.name} was not found, and does not answer at {last}")
-        if missing:
+        for name, address in sorted(result.found.items()):
+            run.out.line(f"  {tick} {name} is at {address.partition('/')[0]}")
+        for name, address in result.missing.items():
+            last = address.partition("/")[0]
+            run.out.line(f"  {mark} {name} was not found, and does not answer at {last}")
+        if result.missing:
             run.out.line("If it has moved too: " + suggest("host find ADDRESS"))
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK
+
+
+class Code(Result, tag="zraft.host.code/1"):
+    """A host code."""
+
+    cluster: str
+    code: str
 
 
 @command(app, "host code", examples=["zraft host code", "zraft host code --field code"])
@@ -300,14 +242,24 @@ def code(run: CommandContext) -> int:
     from zraft.cluster.provision.renew import host_code
 
     text = str(host_code(ClusterView.open(run.cluster, run.environ)))
-    document = {"schema": "zraft.host.code/1", "ok": True, "cluster": run.cluster, "code": text}
+    result = Code(run.cluster, text)
 
     def human() -> None:
         run.out.message("On each outdated machine, with the -C NAME that the cluster has there:")
         run.out.line("  " + suggest("cluster renew", text))
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK
+
+
+class HostKeys(Result, tag="zraft.host.keys/1"):
+    """The hosts' names and public keys, with the file's text or its directory."""
+
+    hosts: list[dict[str, str]]
+    file: str | UnsetType = UNSET
+    dir: str | UnsetType = UNSET
+    create_until: int | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 @command(
@@ -358,15 +310,14 @@ def keys(
     if into is not None:
         return _write_keys(run, file, into)
     text = render_hosts_file(file)
-    document = {
-        "schema": "zraft.host.keys/1",
-        "ok": True,
-        "hosts": [{"name": host.name, "key": host.key} for host in file.hosts],
-        "file": text,
-    }
+    result = HostKeys(_public(file), text)
     make_file_private(run.out.stdout)
-    run.out.result(document, lambda: run.out.value(text.rstrip("\n")))
+    run.out.result(result, lambda: run.out.value(text.rstrip("\n")))
     return EXIT_OK
+
+
+def _public(file: HostsFile) -> list[dict[str, str]]:
+    return [{"name": host.name, "key": host.key} for host in file.hosts]
 
 
 def _write_keys(run: CommandContext, file: HostsFile, directory: Path) -> int:
@@ -374,14 +325,8 @@ def _write_keys(run: CommandContext, file: HostsFile, directory: Path) -> int:
 
     file = write_keys(file, run.cluster, directory)
     warnings = packing_warnings(directory)
-    document = {
-        "schema": "zraft.host.keys/1",
-        "ok": True,
-        "hosts": [{"name": host.name, "key": host.key} for host in file.hosts],
-        "dir": str(directory.absolute()),
-        "create_until": file.create_until,
-        "warnings": warnings,
-    }
+    path = str(directory.absolute())
+    result = HostKeys(_public(file), dir=path, create_until=file.create_until, warnings=warnings)
 
     def human() -> None:
         run.out.line(f"Wrote hosts.toml, app.zraft and admin.zraft into {quoted(directory)}")
@@ -389,7 +334,7 @@ def _write_keys(run: CommandContext, file: HostsFile, directory: Path) -> int:
         for warning in warnings:
             run.out.warning(warning)
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK
 
 
@@ -402,32 +347,19 @@ def rekey(run: CommandContext) -> int:
     """
     from zraft.cluster.provision.rekey import rekey as change_key
 
-    warnings = []
-
     def warn(text: str) -> None:
-        warnings.append(text)
         run.out.message(f"warning: {printable(text)}")
 
     with run.out.working("changing the key"):
         timeout_ms = run.timeout_ms(REKEY_TIMEOUT_MS)
-        key = change_key(run.cluster, run.environ, timeout_ms, run.out.progress, warn)
-    names = [member.name for member in run.cluster_file().members]
-    document = {
-        "schema": "zraft.host.rekey/1",
-        "ok": True,
-        "cluster": run.cluster,
-        "key": key,
-        "nodes": names,
-        "warnings": warnings,
-    }
+        result = change_key(run.cluster, run.environ, timeout_ms, run.out.progress, warn)
 
     def human() -> None:
-        run.out.line(
-            f"{join_and(names)} restarted with the key {key[:16]}…; the old one is refused"
-        )
+        names = join_and(result.nodes)
+        run.out.line(f"{names} restarted with the key {result.key[:16]}…; the old one is refused")
         run.out.message("delete older images and copies of this host: they hold the old key")
         invite = suggest("cluster invite")
         run.out.hint("invitations of this machine name the old key: " + invite)
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK

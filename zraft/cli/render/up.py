@@ -1,11 +1,11 @@
-"""The output of `cluster up`: progress, the JSON document, the summary and the next steps."""
+"""The output of `cluster up`: progress, the summary and the next steps."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zraft._version import __version__
 from zraft.advice import Text, quoted, suggest
@@ -36,32 +36,6 @@ def show_progress(out: Output, event: UpEvent) -> None:
             out.progress("starting")
 
 
-def up_document(result: UpResult, file: ClusterFile, invitation: str) -> dict[str, Any]:
-    """Return the JSON document of `cluster up`."""
-    return {
-        "schema": "zraft.cluster.up/1",
-        "ok": True,
-        "cluster": result.name,
-        "dir": result.directory,
-        "transport": result.transport,
-        "created": result.created,
-        "already_running": result.already_running,
-        "started": result.started,
-        "left_paused": result.left_paused,
-        "leader": result.leader,
-        "term": result.term,
-        "elected_ms": result.elected_ms,
-        "elapsed_ms": result.elapsed_ms,
-        "nodes": [{"name": name, "pid": pid} for name, pid in result.pids.items()],
-        "warnings": result.warnings,
-        "host": file.host or None,
-        "http": file.http_address or None,
-        "etcd_urls": file.etcd_urls,
-        "etcd_insecure": bool(file.etcd_listen and file.settings["etcd"].get("insecure")),
-        "join": invitation or None,
-    }
-
-
 def print_changes(run: CommandContext, changes: Sequence[Difference]) -> None:
     """Print what `up` has changed in an existing cluster."""
     for change in changes:
@@ -70,7 +44,7 @@ def print_changes(run: CommandContext, changes: Sequence[Difference]) -> None:
         run.out.message("Each host has its own settings: repeat this on those that still differ.")
 
 
-def print_up(run: CommandContext, result: UpResult, invitation: str) -> None:
+def print_up(run: CommandContext, result: UpResult) -> None:
     """Print what was started, the warnings, and what to do next."""
     out, file = run.out, run.cluster_file()
     count = plural(len(result.pids), "node")
@@ -80,7 +54,7 @@ def print_up(run: CommandContext, result: UpResult, invitation: str) -> None:
             f" (term {result.term})"
         )
     else:
-        is_joinable = bool(file.hosts or invitation)
+        is_joinable = bool(file.hosts or result.join)
         verb = "Created" if result.created else "Started"
         layout = _layout(result, file, is_joinable=is_joinable)
         out.paragraph(f'{verb} cluster "{result.name}" ({count}{layout})')
@@ -92,12 +66,12 @@ def print_up(run: CommandContext, result: UpResult, invitation: str) -> None:
         )
     print_etcd_api(run, file, has_auth=False if result.created else None)
     if result.left_paused:
-        paused = " ".join(result.left_paused)
-        out.line(f"  {paused} still paused; continue: " + suggest("node resume", paused))
+        resume = suggest("node resume", *result.left_paused)
+        out.line(f"  {' '.join(result.left_paused)} still paused; continue: " + resume)
     for warning in result.warnings:
         out.message(out.paint_err(f"warning: {warning}", "yellow"))
-    if invitation:
-        _print_invitation(run, result, invitation)
+    if result.join:
+        _print_invitation(run, result, result.join)
     else:
         _print_next(run, result, file)
 

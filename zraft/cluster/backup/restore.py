@@ -163,8 +163,7 @@ def _first_revision(spec: RestoreSpec, link: Path) -> FirstRevision | None:
 
 def _claim_first_host(plan: RestorePlan, hosts: HostsFile, report: Reporter) -> tuple[str, int]:
     """Take this host's key, address and port from the file, if no other host has a cluster."""
-    from zraft.cluster.provision.bootstrap import purge_advice
-    from zraft.cluster.provision.first_host import claim_address
+    from zraft.cluster.provision.bootstrap import claim_address, purge_advice
 
     address, absent = plan.spec.cluster.host, plan.spec.absent
     advisor = advisor_for(plan.link, plan.environ)

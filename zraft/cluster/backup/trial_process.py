@@ -3,29 +3,26 @@
 from __future__ import annotations
 
 import os
-import sys
 from contextlib import closing
 from pathlib import Path
-
-import msgspec
 
 from zraft import clock
 from zraft.cluster.backup.backups import COPY_ATTEMPTS, copy_snapshot, origin_of
 from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
+from zraft.cluster.code.child import serve
 from zraft.cluster.code.trial import TrialJob
 from zraft.cluster.connect.disks import disk_of
 from zraft.cluster.connect.host_settings import with_host_settings
 from zraft.cluster.connect.supervisors.record import recorded_config
-from zraft.cluster.connect.view import ClusterView
-from zraft.errors import ConfigError, Unavailable, ZraftError
+from zraft.cluster.connect.view import ClusterView, load_access_file
+from zraft.errors import ConfigError, Unavailable
 from zraft.machine.base import Ctx, stamp_of, stamped
 from zraft.machine.object_settings import load_with_build
 from zraft.machine.objects.table import fingerprint_of
 from zraft.machine.replica import Replica
 from zraft.machine.sections import held_for_restore
-from zraft.protocol.node import ControlFailure
 from zraft.storage.backups import Backup, read_sections
-from zraft.system.signals import end_with_parent
+from zraft.topology.paths import read_cluster
 from zraft.transport.deadlines import Deadline
 
 
@@ -75,8 +72,6 @@ def run_due_migrations(replica: Replica) -> list[str]:
             version = database.describe_installed(database.newest_version, database.level)
             database.migrate(version, stamped(position, stamp_of(clock.wall_time_ns())))
     return [database.failed_migration for database in databases if database.failed_migration]
-
-
 
 
 if __name__ == "__main__":

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import NamedTuple
+
+import msgspec
 
 from zraft.config import Config, to_jsonable
 from zraft.topology.paths import ClusterFile
@@ -13,7 +14,7 @@ Sections = Mapping[str, Mapping[str, object]]
 """Settings by section and key, as in `cluster.toml`."""
 
 
-class Difference(NamedTuple):
+class Difference(msgspec.Struct, frozen=True):
     """A dotted key with two values. None: that side does not have the key."""
 
     key: str
@@ -33,8 +34,10 @@ def differences(old: Sections, new: Sections) -> list[Difference]:
     return [pair for pair in pairs if pair.old != pair.new]
 
 
-def recorded_changes(before: ClusterFile, after: ClusterFile) -> list[Difference]:
-    """Return what an `up` has changed in a host's cluster file: its addresses and its settings."""
+def recorded_changes(before: ClusterFile | None, after: ClusterFile | None) -> list[Difference]:
+    """Return what an `up` has changed in an existing cluster file: its addresses and settings."""
+    if before is None or after is None:
+        return []
     addresses = (
         Difference("transport", before.transport, after.transport),
         Difference("host", before.host or None, after.host or None),

@@ -6,10 +6,21 @@ It needs no cluster, and only warns.
 
 from __future__ import annotations
 
+import os
+from collections.abc import Mapping
 from contextlib import closing, suppress
+from pathlib import Path
+
+import msgspec
 
 from zraft.cluster.code.child import Child, Job
+from zraft.cluster.connect.supervisors.variables import is_of_installation
 from zraft.config import Machine
+from zraft.errors import ConfigError
+from zraft.protocol.node import ControlFailure
+from zraft.protocol.supervisor import CheckClasses, ClassesReply
+from zraft.storage.private import disk_errors
+from zraft.system.import_guard import guard
 
 CHECK_PROGRAM = "zraft.cluster.lifecycle.class_check"
 IMPORT_PROGRAM = "zraft.cluster.code.import_watch"

@@ -17,7 +17,10 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.errors import ZraftError
+from zraft.protocol.node import ControlFailure
+from zraft.system.signals import end_with_parent
 
 OUTPUT_TAIL_BYTES = 1000
 

@@ -7,17 +7,10 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from zraft.advice import joined, suggest
-from zraft.cluster.connect.view import ClusterView, NotYet
-from zraft.cluster.health.conditions import (
-    Statuses,
-    backlog,
-    leader_status,
-    unmet,
-)
-from zraft.cluster.health.failures import (
-    has_failed,
-)
+from zraft.advice import Text, joined, suggest
+from zraft.cluster.connect.view import ClusterView, NotYet, with_leader
+from zraft.cluster.health.conditions import Statuses, backlog, leader_status, unmet
+from zraft.cluster.health.failures import has_failed
 from zraft.cluster.health.objects import awaited_text, is_migrating, long_entry_text
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.members.membership import has_member
@@ -74,18 +67,18 @@ class HoldingOperation:
         self._rollout_index = 0  # of the hold that names them; 0 below level 9
         self._warnings: list[str] = []
 
-    def warn(self, text: str) -> None:
-        """Report a warning now, and in the result."""
-        self._warnings.append(text)
-        self._tell("warning", message=text)
+    def warn(self, *warnings: Text) -> None:
+        """Report warnings now, and in the result."""
+        for text in map(self._cluster.advisor.render, warnings):
+            self._warnings.append(text)
+            self._tell("warning", message=text)
 
-    def _tell_checked(self, installed: Collection[ClassesReply], *notes: str) -> None:
+    def _tell_checked(self, installed: Collection[ClassesReply], *notes: Text) -> None:
         """Report what the check has loaded, and its warnings."""
-        for warning in dict.fromkeys(text for one in installed for text in one.warnings):
-            self.warn(warning)
+        self.warn(*dict.fromkeys(text for one in installed for text in one.warnings))
         if directories := sorted({path for one in installed for path in one.directories}):
             notes = f"loaded from {', '.join(directories)}", *notes
-        self._tell("checked", message="\n".join(notes))
+        self._tell("checked", message="\n".join(map(self._cluster.advisor.render, notes)))
 
     def _changes_on(self, name: str, checked: Build) -> str:
         """Return how a node's build differs from the checked one; empty if it does not say."""
@@ -113,10 +106,8 @@ class HoldingOperation:
         """
         leader = self._cluster.wait_for_leader(self._deadline)
 
-        def have_caught_up(statuses: Statuses) -> NotYet | None:
-            current = leader_status(statuses)
-            if current is None:
-                return NotYet(unmet("leader", statuses))
+        @with_leader
+        def have_caught_up(current: NodeStatus, statuses: Statuses) -> NotYet | None:
             for status in filter(None, map(statuses.get, self._present)):
                 if not follows(status, current):  # cut off since, so it would never catch up
                     continue
@@ -134,11 +125,9 @@ class HoldingOperation:
         """Take over the hold, and wait until the code of each running member may change."""
         accepted: Accepted | None = None
 
-        def held(statuses: Statuses) -> NotYet | None:
+        @with_leader
+        def held(leader: NodeStatus, statuses: Statuses) -> NotYet | None:
             nonlocal accepted
-            leader = leader_status(statuses)
-            if leader is None:
-                return NotYet(unmet("leader", statuses))
             is_over = accepted and leader.applied >= accepted.index and leader.hold is None
             if accepted is None or accepted.term != leader.term or is_over:
                 reply = self._send(leader, HoldClasses(self._builds))
@@ -182,11 +171,9 @@ class HoldingOperation:
     def _release(self, deadline: Deadline, *, gives_up: bool = False) -> NodeStatus:
         accepted: Accepted | None = None  # the leader's log may end in a hold that is not applied
 
-        def released(statuses: Statuses) -> NodeStatus | NotYet:
+        @with_leader
+        def released(leader: NodeStatus, statuses: Statuses) -> NodeStatus | NotYet:
             nonlocal accepted
-            leader = leader_status(statuses)
-            if leader is None:
-                return NotYet(unmet("leader", statuses))
             if leader.hold and leader.hold.rollout_index > self._rollout_index > 0:
                 raise TakenOver
             if is_migrating(leader):

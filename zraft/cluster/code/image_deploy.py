@@ -26,8 +26,12 @@ from zraft.cluster.code.holding import (
     check_snapshots,
     follows,
 )
-from zraft.cluster.code.preflight import REPLICAS_VARIABLE, check_replicas, check_same_classes
-from zraft.cluster.code.preflight import compare_working_copy
+from zraft.cluster.code.preflight import (
+    REPLICAS_VARIABLE,
+    check_replicas,
+    check_same_classes,
+    compare_working_copy,
+)
 from zraft.cluster.code.trial import try_migrations
 from zraft.cluster.connect.contexts import may_ask_supervisors
 from zraft.cluster.connect.host_settings import classes_by_host, with_host_settings
@@ -43,6 +47,7 @@ from zraft.machine.holds import MAX_HOLD_MS
 from zraft.machine.levels import WITH_ROLLOUTS
 from zraft.machine.object_settings import split_names
 from zraft.protocol.node import ControlFailure, NodeStatus
+from zraft.protocol.results import Result
 from zraft.protocol.supervisor import CheckClasses, ClassesReply, NodeRow
 from zraft.topology.paths import read_cluster
 from zraft.transport.control import error_of
@@ -60,16 +65,28 @@ _STILL_HELD = (
 )
 
 
-class StepResult(msgspec.Struct, frozen=True, kw_only=True):
+class StepResult(Result, kw_only=True):
     """The result of one step."""
 
-    build: str  # of the image; empty if the cluster runs no code of the user's
-    tried_migrations: list[str]  # the classes whose migrations have worked on a copy
-    is_held: bool
-    hold_expires_ms: int | None  # the time left for the first restart; None if there is no limit
-    restarted: list[str]  # by this step
+    build: str = ""  # of the image; empty if the cluster runs no code of the user's
+    tried_migrations: list[str] = msgspec.field(default_factory=list)  # of these classes
+    is_held: bool = False
+    hold_expires_ms: int | None = None  # the time left for the first restart; None: no limit
+    restarted: list[str] = msgspec.field(default_factory=list)  # by this step
     warnings: list[str]
     elapsed_ms: int
+
+
+class CheckResult(StepResult, tag="zraft.cluster.deploy.check/1"):
+    """The result of `--check`."""
+
+
+class PrepareResult(StepResult, tag="zraft.cluster.deploy.prepare/1"):
+    """The result of `--prepare`."""
+
+
+class FinishResult(StepResult, tag="zraft.cluster.deploy.finish/1"):
+    """The result of `--finish`."""
 
 
 class ImageDeploy(HoldingOperation):
@@ -107,7 +124,7 @@ class ImageDeploy(HoldingOperation):
         """Refuse an image that the cluster cannot run. This changes nothing."""
         leader = self._check_image()
         self._try_migrations(leader, self._deadline.step_ms)
-        return self._result(self._leader())
+        return self._result(CheckResult, self._leader())
 
     def prepare(self, repair: Callable[[], list[str]] = list) -> StepResult:
         """Check the image, and hold the commands unless the nodes run its build.
@@ -119,7 +136,7 @@ class ImageDeploy(HoldingOperation):
         is_free = self._give_up_untouched_hold()
         try:
             leader = self._prepare()
-            return self._result(self._resume_rollout(leader, repair))
+            return self._result(PrepareResult, self._resume_rollout(leader, repair))
         except (ZraftError, KeyboardInterrupt, SystemExit) as error:
             if self._has_asked_for_hold:
                 is_free = self._give_up_untouched_hold()
@@ -137,7 +154,7 @@ class ImageDeploy(HoldingOperation):
             self._compare_hosts()
         except ConfigError as error:  # --prepare has missed a host that was down
             try_ = *error.advice, "then " + suggest("cluster deploy", on="any host")
-            self.warn(self._cluster.advisor.render(joined("; ", [error.what, *try_])))
+            self.warn(joined("; ", [error.what, *try_]))
         self._load(settings, against="")
         self._follow(self._all_run_image, self._deadline)
         with contextlib.suppress(Unavailable):
@@ -147,13 +164,13 @@ class ImageDeploy(HoldingOperation):
         if leader.hold is not None and not self._give_up_untouched_hold():
             self._restarted = deploy()
             self._deadline.on_progress()
-        return self._result(self._follow(self._is_complete, self._deadline))
+        return self._result(FinishResult, self._follow(self._is_complete, self._deadline))
 
-    def _result(self, leader: NodeStatus) -> StepResult:
+    def _result(self, kind: type[StepResult], leader: NodeStatus) -> StepResult:
         hold, expires_ms = leader.hold, None
         if hold is not None and self._is_untouched(leader) and leader.build != self._build:
             expires_ms = max(0, MAX_HOLD_MS - hold.elapsed_ms)
-        return StepResult(
+        return kind(
             build=self._build if leader.build else "",
             tried_migrations=self._image.migrating,
             is_held=hold is not None,
@@ -173,8 +190,7 @@ class ImageDeploy(HoldingOperation):
             voters = (one for one in self._cluster.file.elsewhere if one.name in leader.voters)
             check_replicas(replicas, {one.name: one.host for one in voters})
         self._load(settings, against=leader.name)
-        for warning in compare_working_copy(Build(self._image.build), self._cluster.advisor):
-            self.warn(warning)
+        self.warn(*compare_working_copy(Build(self._image.build)))
         self._tell_checked([self._image])
         return leader
 
@@ -285,8 +301,8 @@ class ImageDeploy(HoldingOperation):
             with self._deadline.paused():
                 self._restarted = repair()
         except ZraftError as error:  # its host may have a third image, which the platform replaces
-            advice = self._cluster.advisor.render(suggest("cluster deploy --hold", on="a host"))
-            self.warn(f"a node was not repaired ({error.what}); if the rollout halts, {advice}")
+            advice = suggest("cluster deploy --hold", on="a host")
+            self.warn(f"a node was not repaired ({error.what}); if the rollout halts, " + advice)
         # After `repair`, the hold names no build, so that it can end without a further restart of
         # those nodes. If they lack this image, the platform restarts them anyway.
         if self._build not in self._running_builds():

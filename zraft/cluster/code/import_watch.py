@@ -8,13 +8,17 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from zraft.cluster.code.checks import ImportJob, ImportReport
+from zraft.cluster.code.child import serve
 from zraft.config import BUILT_IN_MACHINE, Machine
+from zraft.errors import ZraftError
 from zraft.inputs.text import printable
 from zraft.machine.load import directory_above
-from zraft.machine.object_settings import directories_of, split_names
+from zraft.machine.object_settings import directories_of, load_with_build, split_names
 from zraft.machine.own_modules import file_of
 
 _USES_CLUSTER = (
@@ -113,7 +117,9 @@ def _report(job: ImportJob) -> ImportReport:
     watch = ImportWatch(job.settings)
     with suppress(ZraftError, SystemExit):  # a node reports that, and a warning may explain it
         load_with_build(job.settings)
-    return ImportReport(variables={**os.environb}, warnings=watch.warnings(os.fsdecode(job.project)))
+    return ImportReport(
+        variables={**os.environb}, warnings=watch.warnings(os.fsdecode(job.project))
+    )
 
 
 if __name__ == "__main__":

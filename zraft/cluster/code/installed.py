@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import os
 import sys
+import warnings
 from collections.abc import Container, Iterable, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from zraft.advice import suggest
-
 from zraft.cluster.code.import_watch import ImportWatch
 from zraft.cluster.code.kept_lines import lines_to_keep
 from zraft.cluster.connect.supervisors.record import recorded_config
@@ -28,16 +29,10 @@ from zraft.machine.load import directory_of, make_machine
 from zraft.machine.object_settings import load_with_build
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.objects.table import fingerprint_of
+from zraft.machine.own_modules import imported_modules, namespace_of
 from zraft.protocol.node import GetClasses, LoggedClasses
 from zraft.protocol.supervisor import CheckClasses, ClassesReply
 from zraft.topology.paths import read_cluster
-import warnings
-from collections.abc import Iterable
-from contextlib import suppress
-from importlib.machinery import ModuleSpec, SourceFileLoader
-from pathlib import Path
-from zraft.machine.own_modules import imported_modules, namespace_of
-
 
 if TYPE_CHECKING:  # importing SQLite would change the build
     from zraft.machine.database.machine import DatabaseMachine

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
-from zraft.advice import Advisor, suggest
+from zraft.advice import Text, suggest
 from zraft.cluster.connect.supervisors.record import has_users_code
 from zraft.cluster.connect.supervisors.remote import Host, host_of
 from zraft.cluster.connect.view import ClusterView
@@ -15,11 +16,6 @@ from zraft.machine.build import Build
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import CheckClasses, ClassesReply, SupervisorReply, SupervisorRequest
 from zraft.transport.control import error_of
-import re
-from collections.abc import Collection, Mapping
-from zraft.advice import suggest
-from zraft.errors import ConfigError
-
 
 MARGIN_MS = 5_000  # for a supervisor to report that its child took too long
 
@@ -67,15 +63,9 @@ def check_restart(cluster: ClusterView, ask: AskHosts) -> None:
 
 
 def check_deploy(
-    cluster: ClusterView, ask: AskHosts, leader: str, nodes: Collection[str], *, compares: bool
-) -> tuple[list[ClassesReply], list[str]]:
-    """Refuse a deploy unless the hosts of these nodes can run the new code.
-
-    Args:
-        compares: they must all have the same code, too. Otherwise nothing is returned.
-
-    Returns:
-        What each host has, and warnings.
+    cluster: ClusterView, ask: AskHosts, leader: str, nodes: Collection[str]
+) -> dict[str, ClassesReply]:
+    """Refuse a deploy unless the hosts of these nodes can run the new code; return what they have.
 
     Raises:
         ZraftError: as `check_hosts`, or one of these hosts cannot be checked.
@@ -87,28 +77,18 @@ def check_deploy(
             raise _refusal(cluster, host, reply)
         assert isinstance(reply, ClassesReply), f"not an answer about classes: {reply}"
         installed[_host_name(host)] = reply
-    if not compares:
-        return [], []
-    found = [*installed.values()]
-    return found, [
-        *compare_hosts(installed),
-        *compare_working_copy(Build(found[0].build), cluster.advisor),
-    ]
+    return installed
 
 
-def compare_working_copy(installed: Build, advisor: Advisor) -> list[str]:
+def compare_working_copy(installed: Build) -> list[Text]:
     """Return a warning if the working directory has edits that a deploy would leave out."""
     files = [*installed.differing_files(Path()), *installed.differing_files(Path("src"))]
     if not files:
         return []
     more = f" and {len(files) - 1} more" if len(files) > 1 else ""
     what = f"this deploy leaves out ./{files[0]}{more}: the nodes load another copy, which differs"
-    advice = (
-        "Install this copy, or name the class here with `"
-        + suggest("cluster up")
-        + "`; then deploy again"
-    )
-    return [advisor.render(f"{what}. " + advice)]
+    advice = "Install this copy, or name the class here with `" + suggest("cluster up") + "`"
+    return [f"{what}. " + advice + "; then deploy again"]
 
 
 def compare_hosts(installed: Mapping[str, ClassesReply]) -> list[str]:

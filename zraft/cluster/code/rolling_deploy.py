@@ -19,9 +19,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection
 
-import msgspec
-
-from zraft.advice import Advice, Text, suggest
+from zraft.advice import Text, suggest
 from zraft.cluster.code.holding import (
     UNDO_MS,
     HoldingOperation,
@@ -32,7 +30,13 @@ from zraft.cluster.code.holding import (
     is_half_replaced,
     needs_start,
 )
-from zraft.cluster.code.preflight import AskHosts, check_deploy, check_hosts
+from zraft.cluster.code.preflight import (
+    AskHosts,
+    check_deploy,
+    check_hosts,
+    compare_hosts,
+    compare_working_copy,
+)
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
     Statuses,
@@ -50,23 +54,23 @@ from zraft.cluster.health.failures import (
     start_commands,
     why_not_serving,
 )
-from zraft.cluster.health.objects import (
-    object_states,
-)
+from zraft.cluster.health.objects import object_states
 from zraft.cluster.health.quorum import Electorate, missing_links
 from zraft.cluster.members.membership import MemberResult
 from zraft.cluster.restart.rolling import ActFunction, RollingRestart
 from zraft.errors import ConfigError, ControlError, Unavailable, ZraftError
 from zraft.machine.build import Build
 from zraft.protocol.node import NodeStatus
+from zraft.protocol.results import Result
 from zraft.protocol.supervisor import CheckClasses, ClassesReply, NodeRow
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout
 
 GRACE_MS = IdleTimeout(10_000)  # for members that are starting, as after a killed deploy
+_DEPLOY = suggest("cluster deploy")
 
 
-class DeployResult(msgspec.Struct, frozen=True, kw_only=True):
+class DeployResult(Result, tag="zraft.cluster.deploy/1", kw_only=True):
     """The result of a deploy."""
 
     restarted: list[str]
@@ -134,7 +138,7 @@ class Deploy(HoldingOperation):
         except (ZraftError, KeyboardInterrupt) as error:
             is_released = not was_held and self._undo_hold()
             if isinstance(error, ZraftError) and not is_released:
-                error.advice += ("commands may still be held; to finish: " + self._command,)
+                error.advice += ("commands may still be held; to finish: " + _DEPLOY,)
             if isinstance(error, ZraftError):
                 error.advice += self._repair_advice()
             raise
@@ -150,6 +154,7 @@ class Deploy(HoldingOperation):
         self, failures: list[str], *, is_held: bool = False, held_ms: int = 0
     ) -> DeployResult:
         return DeployResult(
+            ok=not failures,
             restarted=self._restarted,
             repaired=self._repaired,
             absent=self._absent,
@@ -172,34 +177,27 @@ class Deploy(HoldingOperation):
         self._grace = Deadline(GRACE_MS)
         self._wait_for_late_members()
         leader = self._find_members(hold_only=hold_only)
-        installed, warnings = check_deploy(
-            self._cluster, self._ask, leader.name, self._present, compares=not hold_only
-        )
-        self._builds = sorted({Build(one.build).fingerprint for one in installed})
-        for warning in warnings:
-            self.warn(warning)
+        found = check_deploy(self._cluster, self._ask, leader.name, self._present)
+        installed = [] if hold_only else [*found.values()]  # a mere hold needs no common code
+        if installed:
+            self._checked = Build(installed[0].build)
+            self._builds = sorted({Build(one.build).fingerprint for one in installed})
+            self.warn(*compare_hosts(found), *compare_working_copy(self._checked))
         self._deadline.on_progress()
-        self._checked = Build(installed[0].build if installed else {})
         self._tell_checked(installed, *self._notes_if_unchanged())
         return leader, installed
 
-    def _notes_if_unchanged(self) -> list[str]:
+    def _notes_if_unchanged(self) -> list[Text]:
         """Without an edit, the user may expect the deploy to apply something that it cannot."""
         if self._running_builds() != {f"{build:014x}" for build in self._builds}:
             return []
-        advisor = self._cluster.advisor
         return [
             "no code has changed; the nodes restart, and read files such as .env again",
             "a variable that their supervisor has wins over such a file; while that process runs,",
             "neither this command's environment variables nor a switched symlink reach them",
-            advisor.render(
-                "for a shell's variable: " + suggest("cluster down") + ", and up with it"
-            ),
+            "for a shell's variable: " + suggest("cluster down") + ", and up with it",
             "under systemd: set it in the service, reload that on each host, and deploy",
-            advisor.render(
-                "for another directory, "
-                + suggest("cluster up --object MODULE:CLASS", on="that host")
-            ),
+            "for another directory, " + suggest("cluster up --object MODULE:CLASS", on="that host"),
         ]
 
     def _wait_for_late_members(self) -> None:
@@ -285,9 +283,9 @@ class Deploy(HoldingOperation):
             try_=(
                 *(spare or [suggest("node add", note="a third voter")]),
                 "or let keys and locks pause too: "
-                + self._command.with_flags("--hold")
+                + _DEPLOY.with_flags("--hold")
                 + " && "
-                + self._command,
+                + _DEPLOY,
             ),
         )
 
@@ -307,12 +305,8 @@ class Deploy(HoldingOperation):
 
     def _leave_out(self, name: str) -> None:
         self._absent.append(name)
-        start = suggest("node start", name, cluster=self._cluster.name)
-        self.warn(
-            self._cluster.advisor.render(
-                f"{name} is down or cut off; install the new code there, then: " + start
-            )
-        )
+        start = suggest("node start", name)
+        self.warn(f"{name} is down or cut off; install the new code there, then: " + start)
 
     def _all_have_started(self, statuses: Statuses) -> NotYet | None:
         leader = leader_status(statuses)
@@ -430,7 +424,7 @@ class Deploy(HoldingOperation):
                 why=why,
                 try_=(
                     "remove the cause, such as a thread that imports, or a conditional import",
-                    "to deploy what is installed now: " + self._command,
+                    "to deploy what is installed now: " + _DEPLOY,
                 ),
             )
 
@@ -449,12 +443,8 @@ class Deploy(HoldingOperation):
             statuses, rows = self._cluster.overview()
             names = [name for name, row in rows.items() if has_diverged(row)]
             if names and not needs_rescue(statuses, rows):
-                return (f"to replace {', '.join(names)} and go on: " + self._command,)
+                return (f"to replace {', '.join(names)} and go on: " + _DEPLOY,)
         return ()
-
-    @property
-    def _command(self) -> Advice:
-        return suggest("cluster deploy", cluster=self._cluster.name)
 
 
 def _has_no_hold(statuses: Statuses) -> NodeStatus | NotYet:

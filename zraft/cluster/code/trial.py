@@ -10,14 +10,11 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
-import sys
 from collections.abc import Mapping
+from contextlib import closing
 from pathlib import Path
 
-import msgspec
-
-from zraft.cluster.connect.supervisors.variables import child_environment
+from zraft.cluster.code.child import Child, Job
 from zraft.cluster.connect.view import ClusterView
 from zraft.errors import StorageError, Unavailable
 from zraft.inputs.units import format_ms, rounded_size
@@ -28,7 +25,6 @@ from zraft.storage.state_directories import STATE_DIRECTORY
 from zraft.system.disk_space import used_bytes
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import IdleTimeout
-from zraft.cluster.code.child import Child, Job
 
 PROGRAM = "zraft.cluster.backup.trial_process"
 COPIES = 3  # two snapshots and a backup; later the tables, and a journal of twice their size

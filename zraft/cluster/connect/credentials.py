@@ -19,7 +19,7 @@ from zraft.cluster.connect.pasted import load_toml, unquoted
 from zraft.cluster.connect.ports import HIGHEST_STORED_PORT, split_host
 from zraft.errors import ControlError, ForeignDataError
 from zraft.inputs.text import printable
-from zraft.topology.addresses import KnownMember, NodeAddress, tcp_endpoint
+from zraft.topology.addresses import KnownMember, KnownMembers, NodeAddress, tcp_endpoint
 from zraft.topology.keys import KEY_BYTES, KeyPair, Role, pair_of
 from zraft.topology.paths import HexId, render_toml
 
@@ -127,6 +127,12 @@ class AccessFile(msgspec.Struct, frozen=True, kw_only=True):
     def lacks_id(self) -> bool:
         """Return whether it was made before its cluster, and has not been renewed since."""
         return self.format == ADVANCE_FORMAT and self.cluster_id == NO_ID
+
+    def with_members(self, known: KnownMembers) -> Self:
+        """Return the same key for this cluster and its members."""
+        return msgspec.structs.replace(
+            self, cluster_id=known.cluster_id, index=known.index, members=known.members
+        )
 
 
 def render_access_file(access: AccessFile) -> str:

@@ -13,8 +13,6 @@ import tempfile
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from zraft import clock
 from zraft.cluster.connect.contexts import context_file, store_known
 from zraft.cluster.connect.credentials import NO_ID, AccessFile, parse_access_file
@@ -75,7 +73,7 @@ def completed(access: AccessFile) -> AccessFile:
         known = _ask(nodes, access.key_pair, Path(cache))
     if known is None:
         raise _never_reached(access)
-    return replace(access, cluster_id=known.cluster_id, index=known.index, members=known.members)
+    return access.with_members(known)
 
 
 def _never_reached(access: AccessFile) -> Unavailable:

@@ -94,6 +94,18 @@ class NotYet(NamedTuple):
     why: str
 
 
+def with_leader(
+    until: Callable[[NodeStatus, Statuses], T | NotYet],
+) -> Callable[[Statuses], T | NotYet]:
+    """Make a predicate for `ClusterView.watch` that also waits for a leader, and passes it on."""
+
+    def check(statuses: Statuses) -> T | NotYet:
+        leader = leader_status(statuses)
+        return NotYet(unmet("leader", statuses)) if leader is None else until(leader, statuses)
+
+    return check
+
+
 class WaitResult(msgspec.Struct, frozen=True, kw_only=True):
     """The state of the cluster at the moment when all conditions held."""
 

@@ -4,10 +4,15 @@ A supervisor starts it by this module's name, also after the package was upgrade
 """
 
 import errno
+import os
 import traceback
+from pathlib import Path
 
+from zraft.cluster.code.checks import CheckJob
 from zraft.cluster.code.child import OUTPUT_TAIL_BYTES, serve
 from zraft.cluster.code.installed import check_installed
+from zraft.errors import ConfigError, LockedError, ZraftError
+from zraft.protocol.supervisor import ClassesReply
 
 _IN_USE = frozenset({errno.EADDRINUSE, errno.EWOULDBLOCK})  # of a port, and of a lock
 

@@ -1,7 +1,8 @@
-"""Moving a host's nodes into the Python environment of the command that the user has typed.
+"""Differences between a command's environment and that of its host's nodes.
 
-A supervisor starts nodes with its own Python. So the supervisor is replaced, and each node follows
-at its next start. If the nodes could not run in the new environment, they stay where they are.
+A supervisor starts nodes with its own Python and its own variables. To move them, the supervisor is
+replaced, and each node follows at its next start. If the nodes could not run in the new
+environment, they stay where they are.
 """
 
 from __future__ import annotations
@@ -9,12 +10,14 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from importlib.util import find_spec
 from pathlib import Path
 
 from zraft import clock
+from zraft.advice import Text, suggest
 from zraft.cluster.checks.gateways import check_gateways
+from zraft.cluster.checks.settings import differences, value_text
 from zraft.cluster.code.checks import run_check
 from zraft.cluster.connect.supervisors.launch import (
     START_TIMEOUT_MS,
@@ -25,15 +28,21 @@ from zraft.cluster.connect.supervisors.launch import (
     retire,
 )
 from zraft.cluster.connect.supervisors.record import (
+    find_cluster,
     find_supervisor,
     has_users_code,
     recorded_config,
+    rows_without_supervisor,
 )
 from zraft.cluster.connect.supervisors.variables import variables_to_keep
+from zraft.cluster.connect.view import ClusterView
+from zraft.cluster.health.memory import memory_warnings
+from zraft.config import given_keys, load_config, to_jsonable
 from zraft.errors import ConfigError
-from zraft.protocol.node import ControlFailure
+from zraft.inputs.settings import with_absolute_paths
+from zraft.protocol.node import ControlFailure, GetStatus, NodeStatus
 from zraft.protocol.supervisor import CheckClasses, HelloReply
-from zraft.topology.paths import ClusterFile
+from zraft.topology.paths import ClusterFile, read_cluster
 from zraft.transport.control import ControlSockets
 
 _TEMPORARY = (
@@ -47,7 +56,7 @@ _NEW_SUPERVISOR = (
 )
 
 
-def is_elsewhere(hello: HelloReply) -> bool:
+def _is_elsewhere(hello: HelloReply) -> bool:
     """Return whether a supervisor of this host runs in another environment than this process."""
     return os.path.realpath(hello.environment or sys.prefix) != os.path.realpath(sys.prefix)
 
@@ -61,7 +70,7 @@ def move_here(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> s
     directory = Path(os.path.realpath(link))
     with ControlSockets(directory) as sockets:
         found = greet(sockets, directory)
-        if found is None or found.hello is None or not is_elsewhere(found.hello):
+        if found is None or found.hello is None or not _is_elsewhere(found.hello):
             return ""
         old = found.hello.environment
         environ = {**environ, **variables_to_keep(directory, found.running.pid, environ)}
@@ -90,6 +99,48 @@ def new_supervisor_warnings(directory: Path, cluster: ClusterFile) -> list[str]:
         if cluster.members and find_supervisor(directory) is None and has_users_code(cluster):
             return [_NEW_SUPERVISOR]
     return []
+
+
+def other_python_warnings(hello: HelloReply | None) -> list[Text]:
+    """Return a warning if this host's supervisor runs in another environment than this process."""
+    if hello is None or not _is_elsewhere(hello):
+        return []
+    where = f"this host's nodes run in {hello.environment}, not in {sys.prefix}"
+    return [f"{where}; to move them: " + suggest("cluster up") + ", then restart them again"]
+
+
+def unused_settings_warnings(link: Path, environ: Mapping[str, str]) -> list[Text]:
+    """Name the variables and keys of ./zraft.toml that the cluster's recorded settings contradict.
+
+    For the commands that start nodes without changing settings.
+    """
+    try:
+        if (cluster := find_cluster(link)) is None or not cluster.members:
+            return []
+        recorded = recorded_config(cluster)
+        config, origins = load_config(None, environ, {}, recorded=recorded)
+    except ConfigError as error:
+        return [error.what]
+    given = given_keys(origins) - {"etcd.listen", "machine.directory"}  # recorded as resolved
+    if {*config.machine.objects.replace(",", " ").split()} <= {*recorded.machine.objects.split()}:
+        given.discard("machine.objects")  # `up` only adds to them
+    stop = suggest("cluster down --here") + " (stops this host's nodes)"
+    how = "to change it: " + stop + ", then " + suggest("cluster up")
+    return [
+        f"{one.key} stays {value_text(one.old)} in spite of {origins[one.key]}; " + how
+        for one in differences(to_jsonable(recorded), with_absolute_paths(to_jsonable(config)))
+        if one.key in given
+    ]
+
+
+def own_memory_warnings(link: Path, environ: Mapping[str, str]) -> list[str]:
+    """Return the warnings about the memory of this host's nodes. No other host is waited for."""
+    with closing(ClusterView(link, read_cluster(link), environ)) as view:
+        rows = rows_without_supervisor(view.directory, view.file)
+        running = [name for name, row in rows.items() if row.state == "running"]
+        answers = view.ask_all(running, GetStatus()).items()
+    statuses = {name: one for name, one in answers if isinstance(one, NodeStatus)}
+    return memory_warnings(statuses, rows)
 
 
 def _why_kept(hello: HelloReply) -> str:

@@ -12,10 +12,9 @@ import os
 import signal
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import FrameType
-from typing import Any, Literal
+from typing import Literal, NamedTuple, cast
 
 import msgspec
 
@@ -23,6 +22,7 @@ from zraft._version import __version__
 from zraft.advice import Text, suggest
 from zraft.cluster.checks.gateways import gateway_failure, gateway_warnings
 from zraft.cluster.checks.refusals import check_data_dir, check_nodes, check_platform, check_same
+from zraft.cluster.checks.settings import Difference, recorded_changes
 from zraft.cluster.code.checks import review_import
 from zraft.cluster.connect.supervisors.launch import (
     LaunchOptions,
@@ -71,6 +71,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.protocol.node import ControlFailure, GetStatus, NodeStatus
+from zraft.protocol.results import Result
 from zraft.protocol.supervisor import (
     STOPPING,
     Act,
@@ -88,82 +89,76 @@ from zraft.transport.deadlines import Deadline, with_margin
 
 SILENT_MS = 5_000  # how long to wait for a leader while other hosts are unreachable
 
-Settings = dict[str, dict[str, int | bool | str]]
 
+class UpSpec(Up, frozen=True, kw_only=True):
+    """The arguments of `up`: the request to the supervisor, and what only its caller needs."""
 
-class UpSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """The arguments of `up`. None means the recorded value, or the default for a new cluster.
-
-    `settings` is `config.to_jsonable(config)`. Pass None if the user gave no file, flag or
-    variable, to keep the recorded settings. Different settings are accepted while no node is
-    running, and refused otherwise. They replace the recorded ones; only a missing `testing.faults`
-    keeps its value.
-    """
-
-    name: str
-    nodes: int | None = None  # default 5
     directory: str | None = None  # --dir: the data lives there, STATE/<name> is a link to it
-    transport: Literal["ipc", "tcp"] | None = None  # default ipc
-    settings: Settings | None = None
-    ephemeral: bool = False  # a temporary directory, removed at `down`
     owned: bool = False  # the nodes end with this process, however it ends
     foreground: bool = False  # the same, and it passes its signals on to them
-    restart: bool | None = None  # False: --no-restart; None: the key supervisor.restart
-    restore: str | None = None  # the path of a backup: a new cluster begins with its state
-    restore_revision: int = 0  # at which its store begins; 0: the leader chooses one of 15 digits
-    restore_users: bool = False  # of a snapshot of etcd
-    restore_converted: str = ""  # a temporary backup of that snapshot, which saves converting it
-    restore_secret: str = ""  # which signs the tokens of the users in that backup, in hex
-    host: str = ""  # the address at which other hosts reach this one; a new cluster has one node
-    port: int = 0  # the first of its ports
-    listen: str | None = None  # the address to listen on, if it differs from `host`
-    http: str | None = None  # the HTTP listen address: HOST:PORT or "off"
-    etcd: dict[str, str | bool] = {}  # `etcd` settings that override the others: {"listen": "0"}
-    accept_replay: bool = False  # stopped nodes forget which results their logs had
     timeout_ms: int = DEFAULT_TIMEOUT_MS
 
 
-class UpEvent(msgspec.Struct, frozen=True, kw_only=True):
-    """A progress event of `up`. `elapsed_ms` counts from the call."""
+UpStep = Literal[
+    "supervisor",  # started as `pid`
+    "created",  # a new cluster
+    "spawned",  # node `name` as `pid`
+    "recovering",  # node `name` loads its data; `message` says how far
+    "ready",  # node `name` is ready
+    "failed",  # node `name` failed permanently; `message` has the reason
+    "leader",  # `name` leads
+    "warning",  # `message`
+]
 
-    kind: Literal[
-        "supervisor",  # started (pid)
-        "created",  # a new cluster
-        "spawned",  # node `name` as `pid`
-        "recovering",  # node `name` loads its data; `message` says how far
-        "ready",  # node `name` is ready
-        "failed",  # node `name` failed permanently; `message` has the reason
-        "leader",  # `name` leads `term`
-        "warning",  # `message`
-    ]
-    elapsed_ms: int
+
+class UpEvent(NamedTuple):
+    """A progress event of `up`."""
+
+    kind: UpStep
     name: str = ""
     pid: int | None = None
-    term: int | None = None
-    elected_ms: int | None = None
     message: str = ""
 
 
-@dataclass(slots=True, kw_only=True)
-class UpResult:
-    """The result of `up`: what it did, and the state of the cluster."""
+class NodePid(msgspec.Struct):
+    """A node, and its process if it has one."""
 
     name: str
-    directory: str
+    pid: int | None
+
+
+class UpResult(Result, tag="zraft.cluster.up/1", kw_only=True, dict=True):
+    """The result of `up`: what it did, and the state of the cluster."""
+
+    name: str = msgspec.field(name="cluster")
+    directory: str = msgspec.field(name="dir")
     transport: str
     created: bool  # the cluster was new
-    started: list[str]  # nodes that this call started
     already_running: bool  # every node ran before
+    started: list[str]  # nodes that this call started
     left_paused: list[str]  # still paused: `node resume`
-    pids: dict[str, int | None]
     leader: str | None
     term: int | None
     elected_ms: int | None  # from its first pre-vote to its leadership, by its own clock
     elapsed_ms: int
-    warnings: list[str] = field(default_factory=list)
-    silent: list[str] = field(default_factory=list)  # hosts whose supervisors do not answer
-    foreground: Foreground | None = None
-    upgraded_from: str = ""  # the version of an older supervisor that this call has replaced
+    nodes: list[NodePid]
+    warnings: list[str]
+    host: str | None = None
+    http: str | None = None
+    etcd_urls: list[str]
+    etcd_insecure: bool = False
+    join: str | None = None  # an invitation, if the cluster has just got an address
+    changes: list[Difference]  # of an existing cluster
+    dashboard: str | msgspec.UnsetType = msgspec.UNSET  # its URL
+
+    # Without annotations these are no fields, so neither JSON nor a pickle has them.
+    upgraded_from = ""  # the version of an older supervisor that this call has replaced
+    foreground = cast("Foreground | None", None)
+
+    @property
+    def pids(self) -> dict[str, int | None]:
+        """The process of each node."""
+        return {node.name: node.pid for node in self.nodes}
 
 
 class UpFailed(SupervisorError):
@@ -186,11 +181,6 @@ class UpFailed(SupervisorError):
     ) -> None:
         super().__init__(what, why=why, try_=try_, exit_code=exit_code)
         self.result = result
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        """Leave out the supervisor's handle, which only its parent process can use."""
-        new, arguments, state = super().__reduce__()
-        return new, arguments, {**state, "result": replace(self.result, foreground=None)}
 
 
 class OwnSupervisor:
@@ -257,37 +247,20 @@ class UpOperation:
         check_platform()
         self._spec = spec
         self._environ = environ
-        self._progress = progress
+        self._report = progress or (lambda _event: None)
+        self._owned = spec.owned or spec.foreground
         self._deadline = Deadline(spec.timeout_ms)
         self._link = cluster_dir(spec.name, environ)
         self._sockets = ControlSockets(Path(os.path.realpath(self._link)))
         self._silent: list[str] = []
-        self._upgraded_from = ""
+        self._warnings: list[Text] = []
         self._spawned: subprocess.Popen[bytes] | None = None  # the supervisor, if it is ours
         self._existing: ClusterFile | None = None
         self._others: ClusterFile | None = None  # a cluster that has nodes elsewhere
         self._data = Path(spec.directory) if spec.directory is not None else None
-        self._up = Up(
-            name=spec.name,
-            nodes=spec.nodes,
-            transport=spec.transport,
-            settings=spec.settings,
-            ephemeral=spec.ephemeral,
-            restart=spec.restart,
-            restore=spec.restore,
-            restore_revision=spec.restore_revision,
-            restore_users=spec.restore_users,
-            restore_converted=spec.restore_converted,
-            restore_secret=spec.restore_secret,
-            host=spec.host,
-            port=spec.port,
-            listen=spec.listen,
-            http=spec.http,
-            etcd=spec.etcd,
-            timeout_ms=int(spec.timeout_ms),
-            extends=self._deadline.is_renewable,
-            accept_replay=spec.accept_replay,
-        )
+        fields = {name: getattr(spec, name) for name in Up.__struct_fields__}
+        fields.update(timeout_ms=int(spec.timeout_ms), extends=self._deadline.is_renewable)
+        self._up = Up(**fields)
         if spec.nodes is not None:
             check_nodes(spec.nodes)
         check_data_dir(self._link, self._data, ephemeral=spec.ephemeral)
@@ -311,19 +284,22 @@ class UpOperation:
                     f"the nodes keep {', '.join(kept)} from the old supervisor, until this host is"
                     " stopped. Until then, no edit of a file such as .env changes those variables"
                 )
-            note = self._existing and move_here(self._link, self._existing, self._environ)
+            note = move_here(self._link, self._existing, self._environ) if self._existing else ""
             # A copy must first take its original's place, which its supervisor may refuse.
-            pending = None if self._is_copy() else self._start_remote()
+            is_copy = self._others and isinstance(
+                isolate_copy(self._link, self._others), StoppedCopy
+            )
+            pending = None if is_copy else self._start_remote()
             reply, own = self._start_local()
-            if version_before != __version__ and supervisor_version(directory) == __version__:
-                self._upgraded_from = version_before
-            reply.warnings.extend(warnings)
-            if note:
-                reply.warnings.append(note)
+            self._warnings += [*reply.warnings, *warnings, *filter(None, [note])]
             if not self._owned:  # else the nodes end with the command
-                reply.warnings.extend(temporary_warnings())
+                self._warnings += temporary_warnings()
             with _stopped_if_it_fails(own):
-                return self._finish(self._with_others(reply, pending or self._start_remote()), own)
+                result = self._finish(self._with_others(reply, pending or self._start_remote()))
+            if version_before != __version__ == supervisor_version(directory):
+                result.upgraded_from = version_before
+            result.foreground = own if isinstance(own, Foreground) else None
+            return result
 
     @contextlib.contextmanager
     def _reviewing_import(self) -> Iterator[list[str]]:
@@ -343,9 +319,6 @@ class UpOperation:
             error.why = "\n".join([error.why, *warnings])
             raise
 
-    def _is_copy(self) -> bool:
-        return isinstance(self._others and isolate_copy(self._link, self._others), StoppedCopy)
-
     @contextlib.contextmanager
     def _unlisted_if_refused(self) -> Iterator[None]:
         """Remove the link that this call has made to its `--dir`, if the block is refused."""
@@ -353,16 +326,18 @@ class UpOperation:
         try:
             yield
         except ZraftError as error:
-            if is_new and self._links_to_our_dir() and not isinstance(error, UpFailed):
-                self._unlist()
+            if (
+                is_new
+                and self._data
+                and self._link.is_symlink()
+                and not isinstance(error, UpFailed)
+            ):
+                self._unlist(self._data)
             raise
 
-    def _links_to_our_dir(self) -> bool:
-        if self._data is None or not self._link.is_symlink():
-            return False
-        return os.path.realpath(self._link) == os.path.realpath(self._data)
-
-    def _unlist(self) -> None:
+    def _unlist(self, data: Path) -> None:
+        if os.path.realpath(self._link) != os.path.realpath(data):
+            return
         if self._spawned is not None and self._spawned.poll() is None:
             if any(one.name == self._spec.name and one.up for one in list_clusters(self._environ)):
                 return  # its nodes run under this name
@@ -393,22 +368,20 @@ class UpOperation:
         """Merge the replies of the other hosts into that of the local supervisor."""
         if pending is None or self._others is None:
             return reply
-        started, warnings = [*reply.started], [*reply.warnings]
+        started = [*reply.started]
         answers, rows = self._remote_outcome(self._others, pending)
         for host, answer in answers.items():
             if isinstance(answer, ActReply):
                 started += [result.name for result in answer.results if result.changed]
             elif _is_silent(answer):
                 self._silent.append(host.name)
-                advice = advisor_for(self._link, self._environ).render(
-                    suggest("cluster up", on=host.name)
+                start = suggest("cluster up", on=host.name)
+                self._warnings.append(
+                    f"{host.name} does not answer; to start its nodes, run " + start
                 )
-                warnings.append(f"{host.name} does not answer; to start its nodes, run {advice}")
             elif isinstance(answer, ControlFailure):
-                warnings.append(f"{host.name}: {answer.message}")
-        return msgspec.structs.replace(
-            reply, started=started, warnings=warnings, rows=[*reply.rows, *rows]
-        )
+                self._warnings.append(f"{host.name}: {answer.message}")
+        return msgspec.structs.replace(reply, started=started, rows=[*reply.rows, *rows])
 
     def _remote_outcome(
         self, cluster: ClusterFile, pending: HostRequests
@@ -442,7 +415,7 @@ class UpOperation:
             found = ensure_supervisor(self._sockets, options, self._environ)
             if found.popen is not None:
                 self._spawned = found.popen
-                self._report("supervisor", pid=found.running.pid)
+                self._report(UpEvent("supervisor", pid=found.running.pid))
             if self._owned and found.popen is None:
                 raise self._not_ours()
             own = None
@@ -458,15 +431,11 @@ class UpOperation:
                     raise
                 wait_for_end(found.running.pid, self._deadline.left_ms)
 
-    @property
-    def _owned(self) -> bool:
-        return self._spec.owned or self._spec.foreground
-
     def _not_ours(self) -> SupervisorError:
         return SupervisorError(
             f'cluster "{self._spec.name}" runs already',
             why="so it would not end with this process",
-            try_=suggest("cluster down", cluster=self._spec.name) + ", then the same again",
+            try_=suggest("cluster down") + ", then the same again",
             exit_code=EXIT_LOCKED,
         )
 
@@ -490,7 +459,7 @@ class UpOperation:
         if not (self._link / "cluster.toml").exists():
             wait_for_end(found.running.pid, 2_000)
 
-    def _finish(self, reply: UpReply, own: OwnSupervisor | None) -> UpResult:
+    def _finish(self, reply: UpReply) -> UpResult:
         cluster = read_cluster(self._link)
         failed = [row for row in reply.rows if row.state not in {"running", "paused", "unknown"}]
         running = len([row for row in reply.rows if row.state == "running"])
@@ -508,7 +477,6 @@ class UpOperation:
                 rows = view.table() if leader is None else view.supervisor_table() or {}
                 failed = [row for row in rows.values() if has_failed(row)]
         result = self._result(cluster, reply, leader)
-        result.foreground = own if isinstance(own, Foreground) else None
         if failed:
             raise self._some_failed(result, failed)
         if leader is None:
@@ -523,7 +491,7 @@ class UpOperation:
                     exit_code=failure.exit_code,
                 )
         if not result.already_running:
-            self._report("leader", name=leader.name, term=leader.term, elected_ms=result.elected_ms)
+            self._report(UpEvent("leader", leader.name))
         return result
 
     def _wait_until_serving(
@@ -536,33 +504,29 @@ class UpOperation:
             return None, error.why
         if not reply.started:
             if leader.loaded_objects:
-                reply.warnings.extend(
-                    wait_for_objects(view, view.statuses(), self._deadline.step_ms)
-                )
+                self._warnings += wait_for_objects(view, view.statuses(), self._deadline.step_ms)
             return leader, ""
 
         def report_replay(status: NodeStatus, text: str) -> None:
-            self._report("recovering", name=status.name, pid=status.pid, message=text)
+            self._report(UpEvent("recovering", status.name, status.pid, text))
 
         deadline = Deadline(self._deadline.step_ms)
         try:
             statuses = wait_for_replay(view, leader, reply.started, deadline, report_replay)
         except Unavailable as error:
-            reply.warnings.append(error.why)
+            self._warnings.append(error.why)
             return leader_status(view.statuses()), error.why
         wait_for_level(view, statuses, deadline.left_ms)
-        reply.warnings.extend(wait_for_objects(view, statuses, deadline.left_ms))
+        self._warnings += wait_for_objects(view, statuses, deadline.left_ms)
         answers = [*filter(None, statuses.values())]
-        reply.warnings.extend(code_warnings(answers, view.advisor))
-        if _waits_for_deploy(answers):
-            deploy = view.advisor.render(suggest("cluster deploy"))
-            reply.warnings.append(f"a deploy may still hold the commands; to finish it: {deploy}")
+        self._warnings += code_warnings(answers, view.advisor)
+        if any(status.hold and status.hold.rollout_index for status in answers):
+            deploy = suggest("cluster deploy")
+            self._warnings.append("a deploy may still hold the commands; to finish it: " + deploy)
         return leader_status(statuses), unmet("leader", statuses)
 
     def _result(self, cluster: ClusterFile, reply: UpReply, leader: NodeStatus | None) -> UpResult:
-        warnings = [*reply.warnings, *gateway_warnings(cluster, is_setup=True)]
-        for warning in warnings:
-            self._report("warning", message=warning)
+        warnings = [*self._warnings, *gateway_warnings(cluster, is_setup=True)]
         return UpResult(
             name=cluster.name,
             directory=os.path.realpath(self._link),
@@ -571,14 +535,17 @@ class UpOperation:
             started=reply.started,
             already_running=not reply.started and not reply.created,
             left_paused=reply.left_paused,
-            pids={row.name: row.pid for row in reply.rows},
+            nodes=[NodePid(row.name, row.pid) for row in reply.rows],
             leader=leader.name if leader is not None else None,
             term=leader.term if leader is not None else None,
             elected_ms=_elected_ms(leader),
             elapsed_ms=self._deadline.elapsed_ms,
-            warnings=warnings,
-            silent=self._silent,
-            upgraded_from=self._upgraded_from,
+            warnings=[*map(advisor_for(self._link, self._environ).render, warnings)],
+            host=cluster.host or None,
+            http=cluster.http_address or None,
+            etcd_urls=cluster.etcd_urls,
+            etcd_insecure=bool(cluster.etcd_listen and cluster.settings["etcd"].get("insecure")),
+            changes=recorded_changes(self._existing, cluster),
         )
 
     def _some_failed(self, result: UpResult, failed: list[NodeRow]) -> UpFailed:
@@ -591,11 +558,8 @@ class UpOperation:
         rest = f"leader {result.leader}" if result.leader else "no leader without them"
         repair: Text = suggest("node start", first.name)
         if code == EXIT_DATA:  # another start would fail in the same way
-            replace, rescue = (
-                suggest("node replace", first.name),
-                suggest("doctor", result.directory, cluster=""),
-            )
-            repair = replace if result.leader else rescue
+            rescue = suggest("doctor", result.directory, cluster="")
+            repair = suggest("node replace", first.name) if result.leader else rescue
         elif code == EXIT_CONFIG and has_changed_results(first.last_exit):
             repair = edit_advice(result.name, has_leader=result.leader is not None)
         elif has_diverged(first):
@@ -606,22 +570,21 @@ class UpOperation:
             repair = more_memory_advice(result.name)
         elif code in {1, EXIT_SOFTWARE} and has_failed(first) and not result.leader:
             repair = suggest("doctor", result.directory, replay=True, cluster="")  # is it an entry?
+        steps = suggest("logs tail", first.name), repair
         return UpFailed(
             f"{names} did not start; {len(running)} of {total} nodes run, {rest}",
             result=result,
             why=why_not_serving(first),
-            try_=()
-            if self._owned
-            else (suggest("logs tail", first.name), repair),  # else it is gone
+            try_=() if self._owned else steps,  # an owned cluster is gone by then
             exit_code=code,
         )
 
     def _no_leader(self, result: UpResult, why: str) -> UpFailed:
         if result.left_paused:
             why += f"; paused: {', '.join(result.left_paused)}"
-        if result.silent:
-            why += f"; no supervisor answers on {', '.join(result.silent)}"
-        there = [suggest("cluster up", on=host) for host in result.silent]
+        if self._silent:
+            why += f"; no supervisor answers on {', '.join(self._silent)}"
+        there = [suggest("cluster up", on=host) for host in self._silent]
         return UpFailed(
             f"there was no leader after {result.elapsed_ms} ms",
             result=result,
@@ -633,50 +596,17 @@ class UpOperation:
     def _on_progress(self, progress: Progress) -> None:
         self._deadline.on_progress()
         if progress.step != "adopted":
-            self._report(
-                progress.step, name=progress.name, pid=progress.pid, message=progress.message
-            )
-
-    def _report(
-        self,
-        kind: Literal[
-            "supervisor", "created", "spawned", "recovering", "ready", "failed", "leader", "warning"
-        ],
-        *,
-        name: str = "",
-        pid: int | None = None,
-        term: int | None = None,
-        elected_ms: int | None = None,
-        message: str = "",
-    ) -> None:
-        if self._progress is not None:
-            self._progress(
-                UpEvent(
-                    kind=kind,
-                    elapsed_ms=self._deadline.elapsed_ms,
-                    name=name,
-                    pid=pid,
-                    term=term,
-                    elected_ms=elected_ms,
-                    message=message,
-                )
-            )
+            self._report(UpEvent(progress.step, progress.name, progress.pid, progress.message))
 
 
 @contextlib.contextmanager
 def _stopped_if_it_fails(own: OwnSupervisor | None) -> Iterator[None]:
     """Stop an owned supervisor if the block raises, so that a failed `up` leaves no process."""
-    done = False
-    try:
+    with contextlib.ExitStack() as undo:
+        if own is not None:
+            undo.callback(own.stop)
         yield
-        done = True
-    finally:
-        if own is not None and not done:
-            own.stop()
-
-
-def _waits_for_deploy(answers: Iterable[NodeStatus]) -> bool:
-    return any(status.hold is not None and status.hold.rollout_index for status in answers)
+        undo.pop_all()
 
 
 def _is_silent(answer: SupervisorReply) -> bool:

@@ -7,9 +7,8 @@ join_listener   the temporary listener of a host that is joining
 hosts_file      the hosts file: a static list of machines with pre-generated keys
 keys_directory  a hosts file and access files, made together before their cluster
 bootstrap       creating a cluster exactly once from a hosts file
-first_host      the key and port with which a cluster from a hosts file begins
-first_start     authorizing the access keys of a hosts file, once
-forming         joining or creating that cluster without a command
+first_start     admitting the other hosts and the access keys of that file
+forming         `host run`: joining or creating that cluster without a command
 locate          finding members after all of them have changed address
 renew           host codes, and renewing an outdated list of members with one
 rekey           rotating this host's key
@@ -17,4 +16,6 @@ rekey_files     the files of an unfinished rotation
 announcement    telling the other hosts of the new key, without losing the quorum
 service         the systemd user unit
 container       volume permissions and PID 1 signal handling in containers
+release         the jobs of a release under Compose or Kubernetes
+etcd_keys       adding such credentials
 """

@@ -1,23 +1,33 @@
-"""Authorizing the access keys of a hosts file, once.
+"""The last steps of creating or restoring a cluster from a hosts file: admitting hosts and clients.
 
-That is the last step of creating or restoring a cluster, after all hosts vote, so that no client's
-write is ever on one disk only. A marker on the first host says that the step is due. Without it, no
-start touches the keys, so none brings back a key that was revoked.
+The access keys are authorized after all hosts vote, so that no client's write is ever on one disk
+only. A marker on the first host says that this is due. Without it, no start touches the keys, so
+none brings back a key that was revoked.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from zraft.cluster.connect.view import ClusterView
+from zraft.advice import Text, suggest
+from zraft.cluster.connect.view import ClusterView, NotYet, with_leader
+from zraft.cluster.health.conditions import Statuses, unmet
 from zraft.cluster.provision.hosts_file import HostsFile
-from zraft.cluster.provision.keyring import SHORTEST_KEY, add_row, known_keys
+from zraft.cluster.provision.keyring import (
+    MAX_LABEL,
+    SHORTEST_KEY,
+    add_row,
+    authorize_keys,
+    known_keys,
+)
 from zraft.errors import ControlError
-from zraft.protocol.node import NewKey
+from zraft.protocol.node import NewKey, NodeStatus
 from zraft.storage.files import OS_FILES, DiskStep, replace_file
 from zraft.storage.private import sync_names
+from zraft.topology.keys import Role
 from zraft.topology.paths import FIRST_START_FILE
+from zraft.transport.deadlines import Deadline
 
 
 def begin_first_start(directory: Path, hosts: HostsFile) -> None:
@@ -39,22 +49,45 @@ def end_first_start(directory: Path) -> None:
         sync_names(directory / FIRST_START_FILE)
 
 
-def finish_if_in_use(
-    cluster: ClusterView, hosts: HostsFile, timeout_ms: int, warn: Callable[[str], None]
+def admit_hosts(
+    cluster: ClusterView, hosts: HostsFile, timeout_ms: int, warn: Callable[[Text], None]
 ) -> None:
-    """Take the last step at once if one of the keys is valid already, as after a restore.
+    """Authorize each host of the file to join with its own key. Idempotent; raises as `add_key`."""
+    known = known_keys(cluster, timeout_ms)
+    valid = {row.key for row in known.keys}
+    # After a restore, waiting for the hosts protects no client. And a marker that stayed would go
+    # unnoticed, until a later start waits for a list of hosts that the cluster no longer has.
+    if any(key in valid for _, _, key in hosts.access_keys):
+        _authorize_clients(cluster, hosts, timeout_ms, warn)
+    have = valid | {member.key for member in known.members}
+    missing = (host for host in hosts.hosts if host.key not in have)
+    if new := [NewKey(key=one.key, role=Role.JOIN, label=one.name[:MAX_LABEL]) for one in missing]:
+        authorize_keys(cluster, new, timeout_ms)
 
-    Waiting for the hosts protects no client then. And a marker that stayed would go unnoticed,
-    until a later start waits for a list of hosts that the cluster no longer has.
-    """
-    if is_unfinished(cluster.directory):
-        valid = {row.key for row in known_keys(cluster, timeout_ms).keys}
-        if any(key in valid for _, _, key in hosts.access_keys):
-            maybe_authorize_keys(cluster, hosts, timeout_ms, warn)
+
+def admit_clients(
+    cluster: ClusterView,
+    hosts: HostsFile,
+    absent: Sequence[str],
+    timeout_ms: int,
+    warn: Callable[[Text], None],
+) -> NodeStatus:
+    """Wait until the file's hosts vote, authorize its access keys, and return the leader."""
+    count = len(hosts.without(absent))
+
+    @with_leader
+    def have_joined(leader: NodeStatus, statuses: Statuses) -> NodeStatus | NotYet:
+        # There may be more, because a cluster can grow after its file was written.
+        why = unmet(f"voters={max(count, len(leader.voters))}", statuses)
+        return NotYet(why) if why else leader
+
+    leader = cluster.watch(have_joined, Deadline(timeout_ms), f"voters={count} did not hold")
+    _authorize_clients(cluster, hosts, timeout_ms, warn)
+    return leader
 
 
-def maybe_authorize_keys(
-    cluster: ClusterView, hosts: HostsFile, timeout_ms: int, warn: Callable[[str], None]
+def _authorize_clients(
+    cluster: ClusterView, hosts: HostsFile, timeout_ms: int, warn: Callable[[Text], None]
 ) -> None:
     """Authorize the file's access keys if that is due. Unavailable without a leader (exit 6)."""
     if not is_unfinished(cluster.directory):
@@ -68,5 +101,6 @@ def maybe_authorize_keys(
         try:
             add_row(cluster, NewKey(key=key, role=role, label=free), timeout_ms)
         except ControlError as refusal:
-            warn(f"{label}.zraft is not valid: {refusal.what}; zraft key add makes a new file")
+            new = suggest("key add") + " makes a new file"
+            warn(f"{label}.zraft is not valid: {refusal.what}; " + new)
     end_first_start(cluster.directory)

@@ -29,14 +29,13 @@ from zraft.cluster.connect.credentials import JoinCode
 from zraft.cluster.connect.ports import address_towards, can_bind, free_block
 from zraft.cluster.connect.supervisors.launch import service_host
 from zraft.cluster.connect.supervisors.ownership import find_orphans
-from zraft.cluster.connect.view import ClusterView, NotYet
+from zraft.cluster.connect.view import NotYet, with_leader
 from zraft.cluster.control import Cluster
-from zraft.cluster.health.conditions import Statuses, leader_status, preparation_text, unmet
+from zraft.cluster.health.conditions import Statuses, preparation_text
 from zraft.cluster.health.quorum import failed_voters
 from zraft.cluster.lifecycle.environments import temporary_warnings
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.provision.join_listener import JoinListener
-from zraft.cluster.provision.keyring import authorize_key
 from zraft.config import Machine
 from zraft.errors import (
     ControlError,
@@ -46,6 +45,7 @@ from zraft.errors import (
     Unavailable,
     ZraftError,
 )
+from zraft.inputs.text import plural
 from zraft.machine.levels import NEWEST
 from zraft.protocol.node import (
     ControlFailure,
@@ -53,10 +53,10 @@ from zraft.protocol.node import (
     Join,
     JoinReply,
     KnownReply,
-    NewKey,
     NodeReply,
     NodeStatus,
 )
+from zraft.protocol.results import Result
 from zraft.protocol.supervisor import AskToJoin, JoinOffer, SupervisorReply
 from zraft.storage.directory import new_id
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
@@ -70,7 +70,7 @@ from zraft.topology.addresses import (
     read_known,
 )
 from zraft.topology.hostnames import is_hostname, update_cached_ips
-from zraft.topology.keys import KEY_FILE, KeyPair, Role, new_key_pair, read_key_pair, write_key_pair
+from zraft.topology.keys import KEY_FILE, KeyPair, new_key_pair, read_key_pair, write_key_pair
 from zraft.topology.paths import (
     FORMAT,
     JOINING_FILE,
@@ -87,9 +87,6 @@ from zraft.transport.deadlines import Deadline, IdleTimeout
 
 ASK_MS = 5_000
 RETRY_MS = 100  # the interval between retries while the leader cannot accept the join
-INVITATION_MS = 3_600_000
-INVITATION = "invitation"
-"""The label of invitations among the keys."""
 
 
 class JoinSpec(NamedTuple):
@@ -115,40 +112,28 @@ class JoinEvent(NamedTuple):
     text: str
 
 
-class JoinResult(msgspec.Struct, frozen=True, kw_only=True):
+class JoinResult(Result, tag="zraft.cluster.join/1", kw_only=True, dict=True):
     """The result of `join`, returned once this host's node is a voter."""
 
     cluster: str
     node: str
     host: str
+    changed: bool
     reached: list[str]  # other nodes that answered this host; empty if it had joined before
     entries: int  # that it took from the leader's log, after the snapshot if there was one
-    snapshot: bool
     caught_up_ms: int
+    replaced: str | None
     voters: list[str]
-    replaced: str
-    changed: bool
+    failed_voters: list[str]  # those that are down, cut off or stuck
     elapsed_ms: int
-    failed: list[str] = []  # the voters that are down, cut off or stuck
+
+    snapshot = False  # whether it took one; no field, so not in JSON
 
 
 class _Intent(msgspec.Struct, frozen=True):
     """`joining.json`: the new member's id, which may already be in the log."""
 
     member_id: str
-
-
-def invite(cluster: ClusterView, *, for_ms: int, uses: int, timeout_ms: int) -> JoinCode:
-    """Authorize a new key with the role `join`, and return its code. Raises as `add_key`."""
-    keys = new_key_pair()
-    new = NewKey(key=keys.public.hex(), role=Role.JOIN, label=INVITATION, for_ms=for_ms, uses=uses)
-    known = authorize_key(cluster, keys, new, timeout_ms)
-    file = cluster.file
-    if file.members:
-        return JoinCode(file.host, file.base_port, bytes.fromhex(file.key), keys.secret)
-    member = next(member for member in known.members if member.key)
-    address = NodeAddress.parse(member.address)
-    return JoinCode(address.host, address.first_port, bytes.fromhex(member.key), keys.secret)
 
 
 class JoinOperation:
@@ -221,7 +206,7 @@ class JoinOperation:
             return True
         count = max(len(file.members), 0 if known is None else len(known.members))
         raise ControlError(
-            f"this machine holds another cluster of {count} node{'' if count == 1 else 's'}",
+            f"this machine holds another cluster of {plural(count, 'node')}",
             why=f'"{file.name}" is in {self._directory}',
             try_=(
                 suggest(
@@ -260,7 +245,8 @@ class JoinOperation:
         if listed is not None and listed.key != file.key:
             raise ControlError(
                 f"the cluster knows {node.name} by another key than this machine has",
-                why="a host rekey was interrupted, or this disk was put back to a time before one",
+                why="a host rekey was interrupted, or this disk was restored from an image older"
+                " than the last one",
                 try_=(
                     suggest(
                         "host rekey", cluster=file.name, note="finishes one that was interrupted"
@@ -561,11 +547,9 @@ class JoinOperation:
         began_ms = self._deadline.elapsed_ms
         goal = covered = caught_up_ms = 0
 
-        def votes(statuses: Statuses) -> NodeStatus | NotYet:
+        @with_leader
+        def votes(leader: NodeStatus, statuses: Statuses) -> NodeStatus | NotYet:
             nonlocal goal, covered, caught_up_ms
-            leader = leader_status(statuses)
-            if leader is None:
-                return NotYet(unmet("leader", statuses))
             if not goal:
                 goal = leader.last_index
                 covered = leader.snapshot_index if leader.first_index > 1 else 0
@@ -585,20 +569,21 @@ class JoinOperation:
             f"{node.name} has joined, but does not vote",
             try_=(suggest("cluster status"), "the same command again: it resumes the join"),
         )
-        return JoinResult(
+        result = JoinResult(
             cluster=cluster.name,
             node=node.name,
             host=cluster.file.host,
             reached=self._reached,
             entries=goal - covered,
-            snapshot=covered > 0,
             caught_up_ms=caught_up_ms,
             voters=leader.voters,
-            failed=failed_voters(leader),
-            replaced=self._spec.replace,
+            failed_voters=failed_voters(leader),
+            replaced=self._spec.replace or None,
             changed=changed,
             elapsed_ms=self._deadline.elapsed_ms,
         )
+        result.snapshot = covered > 0
+        return result
 
 
 def _with_own_objects(offer: JoinOffer) -> JoinOffer:

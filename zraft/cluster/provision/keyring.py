@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import msgspec
+
 from zraft.advice import suggest
-from zraft.cluster.connect.credentials import AccessFile
+from zraft.cluster.connect.credentials import AccessFile, JoinCode
 from zraft.cluster.connect.pasted import QUOTES, unquoted
-from zraft.cluster.connect.view import ClusterView, NotYet, portable_name
-from zraft.cluster.health.conditions import Statuses, leader_status, unmet
+from zraft.cluster.connect.view import ClusterView, NotYet, portable_name, with_leader
+from zraft.cluster.health.conditions import Statuses
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.errors import ControlError, NotFound
 from zraft.inputs.text import printable
@@ -25,13 +27,16 @@ from zraft.protocol.node import (
     NewKey,
     NodeReply,
     NodeRequest,
+    NodeStatus,
 )
-from zraft.topology.addresses import KnownKey, KnownMembers
-from zraft.topology.keys import KeyPair, Role, new_key_pair, user_role
+from zraft.protocol.results import Result
+from zraft.topology.addresses import KnownKey, KnownMembers, NodeAddress
+from zraft.topology.keys import Role, new_key_pair, user_role
 from zraft.topology.paths import ClusterFile
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline
 
+INVITATION_MS = 3_600_000
 MAX_LABEL = 64  # bytes, as the replicated table has it
 SHORTEST_KEY = 8  # hex digits that select one
 
@@ -44,6 +49,32 @@ def has_key_table(cluster: ClusterFile) -> bool:
 def known_keys(cluster: ClusterView, timeout_ms: int) -> KnownMembers:
     """Return the leader's table of members and keys. Raises as `add_key`."""
     return change_keys(cluster, None, lambda _known: True, timeout_ms)
+
+
+class KeyRow(msgspec.Struct):
+    """A key that has access. That of a host has its address as the label."""
+
+    label: str
+    role: str
+    key: str
+    nodes: list[str] = []
+
+
+class KeyList(Result, tag="zraft.key.list/1"):
+    """The result of `key list`: hosts first."""
+
+    keys: list[KeyRow]
+
+
+def list_keys(cluster: ClusterView, timeout_ms: int) -> KeyList:
+    """Return the keys that have access. Raises as `add_key`."""
+    known = known_keys(cluster, timeout_ms)
+    hosts: dict[str, KeyRow] = {}
+    for member in known.members:
+        if member.key:
+            row = hosts.setdefault(member.key, KeyRow(member.host, Role.HOST, member.key))
+            row.nodes.append(member.name)
+    return KeyList([*hosts.values(), *(KeyRow(one.label, one.role, one.key) for one in known.keys)])
 
 
 def add_key(
@@ -74,6 +105,23 @@ def add_key(
     )
 
 
+def invite(cluster: ClusterView, *, for_ms: int, uses: int, timeout_ms: int) -> JoinCode:
+    """Authorize a new key with the role `join`, and return its code. Raises as `add_key`."""
+    if cluster.file.transport == "ipc":
+        raise _no_keys(cluster)
+    keys = new_key_pair()
+    new = NewKey(
+        key=keys.public.hex(), role=Role.JOIN, label="invitation", for_ms=for_ms, uses=uses
+    )
+    known = authorize_keys(cluster, [new], timeout_ms)
+    file = cluster.file
+    if file.members:
+        return JoinCode(file.host, file.base_port, bytes.fromhex(file.key), keys.secret)
+    member = next(member for member in known.members if member.key)
+    address = NodeAddress.parse(member.address)
+    return JoinCode(address.host, address.first_port, bytes.fromhex(member.key), keys.secret)
+
+
 def add_row(cluster: ClusterView, new: NewKey, timeout_ms: int, *, level: int = 0) -> KnownMembers:
     """Add a key or an etcd credential under a label that is not taken. Raises as `add_key`.
 
@@ -89,28 +137,18 @@ def add_row(cluster: ClusterView, new: NewKey, timeout_ms: int, *, level: int = 
                 suggest("key list"),
             ),
         )
-    return change_keys(
-        cluster,
-        ChangeKeys(add=[new]),
-        lambda known: any(key.key == new.key for key in known.keys),
-        timeout_ms,
-        level=level,
-    )
+    return authorize_keys(cluster, [new], timeout_ms, level=level)
 
 
-def authorize_key(
-    cluster: ClusterView, keys: KeyPair, new: NewKey, timeout_ms: int
+def authorize_keys(
+    cluster: ClusterView, new: list[NewKey], timeout_ms: int, *, level: int = 0
 ) -> KnownMembers:
-    """Add a key to the log; return the table of members and keys once it is applied."""
-    if cluster.file.transport == "ipc":
-        raise _no_keys(cluster)
-    public = keys.public.hex()
-    return change_keys(
-        cluster,
-        ChangeKeys(add=[new]),
-        lambda known: any(key.key == public for key in known.keys),
-        timeout_ms,
-    )
+    """Add keys to the log; return the table of members and keys once that is applied."""
+
+    def has_all(known: KnownMembers) -> bool:
+        return {row.key for row in new} <= {row.key for row in known.keys}
+
+    return change_keys(cluster, ChangeKeys(add=new), has_all, timeout_ms, level=level)
 
 
 def revoke_keys(cluster: ClusterView, which: str, timeout_ms: int) -> list[KnownKey]:
@@ -166,11 +204,9 @@ def change_keys(
             raise error_of(reply)
         return reply
 
-    def done(statuses: Statuses) -> KnownMembers | NotYet:
+    @with_leader
+    def done(leader: NodeStatus, statuses: Statuses) -> KnownMembers | NotYet:
         nonlocal sent, index
-        leader = leader_status(statuses)
-        if leader is None:
-            return NotYet(unmet("leader", statuses))
         if leader.level < level:
             return NotYet(f"that needs level {level}: the cluster's status names nodes to upgrade")
         if request is not None and sent != (leader.name, leader.term):

@@ -9,13 +9,13 @@ passes on those that it knows. One that exchanges addresses with no other has to
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple
 
 import msgspec
 
 from zraft.cluster.connect.contexts import store_known
 from zraft.cluster.connect.view import ClusterView
 from zraft.protocol.node import ControlDone, GetKnown, KnownReply, Locate, Whoami, WhoamiReply
+from zraft.protocol.results import Result
 from zraft.topology.addresses import KnownMember, NodeAddress, read_known
 from zraft.topology.hostnames import is_hostname, update_cached_ips
 from zraft.topology.resolver import FIRST_MS, look_up
@@ -26,17 +26,11 @@ ASK_MS = 1000
 _Candidates = list[tuple[KnownMember, NodeAddress]]
 
 
-class Search(NamedTuple):
-    """The outcome of a search for the members on other hosts."""
+class Search(Result, tag="zraft.host.find/1"):
+    """The outcome of a search for the members on other hosts: their addresses by name."""
 
-    found: dict[str, NodeAddress]  # at a given place, or at a new one that those passed on
-    missing: list[KnownMember]  # they answer neither there nor where they were
-
-
-def find_members(cluster: ClusterView, places: Iterable[str]) -> dict[str, str]:
-    """Run `search` on hosts without ports; return name → address."""
-    found = search(cluster, [(place, 0) for place in places]).found
-    return {name: str(address) for name, address in found.items()}
+    found: dict[str, str]  # at a given place, or at a new one that those passed on
+    missing: dict[str, str]  # they answer neither there nor where they were
 
 
 def search(cluster: ClusterView, places: Iterable[tuple[str, int]]) -> Search:
@@ -60,7 +54,7 @@ def search(cluster: ClusterView, places: Iterable[tuple[str, int]]) -> Search:
     with ControlSockets(cluster.directory) as sockets:
         found = _probe(sockets, given)
         if not found:
-            return Search({}, members)
+            return Search({}, {member.name: member.address for member in members})
         rest = [member for member in members if member.name not in found]
         last = {member.name: cluster.file.reach(member) for member in rest}
         passed_on = [
@@ -72,7 +66,8 @@ def search(cluster: ClusterView, places: Iterable[tuple[str, int]]) -> Search:
         others = _probe(sockets, [*((member, last[member.name]) for member in rest), *passed_on])
     found |= {name: address for name, address in others.items() if address != last[name]}
     _record(cluster, found)
-    return Search(found, [member for member in rest if member.name not in others])
+    missing = {member.name: member.address for member in rest if member.name not in others}
+    return Search({name: str(address) for name, address in found.items()}, missing)
 
 
 def _moved(member: KnownMember, host: str, first_port: int) -> NodeAddress:

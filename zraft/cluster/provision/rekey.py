@@ -28,6 +28,7 @@ from zraft.cluster.provision.keyring import change_keys
 from zraft.cluster.provision.rekey_files import OLD_FILE, remove_staged, stage
 from zraft.errors import ConfigError, ControlError, LockedError, NotRunning
 from zraft.protocol.node import ChangeKeys
+from zraft.protocol.results import Result
 from zraft.storage.files import OS_FILES, DiskStep, replace_file
 from zraft.topology.addresses import read_known
 from zraft.topology.copies import StoppedCopy, why_stopped
@@ -43,14 +44,23 @@ from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline
 
 
+class Rekeyed(Result, tag="zraft.host.rekey/1"):
+    """This host's new public key, and its nodes."""
+
+    cluster: str
+    key: str
+    nodes: list[str]
+    warnings: list[str]
+
+
 def rekey(
     name: str,
     environ: Mapping[str, str],
     timeout_ms: int,
     progress: Callable[[str], None],
     warn: Callable[[str], None] = lambda _text: None,
-) -> str:
-    """Give this host another key; return it, in hex digits. `warn` is called before any change.
+) -> Rekeyed:
+    """Give this host another key. `warn` is called before any change.
 
     Raises:
         ControlError: this machine has no node of a lasting cluster over tcp (exit 2).
@@ -60,12 +70,18 @@ def rekey(
         LockedError: another call is in progress (exit 75).
     """
     deadline = Deadline(timeout_ms)
+    warnings: list[str] = []
+
+    def tell(text: Text) -> None:
+        warnings.append(cluster.advisor.render(text))
+        warn(warnings[-1])
+
     with contextlib.closing(Cluster.open(name, environ)) as cluster, _alone(cluster.directory):
         _check_possible(cluster.reload())
         aside = cluster.directory / STAGING_DIRECTORY
         keys = read_key_pair(aside) if (aside / KEY_FILE).exists() else None
         if keys is None or not _is_being_installed(cluster, keys):
-            keys = _announce(cluster, keys, deadline, progress, warn)
+            keys = _announce(cluster, keys, deadline, progress, tell)
             progress("restarting the nodes of this machine")
             cluster.down(here=True, timeout_ms=deadline.left_ms)
         _install(cluster.directory, keys)
@@ -73,7 +89,7 @@ def rekey(
             _start(rekeyed, deadline)
             progress("revoking the old key")
             _revoke_old(rekeyed, aside, deadline)
-    return keys.public.hex()
+    return Rekeyed(name, keys.public.hex(), [one.name for one in cluster.file.members], warnings)
 
 
 @contextlib.contextmanager
@@ -115,7 +131,7 @@ def _announce(
     staged: KeyPair | None,
     deadline: Deadline,
     progress: Callable[[str], None],
-    warn: Callable[[str], None],
+    warn: Callable[[Text], None],
 ) -> KeyPair:
     """Do steps 1 and 2; return the new key, which stays the same across retries."""
     if isinstance(cluster.file, StoppedCopy) and read_cluster(cluster.link).elsewhere:
@@ -128,7 +144,7 @@ def _announce(
 
     def begin(warnings: list[str]) -> None:
         for warning in (*warnings, _about_access_files(cluster)):
-            warn(cluster.advisor.render(warning))
+            warn(warning)
         if staged is None:
             stage(cluster.directory, keys, cluster.file.key)
         progress("announcing the new key")

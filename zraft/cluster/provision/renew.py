@@ -14,17 +14,18 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import NamedTuple, Self
-
-import msgspec
 
 from zraft.advice import suggest
 from zraft.cluster.connect.contexts import is_context, store_known, use_access
-from zraft.cluster.connect.credentials import AccessFile
+from zraft.cluster.connect.credentials import AccessFile, parse_access_file, render_access_file
 from zraft.cluster.connect.outdated import GET_CODE
-from zraft.cluster.connect.pasted import unquoted
+from zraft.cluster.connect.pasted import LIMIT_BYTES, unquoted
 from zraft.cluster.connect.view import ClusterView
 from zraft.errors import Conflict, ControlError, NotRunning, Unavailable
+from zraft.inputs.files import read_text
+from zraft.inputs.text import printable
 from zraft.protocol.node import (
     ControlFailure,
     GetKnown,
@@ -33,6 +34,8 @@ from zraft.protocol.node import (
     Whoami,
     WhoamiReply,
 )
+from zraft.protocol.results import Result
+from zraft.storage.files import OS_FILES, DiskStep, replace_file
 from zraft.topology.addresses import KnownMember, KnownMembers, NodeAddress, read_known
 from zraft.topology.hostnames import is_hostname, update_cached_ips
 from zraft.topology.keys import KeyPair, Role, read_key_pair, user_in
@@ -97,16 +100,38 @@ def host_code(cluster: ClusterView) -> HostCode:
     )
 
 
-def renew_access(
-    access: AccessFile, code: HostCode, *, restored: bool, timeout_ms: int
-) -> AccessFile:
-    """Return an access file with the same key and the current members. Raises as `renew`."""
-    ours = KnownMembers(cluster_id=access.cluster_id, index=access.index, members=access.members)
-    known = _fetch(code, access.key_pair, timeout_ms)
-    _check_replaces(ours, known, restored=restored or access.lacks_id)
-    return msgspec.structs.replace(
-        access, cluster_id=known.cluster_id, index=known.index, members=known.members
-    )
+class Renewed(Result, tag="zraft.cluster.renew/1"):
+    """The result of a renewal."""
+
+    cluster_id: str
+    switched: bool  # to another cluster
+    members: dict[str, str]  # their addresses
+
+    @classmethod
+    def of(cls, known: KnownMembers, id_before: str) -> Self:
+        """Return the result for a new list of members."""
+        members = {member.name: member.address for member in known.members}
+        return cls(known.cluster_id, known.cluster_id != id_before, members)
+
+
+def renew_file(file: Path, code: HostCode, *, restored: bool, timeout_ms: int) -> Renewed:
+    """Rewrite an access file with the same key and the current members. Raises as `renew`."""
+    if not file.is_file():
+        raise ControlError(
+            f"--file: {printable(str(file))} is not a file",
+            why="the access file is rewritten in place",
+            try_="without --file, it renews the one that "
+            + suggest("cluster use")
+            + " has installed",
+        )
+    text = read_text(file, what="the access file", limit_bytes=LIMIT_BYTES)
+    old = parse_access_file(text, str(file))
+    ours = KnownMembers(cluster_id=old.cluster_id, index=old.index, members=old.members)
+    known = _fetch(code, old.key_pair, timeout_ms)
+    _check_replaces(ours, known, restored=restored or old.lacks_id)
+    with DiskStep("write", file):
+        replace_file(OS_FILES, file.resolve(), render_access_file(old.with_members(known)).encode())
+    return Renewed.of(known, known.cluster_id if old.lacks_id else old.cluster_id)
 
 
 def renew(
@@ -116,8 +141,8 @@ def renew(
     *,
     restored: bool,
     timeout_ms: int,
-) -> KnownMembers:
-    """Replace this machine's list of members with that of the code's node; return it.
+) -> Renewed:
+    """Replace this machine's list of members with that of the code's node.
 
     With `restored`, a machine without nodes may switch to a cluster with another id.
 
@@ -148,7 +173,7 @@ def renew(
     elif known.index >= ours.index:
         store_known(directory, known)
         _introduce(cluster, known, timeout_ms)
-    return known
+    return Renewed.of(known, file.cluster_id)
 
 
 def _fetch(code: HostCode, keys: KeyPair, timeout_ms: int) -> KnownMembers:
@@ -170,7 +195,7 @@ def _fetch(code: HostCode, keys: KeyPair, timeout_ms: int) -> KnownMembers:
         " machine's key: that was revoked, its node was removed, or it is newer than the backup",
         try_=(
             GET_CODE,
-            suggest("key list", on="that host", note="# is this machine's key listed?"),
+            suggest("key list", on="that host", note="is this machine's key listed?"),
         ),
     )
 

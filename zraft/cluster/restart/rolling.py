@@ -17,13 +17,14 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
-from typing import Literal, Protocol
+from typing import Any, Literal, Protocol, Self, cast
 
 import msgspec
 
 from zraft.advice import Text, suggest
 from zraft.cluster.checks.gateways import check_tls_files
-from zraft.cluster.connect.view import ClusterView, NotYet
+from zraft.cluster.connect.supervisors.record import rows_without_supervisor
+from zraft.cluster.connect.view import ClusterView, NotYet, with_leader
 from zraft.cluster.health.conditions import (
     Statuses,
     catch_up_index,
@@ -41,8 +42,9 @@ from zraft.cluster.members.leadership import transfer
 from zraft.cluster.restart.catchup import late_failure
 from zraft.cluster.restart.lost_files import check_files
 from zraft.cluster.restart.readiness import wait_for_replay
-from zraft.errors import ZraftError
+from zraft.errors import NotRunning, ZraftError
 from zraft.protocol.node import NodeStatus
+from zraft.protocol.results import Result
 from zraft.protocol.supervisor import ALIVE, Action, ActionResult
 from zraft.transport.deadlines import Deadline
 
@@ -58,20 +60,49 @@ class RestartEvent(msgspec.Struct, frozen=True, kw_only=True):
     leader: str | None = None
     term: int | None = None
     handover_ms: int | None = None
-    entries: int | None = None
-    elapsed_ms: int | None = None
+    elapsed_ms: int = 0
     message: str = ""
 
 
-class RestartResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a restart. `left`: the nodes that were not restarted."""
+class RestartedNode(msgspec.Struct):
+    """A node's new process."""
 
-    results: list[ActionResult]
-    handovers_ms: list[int]
-    left: list[str]
+    name: str
+    pid: int | None
+    incarnation: int | None
+
+
+class RestartResult(Result, tag="zraft.cluster.restart/1", kw_only=True, dict=True):
+    """The result of a restart."""
+
+    rolling: bool
+    restarted: list[str]  # they run again, although perhaps their etcd gateways do not
+    left: list[str] = msgspec.field(default_factory=list)  # after a node that has failed
     leader: str | None
     term: int | None
+    handovers_ms: list[int] = msgspec.field(default_factory=list)
     elapsed_ms: int
+    nodes: list[RestartedNode]
+
+    results = cast("Sequence[ActionResult]", ())  # with the failures; no field, so not in JSON
+
+    @classmethod
+    def of(
+        cls, results: list[ActionResult], leader: NodeStatus | None, elapsed_ms: int, **fields: Any
+    ) -> Self:
+        """Return the result of these actions."""
+        done = [one for one in results if one.failure is None or one.changed]
+        result = cls(
+            ok=not fields.get("left") and all(one.failure is None for one in results),
+            restarted=[one.name for one in done],
+            leader=None if leader is None else leader.name,
+            term=None if leader is None else leader.term,
+            elapsed_ms=elapsed_ms,
+            nodes=[RestartedNode(one.name, one.pid, one.incarnation) for one in done],
+            **fields,
+        )
+        result.results = results
+        return result
 
 
 Progress = Callable[[RestartEvent], None]
@@ -90,10 +121,6 @@ class ActFunction(Protocol):
     ) -> list[ActionResult]:
         """Return one result per name."""
         ...
-
-
-def ignore(_event: RestartEvent) -> None:
-    """Discard a progress event."""
 
 
 class _NodeExited(Exception):
@@ -128,7 +155,7 @@ class RollingRestart:
         self._cluster = cluster
         self._act = act
         self._deadline = Deadline(timeout_ms)
-        self._report = progress or ignore
+        self._report = progress or (lambda _event: None)
         self._before_stop = before_stop
         self._is_held = is_held
         rows = cluster.table()
@@ -137,8 +164,7 @@ class RollingRestart:
             self.left = [name for name in self.left if name in names]
         # A node that has failed goes first. It may fail again, and then the others must not stop.
         self.left.sort(key=lambda name: not has_failed(rows[name]))
-        _check_gateways(cluster, self.left)
-        check_files(cluster, self.left)
+        _check_can_start(cluster, self.left)
         self.results: list[ActionResult] = []
         self.handovers_ms: list[int] = []
 
@@ -151,14 +177,13 @@ class RollingRestart:
         """
         with contextlib.suppress(_NodeExited):
             self._restart_each()
-        leader = leader_status(self._cluster.statuses())
-        return RestartResult(
-            results=self.results,
-            handovers_ms=self.handovers_ms,
+        return RestartResult.of(
+            self.results,
+            leader_status(self._cluster.statuses()),
+            self._deadline.elapsed_ms,
+            rolling=True,
             left=self.left,
-            leader=leader.name if leader is not None else None,
-            term=leader.term if leader is not None else None,
-            elapsed_ms=self._deadline.elapsed_ms,
+            handovers_ms=self.handovers_ms,
         )
 
     def _restart_each(self) -> None:
@@ -256,12 +281,10 @@ class RollingRestart:
         began_ms = self._deadline.elapsed_ms
         goal: int | None = None
 
-        def caught_up(statuses: Statuses) -> NotYet | None:
+        @with_leader
+        def caught_up(leader: NodeStatus, statuses: Statuses) -> NotYet | None:
             nonlocal goal
-            leader = leader_status(statuses)
             status = statuses.get(name)
-            if leader is None:
-                return NotYet(unmet("leader", statuses))
             goal = catch_up_index(leader) if goal is None else goal
             if status is None:
                 return NotYet(f"{name} does not answer")
@@ -326,10 +349,21 @@ class RollingRestart:
         return None
 
 
-def _check_gateways(cluster: ClusterView, names: Iterable[str]) -> None:
-    """Refuse to stop a gateway of this host whose TLS files have become unusable."""
+def check_not_stopped(cluster: ClusterView) -> None:
+    """Refuse to restart a cluster all of whose nodes were stopped on purpose (exit 3)."""
+    own = rows_without_supervisor(cluster.directory, cluster.file)  # first, because it asks no host
+    if all(row.desired == "down" for row in own.values()) and all(
+        row.desired == "down" for row in cluster.table().values()
+    ):
+        what = f'cluster "{cluster.name}" is stopped; no node was restarted'
+        raise NotRunning(what, try_=suggest("cluster up"))
+
+
+def _check_can_start(cluster: ClusterView, names: Sequence[str]) -> None:
+    """Refuse to stop nodes that have lost files, or gateways whose TLS files are unusable."""
     if any(cluster.file.member(name) is not None for name in names):
         check_tls_files(cluster.file)
+    check_files(cluster, names)
 
 
 def _names(names: Iterable[str]) -> str:
@@ -346,8 +380,7 @@ def kill_and_restart_all(cluster: ClusterView, act: ActFunction, timeout_ms: int
     """
     deadline = Deadline(timeout_ms)
     names = [name for name, row in cluster.table().items() if row.desired == "up"]
-    _check_gateways(cluster, names)
-    check_files(cluster, names)
+    _check_can_start(cluster, names)
     killed = act("kill", names, for_ms=KILLED_FOR_MS, timeout_ms=timeout_ms)
     names = [result.name for result in killed if result.failure is None]
     results = act("start", names, timeout_ms=deadline.step_ms) if names else []
@@ -357,11 +390,5 @@ def kill_and_restart_all(cluster: ClusterView, act: ActFunction, timeout_ms: int
     if leader is not None:
         statuses = wait_for_replay(cluster, leader, names, deadline, lambda _status, _text: None)
         leader = leader_status(statuses) or leader
-    return RestartResult(
-        results=[*[one for one in killed if one.failure is not None], *results],
-        handovers_ms=[],
-        left=[],
-        leader=leader.name if leader is not None else None,
-        term=leader.term if leader is not None else None,
-        elapsed_ms=deadline.elapsed_ms,
-    )
+    results = [*(one for one in killed if one.failure is not None), *results]
+    return RestartResult.of(results, leader, deadline.elapsed_ms, rolling=False)

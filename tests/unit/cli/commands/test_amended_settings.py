@@ -12,8 +12,9 @@ import pytest
 from tests.support.ports import own_address, reserved_ports
 from tests.support.statuses import NAMES, answer, document, shown
 from zraft.cli.main import main
-from zraft.cluster.checks.settings import differences
+from zraft.cluster.checks.settings import Difference, differences
 from zraft.cluster.control import Cluster
+from zraft.cluster.restart.rolling import RestartResult
 from zraft.config import Config, Etcd, Timing
 from zraft.errors import Unavailable
 from zraft.local import start
@@ -95,12 +96,25 @@ def test_config_show_predicts_the_amended_settings(dirs, monkeypatch, capsys):
     monkeypatch.setenv("ZRAFT_TIMING_HEARTBEAT_MS", "500")
     assert main(["config", "show", "--json"]) == 0
     said = json.loads(capsys.readouterr().out)
-    assert differences(RECORDED, said["settings"]) == [("timing.heartbeat_ms", 50, 500)]
+    assert differences(RECORDED, said["settings"]) == [Difference("timing.heartbeat_ms", 50, 500)]
     assert said["origins"]["testing.faults"] == str(dirs.directory / "cluster.toml")
 
 
+def skip_the_restarts(monkeypatch):
+    result = RestartResult.of([], None, 0, rolling=True)
+    monkeypatch.setattr("zraft.cluster.restart.rolling.check_not_stopped", lambda _: None)
+    monkeypatch.setattr("zraft.cli.commands.cluster.restart._rolling", lambda *_: result)
+
+
+@pytest.mark.parametrize("flags", [[], ["--all-at-once"]])
+def test_a_restart_of_a_stopped_cluster_fails_and_names_the_start(dirs, capsys, flags):
+    assert main(["cluster", "restart", *flags]) == 3
+    out, err = capsys.readouterr()
+    assert (out, err.splitlines()[-1].strip()) == ("", "try: zraft cluster up")
+
+
 def test_a_restart_warns_of_the_variables_that_it_does_not_apply(dirs, monkeypatch, capsys):
-    monkeypatch.setattr("zraft.cli.commands.cluster.restart._rolling", lambda _: 0)
+    skip_the_restarts(monkeypatch)
     monkeypatch.setenv("ZRAFT_TESTING_FAULTS", "refused")
     monkeypatch.setenv("ZRAFT_READS_LEASE", "on")
     assert main(["cluster", "restart"]) == 0
@@ -118,7 +132,7 @@ def test_a_restart_needs_no_access_to_the_working_directory(dirs, monkeypatch):
             raise PermissionError(13, "Permission denied")
         return stat(path, **options)
 
-    monkeypatch.setattr("zraft.cli.commands.cluster.restart._rolling", lambda _: 0)
+    skip_the_restarts(monkeypatch)
     monkeypatch.setattr(os, "stat", denied)
     assert main(["cluster", "restart"]) == 0
 

@@ -12,6 +12,7 @@ from zraft.cli.main import main
 from zraft.cluster.checks.gateway_tls import load_tls
 from zraft.cluster.checks.gateways import INSECURE, gateway_failure
 from zraft.cluster.control import Cluster, UpResult
+from zraft.cluster.lifecycle.environments import unused_settings_warnings
 from zraft.config import Etcd
 from zraft.errors import ConfigError, ControlError
 from zraft.local import up_spec
@@ -40,7 +41,8 @@ def record(spec, environ, _progress):
         creation.write_cluster_file(directory, with_etcd(up, cluster))
     fields = dict.fromkeys(["created", "already_running", "elapsed_ms", "term", "elected_ms"], 1)
     place = {"name": spec.name, "directory": str(directory), "transport": "ipc"}
-    return UpResult(started=[], left_paused=[], pids={}, leader="n1", **place, **fields)
+    lists = {name: [] for name in ("started", "left_paused", "nodes", "warnings", "etcd_urls")}
+    return UpResult(changes=[], **lists, leader="n1", **place, **fields)
 
 
 @pytest.fixture
@@ -88,8 +90,7 @@ def test_relative_paths_start_at_the_directory_of_the_command(zraft, monkeypatch
         monkeypatch.setenv(f"ZRAFT_ETCD_{name}", value)
     (node,) = Path("old").rglob("n1")
     assert "(TLS)" in zraft(line.replace("NODE", str(node)))
-    monkeypatch.setattr("zraft.cli.commands.cluster.restart._rolling", lambda _: 0)
-    assert "in spite of" not in zraft("cluster restart")
+    assert unused_settings_warnings(cluster_dir("default", os.environ), os.environ) == []
 
 
 def test_relative_paths_of_a_program_start_at_its_directory():

@@ -6,7 +6,6 @@ import pytest
 
 from tests.support.shops import source
 from zraft.cluster.code.checks import probe_import
-from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.config import Machine
 
 pytestmark = pytest.mark.slow

@@ -323,7 +323,8 @@ def test_a_member_that_is_cut_off_after_the_checks_is_not_awaited():
 
 
 @pytest.mark.parametrize(
-    ("state", "advice"), [("down", "zraft node start n1"), ("unknown", "on db1: zraft cluster up")]
+    ("state", "advice"),
+    [("down", "zraft -C t node start n1"), ("unknown", "on db1: zraft -C t cluster up")],
 )
 def test_a_deploy_without_a_spare_voter_advises_the_start_that_can_work(state, advice):
     cluster = Deployed(3)

@@ -11,8 +11,7 @@ import pytest
 import zraft
 from tests.unit.cluster.lifecycle.scripted import Scripted
 from zraft.advice import Advisor
-from zraft.cluster.code.installed import drop_stale_bytecode
-from zraft.cluster.code.installed import check_all_fit, check_fit
+from zraft.cluster.code.installed import check_all_fit, check_fit, drop_stale_bytecode
 from zraft.cluster.code.preflight import check_restart, compare_hosts, compare_working_copy
 from zraft.errors import ConfigError, ControlError, LevelError
 from zraft.machine.build import imported_build
@@ -181,11 +180,11 @@ def test_an_edit_of_a_copy_that_no_node_loads_gets_a_warning(
 ):
     build = import_sources()
     monkeypatch.chdir(tmp_path)
-    assert compare_working_copy(build, Advisor()) == []
+    assert compare_working_copy(build) == []
     write_sources(tmp_path / layout)
-    assert compare_working_copy(build, Advisor()) == []
+    assert compare_working_copy(build) == []
     (tmp_path / layout / edited).write_text("FEE = 5\n")
-    (warning,) = compare_working_copy(build, Advisor())
+    (warning,) = map(Advisor().render, compare_working_copy(build))
     assert f"leaves out ./{layout}{edited}:" in warning
 
 

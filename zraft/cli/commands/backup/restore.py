@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+import msgspec
+
 from zraft.advice import joined, suggest
 from zraft.cli.commands.backup.contents import (
     backup_document,
@@ -228,7 +230,7 @@ def print_restored(
         "revision": revision or None,
         "revision_note": note,
         "elapsed_ms": result.elapsed_ms,
-        "changed_settings": None if changes is None else [one._asdict() for one in changes],
+        "changed_settings": msgspec.to_builtins(changes),
         "keys": key_documents(keys),
         "join": invitation or None,
         "warnings": warnings,

@@ -6,29 +6,24 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
-import msgspec
 import typer
 
-from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import app
 from zraft.cli.commands.cluster.restart import LONG_WAIT_MS, TIMEOUT_MS, show_restart_event
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
-from zraft.errors import ConfigError, ControlError, Unavailable
+from zraft.errors import ConfigError, ControlError
 from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals
-from zraft.transport.deadlines import Deadline, IdleTimeout
+from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cluster.code.image_deploy import StepResult
-    from zraft.cluster.control import Cluster, DeployEvent, DeployResult, RestartEvent
+    from zraft.cluster.control import DeployEvent, DeployResult, RestartEvent
 
 FINISH_MS = IdleTimeout(600_000)
-REOPEN_MS = 1_000
-SILENCE_MS = 10_000  # after which a cluster with new keys counts as not created yet
-UNCHECKED = "no host answers or accepts this key, so nothing was checked or held"
 
 
 @command(
@@ -74,13 +69,12 @@ def deploy(
         with exit_on_signals():  # a job that is cancelled gives its hold up
             return _run_step(run, "check" if check else "prepare" if prepare else "finish")
     cluster = Cluster.open(run.cluster, run.environ)
-    told: set[str] = set()
     try:
         with run.out.working("checking the installed code"):
             result = cluster.deploy(
                 hold_only=hold,
                 timeout_ms=run.timeout_ms(TIMEOUT_MS),
-                progress=lambda event: _show_event(run, event, told),
+                progress=partial(_show_event, run, told=set()),
             )
     except KeyboardInterrupt:
         run.out.message(
@@ -88,12 +82,7 @@ def deploy(
             + suggest("cluster deploy")
         )
         raise
-    document = {
-        "schema": "zraft.cluster.deploy/1",
-        "ok": not result.failed_migrations,
-        **msgspec.structs.asdict(result),
-    }
-    run.out.result(document, lambda: _print(run, result))
+    run.out.result(result, lambda: _print(run, result))
     if result.failed_migrations:
         raise ConfigError(
             "the new code runs, but a migration has failed and changed nothing"
@@ -110,90 +99,24 @@ def deploy(
 
 def _run_step(run: CommandContext, name: str) -> int:
     """Run --check, --prepare or --finish."""
-    from zraft.cluster.code.image_deploy import ImageDeploy
-    from zraft.cluster.lifecycle.versions import check_versions
+    from zraft.cluster.provision.release import UNCHECKED, run_step
 
-    told: set[str] = set()
-
-    def show(event: DeployEvent | RestartEvent) -> None:
-        _show_event(run, event, told)
-
-    deadline = Deadline(run.timeout_ms(FINISH_MS if name == "finish" else TIMEOUT_MS))
+    timeout_ms = run.timeout_ms(FINISH_MS if name == "finish" else TIMEOUT_MS)
+    show = partial(_show_event, run, told=set())
     try:
         with run.out.working("checking this image"):
-            if name == "finish":
-                cluster = _open_when_up(run, deadline)
-                result = ImageDeploy(cluster, run.environ, deadline.step_ms, show).finish(
-                    lambda: cluster.deploy(timeout_ms=deadline.step_ms, progress=show).restarted
-                )
-            elif (found := _open_unless_first_start(run, deadline)) is None:
-                result = _unchecked(run, deadline)
-            else:
-                check_versions(found)  # or commands are held for containers that cannot start
-                step = ImageDeploy(found, run.environ, deadline.timeout_ms, show)
-                if name == "check":
-                    result = step.check()
-                else:
-                    hold = partial(found.deploy, hold_only=True, progress=show)
-                    result = step.prepare(lambda: hold(timeout_ms=deadline.timeout_ms).repaired)
+            result = run_step(name, run.cluster, run.environ, timeout_ms, show)
     except KeyboardInterrupt:
         run.out.message("\nTo go on: " + suggest("cluster deploy").with_flags(f"--{name}"))
         raise
-    document = {
-        "schema": f"zraft.cluster.deploy.{name}/1",
-        "ok": True,
-        **msgspec.structs.asdict(result),
-    }
-    run.out.result(document, lambda: run.out.line(_step_text(name, result)))
+    text = _step_text(name, result)
+    if UNCHECKED in result.warnings:
+        text = "the keys are under a day old, so this counts as the cluster's first start"
+    run.out.result(result, lambda: run.out.line(text))
     return EXIT_OK
 
 
-def _open_when_up(run: CommandContext, deadline: Deadline) -> Cluster:
-    """Wait for a host, if the access file is older than its cluster and so cannot open it alone."""
-    from zraft.cluster.control import Cluster
-
-    while True:
-        try:
-            return Cluster.open(run.cluster, run.environ)
-        except Unavailable:
-            if deadline.over:
-                raise
-            clock.pause(REOPEN_MS)
-
-
-def _open_unless_first_start(run: CommandContext, deadline: Deadline) -> Cluster | None:
-    """Return None if no host answers on the keys' first day: one line serves that start too."""
-    from zraft.cluster.connect.named_file import may_be_first_start
-
-    try:
-        return _open_when_up(run, Deadline(min(SILENCE_MS, deadline.left_ms)))
-    except Unavailable:
-        if may_be_first_start(run.environ):
-            return None
-        raise
-
-
-def _unchecked(run: CommandContext, deadline: Deadline) -> StepResult:
-    from zraft.cluster.code.preflight import REPLICAS_VARIABLE
-    from zraft.cluster.code.image_deploy import StepResult
-
-    run.out.warning(UNCHECKED)
-    if REPLICAS_VARIABLE in run.environ:  # the chart has been installed before
-        run.out.warning("if the first install has failed, repeat it after: helm uninstall RELEASE")
-    return StepResult(
-        build="",
-        tried_migrations=[],
-        is_held=False,
-        hold_expires_ms=None,
-        restarted=[],
-        warnings=[UNCHECKED],
-        elapsed_ms=deadline.elapsed_ms,
-    )
-
-
 def _step_text(name: str, result: StepResult) -> str:
-    if UNCHECKED in result.warnings:
-        return "the keys are under a day old, so this counts as the cluster's first start"
     if name == "check":
         return "this image fits the cluster's data; nothing was changed"
     if name == "finish":

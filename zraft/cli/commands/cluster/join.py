@@ -1,20 +1,19 @@
-"""`zraft cluster invite | join | use`: extend a cluster to more machines.
+"""`zraft cluster invite | join | use | renew`: extend a cluster to more machines.
 
 `join` makes a machine a host with a node of its own; `use` lets it reach a cluster that runs
-elsewhere.
+elsewhere. `renew` updates either after the hosts' keys or addresses have changed.
 """
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from zraft.advice import suggest
-from zraft.cli.commands.cluster.group import Listen, app, own_memory_warnings, parse_host_flags
-from zraft.cli.commands.config import warn_of_unused_settings
+from zraft.cli.commands.cluster.group import Listen, app, parse_host_flags
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
@@ -25,6 +24,7 @@ from zraft.cluster.health.voters import may_fail
 from zraft.errors import ControlError
 from zraft.inputs.files import STDIN, name_of, read_text
 from zraft.inputs.text import printable
+from zraft.protocol.results import Result
 from zraft.topology.addresses import NodeAddress
 from zraft.transport.deadlines import IdleTimeout
 
@@ -33,7 +33,17 @@ if TYPE_CHECKING:
 
 INVITE_TIMEOUT_MS = 10_000
 JOIN_TIMEOUT_MS = IdleTimeout(120_000)
+RENEW_TIMEOUT_MS = 5_000
 MAX_USES = 64
+
+
+class Invitation(Result, tag="zraft.cluster.invite/1"):
+    """A join code, and its limits."""
+
+    cluster: str
+    join: str
+    for_ms: int
+    uses: int | None
 
 
 @command(
@@ -62,21 +72,13 @@ def invite(
     The code is all that a machine needs to join: treat it like a password.
     """
     from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.join import invite as make_code
+    from zraft.cluster.provision.keyring import invite as make_code
 
     for_ms = parse_duration_ms(lasts, "--for")
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working("inviting"):
         timeout_ms = run.timeout_ms(INVITE_TIMEOUT_MS)
         code = str(make_code(cluster, for_ms=for_ms, uses=uses or 0, timeout_ms=timeout_ms))
-    document = {
-        "schema": "zraft.cluster.invite/1",
-        "ok": True,
-        "cluster": run.cluster,
-        "join": code,
-        "for_ms": for_ms,
-        "uses": uses,
-    }
 
     def human() -> None:
         whom = f"up to {plural(uses, 'new machine')}" if uses and uses > 1 else "the new machine"
@@ -84,7 +86,7 @@ def invite(
         run.out.line(f"  {join_command(run, code)}")
 
     make_file_private(run.out.stdout)
-    run.out.result(document, human)
+    run.out.result(Invitation(run.cluster, code, for_ms, uses), human)
     return EXIT_OK
 
 
@@ -128,6 +130,7 @@ def join(
     """
     from zraft.cluster.checks.gateways import insecure_warnings
     from zraft.cluster.connect.credentials import JoinCode
+    from zraft.cluster.lifecycle.environments import own_memory_warnings, unused_settings_warnings
     from zraft.cluster.provision.join import JoinEvent, JoinOperation, JoinSpec
 
     run.may_be_outdated = False  # the code says whom to ask
@@ -160,30 +163,13 @@ def join(
             f"{replace} is this machine's node already, and keeps its data; to start it"
             " empty: " + suggest("node replace", replace)
         )
-    warn_of_unused_settings(run)
-    for warning in (*insecure_warnings(run.cluster_file(), run.advisor), *own_memory_warnings(run)):
+    for warning in (
+        *unused_settings_warnings(run.directory, run.environ),
+        *insecure_warnings(run.cluster_file(), run.advisor),
+        *own_memory_warnings(run.directory, run.environ),
+    ):
         run.out.warning(warning)
-    document = {
-        "schema": "zraft.cluster.join/1",
-        "ok": True,
-        "cluster": result.cluster,
-        "node": result.node,
-        "host": result.host,
-        "changed": result.changed,
-        "reached": result.reached,
-        "entries": result.entries,
-        "caught_up_ms": result.caught_up_ms,
-        "replaced": result.replaced or None,
-        "voters": result.voters,
-        "failed_voters": result.failed,
-        "elapsed_ms": result.elapsed_ms,
-    }
-
-    def human() -> None:
-        for line in joined_lines(result, run.out.paint("✓", "green")):
-            run.out.line(line)
-
-    run.out.result(document, human)
+    run.out.result(result, lambda: run.out.lines(joined_lines(result, run.out.paint("✓", "green"))))
     return EXIT_OK
 
 
@@ -201,7 +187,7 @@ def _without_cluster_flag(run: CommandContext, text: str) -> str:
 
 def joined_lines(result: JoinResult, tick: str) -> list[str]:
     """Return what a join did, in sentences."""
-    voters = may_fail(len(result.voters), result.failed)
+    voters = may_fail(len(result.voters), result.failed_voters)
     if not result.changed:
         return [f"{result.node} on {result.host} is a member already, and votes", voters]
     reached = join_and(["itself", *result.reached])
@@ -213,6 +199,17 @@ def joined_lines(result: JoinResult, tick: str) -> list[str]:
         gone = f"{tick} the former {result.replaced} is removed, its key is refused"
         steps = [steps[0], gone, f"{tick} {result.node} on {result.host} {caught_up}"]
     return ["  " + "   ".join(steps), voters]
+
+
+class Context(Result, tag="zraft.cluster.use/1"):
+    """An installed access file."""
+
+    cluster: str
+    cluster_id: str
+    role: str
+    label: str
+    hosts: list[str]
+    dir: str
 
 
 @command(
@@ -239,24 +236,15 @@ def use(
     named = run.given.get("cluster")
     name = str(named) if named else _name_after(file) or access.cluster
     directory = use_access(name, access, run.environ)
-    hosts = sorted({NodeAddress.parse(member.address).host for member in access.members})
-    document: dict[str, Any] = {
-        "schema": "zraft.cluster.use/1",
-        "ok": True,
-        "cluster": name,
-        "cluster_id": access.cluster_id,
-        "role": access.role,
-        "label": access.label,
-        "hosts": hosts,
-        "dir": str(directory),
-    }
+    hosts = sorted({member.host for member in access.members})
+    result = Context(name, access.cluster_id, access.role, access.label, hosts, str(directory))
 
     def human() -> None:
         rights = f"user {access.user}" if access.user else f"role {access.role}"
         run.out.line(f"{name}: {plural(len(hosts), 'host')}, {rights}")
         run.out.hint("try it: " + suggest("kv get hello", cluster=name))
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK
 
 
@@ -281,3 +269,57 @@ def _read(file: str, what: str) -> str:
     from zraft.cluster.connect.pasted import LIMIT_BYTES
 
     return read_text(file, what=what, limit_bytes=LIMIT_BYTES)
+
+
+@command(
+    app,
+    "cluster renew",
+    examples=[
+        "zraft cluster renew zh1:10.0.0.1:21000/0:Jq3… -C prod",
+        "zraft cluster renew zh1:10.0.0.1:21000/0:Jq3… --file prod.zraft",
+    ],
+)
+def renew(
+    run: CommandContext,
+    code: Annotated[
+        list[str], typer.Argument(metavar="CODE", help="The code from zraft host code.")
+    ],
+    file: Annotated[
+        Path | None,
+        typer.Option(
+            "--file", metavar="FILE", help="Rewrite this access file, not the installed one."
+        ),
+    ] = None,
+    restored: Annotated[
+        bool,
+        typer.Option("--restored", help="Switch to a cluster that was restored from a backup."),
+    ] = False,
+) -> int:
+    """Learn the hosts' current keys and addresses, if all that this machine knows are outdated.
+
+    It works for an access file, and for a host that was off for long. The machine keeps its own
+    key. It trusts the host that the code names, so take the code from a source that you trust.
+    """
+    from zraft.cluster.connect.view import ClusterView
+    from zraft.cluster.provision import renew as renewing
+
+    run.may_be_outdated = False  # it is, and the errors here say why it stays so
+    parsed, timeout_ms = renewing.HostCode.parse(" ".join(code)), run.timeout_ms(RENEW_TIMEOUT_MS)
+    with run.out.working("renewing"):
+        if file is None:
+            cluster = ClusterView(run.directory, run.cluster_file(), run.environ)
+            result = renewing.renew(
+                cluster, parsed, run.environ, restored=restored, timeout_ms=timeout_ms
+            )
+        else:
+            result = renewing.renew_file(file, parsed, restored=restored, timeout_ms=timeout_ms)
+
+    def human() -> None:
+        hosts = {name: at and NodeAddress.parse(at).host for name, at in result.members.items()}
+        places = [f"{name} on {host}" for name, host in hosts.items()]
+        run.out.line(f"renewed {file or run.cluster}: {join_and(places)}")
+        if result.switched:
+            run.out.line("This is a new cluster: restart the programs that used the old one.")
+
+    run.out.result(result, human)
+    return EXIT_OK

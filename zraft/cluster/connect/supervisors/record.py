@@ -24,12 +24,12 @@ from zraft.cluster.connect.supervisors.ownership import (
 )
 from zraft.cluster.health.memory import node_memory
 from zraft.config import BUILT_IN_MACHINE, Config
-from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
+from zraft.errors import ConfigError, ForeignDataError, NotRunning, StorageError, ZraftError
 from zraft.protocol.supervisor import NodeRecord, NodeRow, ProcessState, StateFile
 from zraft.system import processes
 from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.system.memory import memory_limits
-from zraft.topology.paths import ClusterFile
+from zraft.topology.paths import ClusterFile, read_cluster_file
 
 STATE_FORMAT = 1
 
@@ -53,6 +53,14 @@ class RunningSupervisor(NamedTuple):
 def supervisor_dir(directory: Path) -> Path:
     """Return the directory of a cluster's supervisor."""
     return directory / "supervisor"
+
+
+def find_cluster(directory: Path) -> ClusterFile | None:
+    """Return the cluster file in a directory, None when there is none."""
+    try:
+        return read_cluster_file(directory)
+    except NotRunning:
+        return None
 
 
 def recorded_config(cluster: ClusterFile) -> Config:

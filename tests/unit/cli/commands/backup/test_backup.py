@@ -14,7 +14,8 @@ from zraft.cli.main import main
 from zraft.cluster.backup.backups import keys_in, origin_of, save_backup
 from zraft.cluster.backup.restoring import changed_settings, settings_of
 from zraft.cluster.checks.gateways import INSECURE
-from zraft.cluster.provision.first_host import claim_address
+from zraft.cluster.checks.settings import Difference
+from zraft.cluster.provision.bootstrap import claim_address
 from zraft.cluster.provision.hosts_file import new_entries, render_hosts_file
 from zraft.core.model import EntryType
 from zraft.errors import ConfigError
@@ -93,7 +94,7 @@ def test_a_mistyped_setting_does_not_spoil_a_backup(save):
 
 def test_a_setting_of_a_newer_version_is_shown_and_never_dropped_silently(save):
     backup = save({**SETTINGS, "later": {"key": 1}})
-    assert changed_settings(backup, SETTINGS) == [("later.key", 1, None)]
+    assert changed_settings(backup, SETTINGS) == [Difference("later.key", 1, None)]
     with pytest.raises(ConfigError) as refused:
         settings_of(backup, "", "")
     assert "later.key" in refused.value.why

@@ -112,7 +112,7 @@ def test_a_piped_invitation_may_name_its_cluster(home, capsys, monkeypatch, flag
 
 def test_an_invitation_names_its_cluster_and_keeps_its_code_from_other_users(home, monkeypatch):
     monkeypatch.setattr("zraft.cluster.control.Cluster.open", lambda *_: None)
-    monkeypatch.setattr("zraft.cluster.provision.join.invite", lambda *_, **__: "CODE")
+    monkeypatch.setattr("zraft.cluster.provision.keyring.invite", lambda *_, **__: "CODE")
     monkeypatch.setenv("ZRAFT_CLUSTER", "prod")  # the other machine lacks this
     file = home / "code.txt"
     with file.open("w") as stdout, redirect_stdout(stdout):
@@ -140,3 +140,9 @@ def test_a_command_without_a_name_points_at_the_installed_cluster(
     assert main(["cluster", "use", "prod.zraft"]) == 0
     assert main(["kv", "get", "a"]) == 3
     assert "try: export ZRAFT_CLUSTER=prod " in capsys.readouterr().err
+
+
+def test_absent_without_a_hosts_file_is_refused(home, capsys):
+    assert main(["cluster", "up", "--absent", "x"]) == 2
+    assert "--absent needs --hosts" in capsys.readouterr().err
+    assert not (home / "state").exists()

@@ -3,22 +3,18 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated
 
 import typer
 
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
-from zraft.cli.output import Cell
 from zraft.cli.stdout import make_file_private
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
+from zraft.protocol.results import Result
 from zraft.topology.keys import Role, user_role
-
-if TYPE_CHECKING:
-    from zraft.cli.commands.key.etcd import EtcdCredential
-    from zraft.topology.addresses import KnownMembers
 
 app = noun(
     "key",
@@ -33,6 +29,15 @@ app = noun(
 TIMEOUT_MS = 10_000
 ROLES = (Role.CLIENT, Role.READER, Role.ADMIN)
 MAY = {Role.CLIENT: "read and write", Role.READER: "read", Role.ADMIN: "do everything"}
+
+
+class AddedKey(Result, tag="zraft.key.add/1"):
+    """A new key, and the text of its access file."""
+
+    label: str
+    role: str
+    key: str
+    file: str
 
 
 @command(
@@ -109,23 +114,16 @@ def add(
             try_=suggest("user --help"),
         )
     if credentials:
-        credential = etcd_credential(run, label, etcd_certificate, etcd_common_name)
-        return add_etcd_credential(run, label, Role(role), credential)
+        return _add_for_etcd(run, label, Role(role), etcd_certificate, etcd_common_name)
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working("adding a key"):
         user_id = 0 if user is None else _id_of(run, user)
         access = add_key(cluster, label, Role(role), run.timeout_ms(TIMEOUT_MS), user=user_id)
     text = render_access_file(replace(access, user=user or ""))
-    document = {
-        "schema": "zraft.key.add/1",
-        "ok": True,
-        "label": label,
-        "role": user_role(user_id) if user_id else role,
-        "key": access.key_pair.public.hex(),
-        "file": text,
-    }
+    key = access.key_pair.public.hex()
+    result = AddedKey(label, user_role(user_id) if user_id else role, key, text)
     make_file_private(run.out.stdout)
-    run.out.result(document, lambda: run.out.value(text.rstrip("\n")))
+    run.out.result(result, lambda: run.out.value(text.rstrip("\n")))
     may = f"act as the user {user}" if user else MAY[Role(role)]
     run.out.message(
         f"The holder of this file can {may}. To revoke: " + suggest("key revoke", label)
@@ -140,43 +138,31 @@ def _id_of(run: CommandContext, user: str) -> int:
     return ask(run, GetUser(user), UserInfo).user.id
 
 
-def etcd_credential(
-    run: CommandContext, label: str, certificate: Path | None, common_name: str | None
-) -> EtcdCredential:
-    """Return the credential that the flags ask for; without either, a new password."""
-    from zraft.cli.commands.key.etcd import listed_certificate, listed_name, new_password
-
-    if certificate is not None:
-        return listed_certificate(run, certificate)
-    if common_name is not None:
-        return listed_name(run, common_name, run.timeout_ms(TIMEOUT_MS))
-    make_file_private(run.out.stdout)
-    return new_password(label)
-
-
-def add_etcd_credential(
-    run: CommandContext, label: str, role: Role, credential: EtcdCredential
+def _add_for_etcd(
+    run: CommandContext, label: str, role: Role, certificate: Path | None, common_name: str | None
 ) -> int:
-    """Authorize a credential. A password is printed, only this once."""
+    """Authorize the credential that the flags ask for; without either, a new password."""
     from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.keyring import add_row
-    from zraft.machine.levels import WITH_NEW_CREDENTIALS
-    from zraft.protocol.node import NewKey
+    from zraft.cluster.provision import etcd_keys
 
-    key, holder, details, warnings = credential
-    cluster = Cluster.open(run.cluster, run.environ)
-    is_ipc = cluster.file.transport == "ipc"
-    level = WITH_NEW_CREDENTIALS if is_ipc or "common_name" in details else 0
+    cluster, timeout_ms = Cluster.open(run.cluster, run.environ), run.timeout_ms(TIMEOUT_MS)
+    if certificate is not None:
+        new = etcd_keys.for_certificate(cluster.file, label, role, certificate)
+        holder = "The holder of this certificate's key"
+    elif common_name is not None:
+        new = etcd_keys.for_common_name(cluster, label, role, common_name, timeout_ms)
+        holder = f"Every certificate of the CA with the common name {common_name}"
+    else:
+        make_file_private(run.out.stdout)
+        new = etcd_keys.for_password(label, role)
+        holder = f"With this password, the etcd user {label}"
     with run.out.working("adding a key"):
-        new = NewKey(key=key, role=role, label=label)
-        known = add_row(cluster, new, run.timeout_ms(TIMEOUT_MS), level=level)
-    document = {"schema": "zraft.key.add/1", "ok": True, "label": label, "role": role, "key": key}
-    line = details.get("password", f"added {label} ({role})")
-    run.out.result({**document, **details, "warnings": warnings}, lambda: run.out.line(line))
-    for warning in warnings:
+        known = etcd_keys.add_etcd_key(cluster, new, timeout_ms)
+    run.out.result(new, lambda: run.out.line(new.password or f"added {label} ({role})"))
+    for warning in new.warnings:
         run.out.warning(warning)
     run.out.message(f"{holder} can {MAY[role]}. To revoke: " + suggest("key revoke", label))
-    if is_ipc and len(known.keys) == 1:
+    if cluster.file.transport == "ipc" and len(known.keys) == 1:
         run.out.message("Other certificates of the CA are refused unless you add them, too.")
     return EXIT_OK
 
@@ -186,42 +172,27 @@ def list_(run: CommandContext) -> int:
     """List the keys that have access: hosts, machines, invitations."""
     from zraft.cli.shared.users import named_roles
     from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.keyring import known_keys
+    from zraft.cluster.provision.keyring import list_keys
 
     cluster = Cluster.open(run.cluster, run.environ)
-    document = keys_document(known_keys(cluster, run.timeout_ms(TIMEOUT_MS)))
+    result = list_keys(cluster, run.timeout_ms(TIMEOUT_MS))
 
     def human() -> None:
-        named = named_roles(run, [key["role"] for key in document["keys"]])
-        rows: list[list[Cell]] = [
-            [
-                key["label"],
-                named[key["role"]],
-                key["key"][:16] + "…",
-                " ".join(key["nodes"]) or "–",
-            ]
-            for key in document["keys"]
+        named = named_roles(run, [key.role for key in result.keys])
+        rows = [
+            [key.label, named[key.role], key.key[:16] + "…", " ".join(key.nodes) or "–"]
+            for key in result.keys
         ]
         run.out.table(("LABEL", "ROLE", "KEY", "NODES"), rows)
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK
 
 
-def keys_document(known: KnownMembers) -> dict[str, Any]:
-    """Return the document of `key list`: hosts first."""
-    from zraft.topology.addresses import NodeAddress
+class Revoked(Result, tag="zraft.key.revoke/1"):
+    """The label, the role and the digits of each key that was revoked."""
 
-    hosts: dict[str, dict[str, Any]] = {}
-    for member in known.members:
-        if member.key:
-            address = NodeAddress.parse(member.address).host
-            host = {"label": address, "role": Role.HOST, "key": member.key, "nodes": []}
-            hosts.setdefault(member.key, host)["nodes"].append(member.name)
-    others = [
-        {"label": key.label, "role": key.role, "key": key.key, "nodes": []} for key in known.keys
-    ]
-    return {"schema": "zraft.key.list/1", "ok": True, "keys": [*hosts.values(), *others]}
+    revoked: list[dict[str, str]]
 
 
 @command(app, "key revoke", examples=["zraft key revoke laptop", "zraft key revoke 3f9a01c2d4"])
@@ -240,16 +211,12 @@ def revoke(
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working("revoking"):
         gone = revoke_keys(cluster, which, run.timeout_ms(TIMEOUT_MS))
-    document = {
-        "schema": "zraft.key.revoke/1",
-        "ok": True,
-        "revoked": [{"label": one.label, "role": one.role, "key": one.key} for one in gone],
-    }
+    result = Revoked([{"label": one.label, "role": one.role, "key": one.key} for one in gone])
 
     def human() -> None:
         roles = ", ".join(sorted(named_roles(run, [key.role for key in gone]).values()))
         count = "" if len(gone) == 1 else f", {len(gone)} keys"
         run.out.line(f"revoked {gone[0].label} ({roles}{count})")
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_OK
