@@ -22,7 +22,8 @@ import msgspec
 import psutil
 
 from zraft import __version__
-from zraft.cluster.control import Cluster, Foreground, Settings, UpSpec
+from zraft.cluster.control import Cluster, Settings, UpSpec
+from zraft.cluster.lifecycle.up import Foreground
 from zraft.errors import ConfigError, NotRunning
 from zraft.system.interrupts import TERMINATING_SIGNALS, exit_on_signals
 

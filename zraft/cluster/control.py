@@ -94,17 +94,16 @@ from zraft.topology.holders import NODE_PROGRAM
 from zraft.topology.paths import advisor_for, read_cluster, state_root
 from zraft.transport.control import SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, with_margin
+from zraft.protocol.results import Result
+from typing import cast
+from msgspec import field
 
 __all__ = [
-    "DEFAULT_NODES",
     "DEFAULT_TIMEOUT_MS",
     "Cluster",
-    "ClusterSummary",
     "DeployEvent",
     "DeployResult",
     "DownResult",
-    "Foreground",
-    "Leadership",
     "LeadershipChange",
     "MemberEvent",
     "MemberResult",
@@ -117,9 +116,7 @@ __all__ = [
     "UpResult",
     "UpSpec",
     "WaitResult",
-    "check_conditions",
     "leadership",
-    "list_clusters",
 ]
 
 MEMBERS_TIMEOUT_MS = IdleTimeout(120_000)
@@ -128,24 +125,23 @@ CUT_GRACE_MS = 30_000  # the tracking for a power cut ends by itself if the cut 
 ENDING_MS = 5_000  # how long the supervisor may take to exit after its last reply
 
 
-class DownResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of `down`. Afterwards no process or socket remains.
+class DownResult(Result, tag="zraft.cluster.down/1", kw_only=True, dict=True):
+    """The result of `down`. Afterwards no process or socket remains."""
 
-    `failures` lists, by name, the hosts where stopping failed or could not be confirmed.
-    """
+    name: str = field(name="cluster")
+    directory: str = field(name="dir")
+    was_running: bool = False
+    stopped: list[str] = field(default_factory=list)
+    killed: list[str] = field(default_factory=list)  # did not stop gracefully
+    foreign: list[str] = field(default_factory=list)  # in use by other programs: left alone
+    lost: list[str] = field(default_factory=list)  # their files were damaged while they ran
+    purged: bool = False
+    alias_of: str | None = None  # the name was only an alias of this cluster, and was removed
+    warnings: list[str] = field(default_factory=list)  # what a purge left alone, and what is lost
+    failures: dict[str, str] = field(default_factory=dict)  # by host: not known to have stopped
+    elapsed_ms: int = 0
 
-    name: str
-    directory: str
-    was_running: bool
-    stopped: list[str]
-    killed: list[str]  # did not stop gracefully
-    foreign: list[str]  # directories in use by processes that are not ours: left alone
-    purged: bool
-    elapsed_ms: int
-    failures: dict[str, ControlFailure] = {}
-    alias_of: str = ""  # the name was only an alias of this cluster, and only the name was removed
-    warnings: list[str] = []  # what a purge left alone, and what is lost
-    lost: list[str] = []  # nodes whose files were deleted or damaged while they ran
+    first_failure = cast("ControlFailure | None", None)  # with its advice; no field, so not in JSON
 
 
 def clean_up(link: Path, *, purge: bool) -> DownResult | None:
@@ -171,9 +167,7 @@ def clean_up(link: Path, *, purge: bool) -> DownResult | None:
         name=link.name,
         directory=directory,
         was_running=True,
-        stopped=[],
         killed=nodes,
-        foreign=[],
         purged=not (link / "cluster.toml").exists(),
         elapsed_ms=clock.now_ms() - began_ms,
         warnings=[f"ended this host's processes {pids}, whose directory was deleted as they ran"],
@@ -188,17 +182,8 @@ def forget_missing(link: Path) -> DownResult:
     directory = os.path.realpath(link)
     with DiskStep("delete", link):
         link.unlink(missing_ok=True)
-    return DownResult(
-        name=link.name,
-        directory=directory,
-        was_running=False,
-        stopped=[],
-        killed=[],
-        foreign=[],
-        purged=False,
-        elapsed_ms=0,
-        warnings=[f"{directory} does not exist: no data was deleted, only the cluster's name"],
-    )
+    warning = f"{directory} does not exist: no data was deleted, only the cluster's name"
+    return DownResult(name=link.name, directory=directory, warnings=[warning])
 
 
 @advising
@@ -235,9 +220,8 @@ class Cluster(ClusterView):
             SupervisorError: no supervisor in time, its lock is held (exit 75).
             UpFailed: some node did not start, or no leader appeared in `timeout_ms`.
         """
-        operation = UpOperation(spec, environ, progress)
         try:
-            return operation.run()
+            return UpOperation(spec, environ, progress).run()
         except ZraftError as error:
             error.render_advice(advisor_for(state_root(environ) / spec.name))
             raise
@@ -568,15 +552,12 @@ class Cluster(ClusterView):
         result = self._down(now=now, purge=purge, here=here, timeout_ms=timeout_ms)
         # An older zraft may have started the cluster that has just stopped beside left-over nodes.
         left_over = left_over or clean_up(self.link, purge=False)
-        if left_over is None:
-            return result
-        return msgspec.structs.replace(
-            result,
-            was_running=True,
-            killed=[*result.killed, *left_over.killed],
-            warnings=[*result.warnings, *left_over.warnings],
-            lost=[*result.lost, *left_over.lost],
-        )
+        if left_over is not None:
+            result.was_running = True
+            result.killed += left_over.killed
+            result.warnings += left_over.warnings
+            result.lost += left_over.lost
+        return result
 
     def _down(self, *, now: bool, purge: bool, here: bool, timeout_ms: int) -> DownResult:
         warnings = []
@@ -611,7 +592,13 @@ class Cluster(ClusterView):
                 lost |= reply.lost
         kept = [path for reply in done for path in reply.kept]
         warnings += [f"{path} may not be this cluster's; left it alone" for path in kept]
-        return DownResult(
+        failures = {
+            host.name if host is not None else "this host": reply
+            for host, reply in replies.items()
+            if isinstance(reply, ControlFailure)
+        }
+        result = DownResult(
+            ok=not failures and not any(reply.foreign for reply in done),
             name=self.name,
             directory=str(self.directory),
             was_running=was_running or any(reply.stopped or reply.killed for reply in done),
@@ -620,14 +607,12 @@ class Cluster(ClusterView):
             foreign=[name for reply in done for name in reply.foreign],
             purged=bool(done) and all(reply.purged for reply in done),
             elapsed_ms=clock.now_ms() - began_ms,
-            failures={
-                host.name if host is not None else "this host": reply
-                for host, reply in replies.items()
-                if isinstance(reply, ControlFailure)
-            },
+            failures={host: failure.message for host, failure in failures.items()},
             warnings=[*warnings, *lost.values()],
             lost=[*lost],
         )
+        result.first_failure = next(iter(failures.values()), None)
+        return result
 
     def _why_a_copy(self, timeout_ms: int) -> str:
         """Return why this directory may not be the host that the others know; else nothing."""
@@ -646,23 +631,15 @@ class Cluster(ClusterView):
         if owner is not None:
             aliases.check_is_link(self.link, owner)
         advice = aliases.how_to_purge(self.link, owner, self.file)
-        result = DownResult(
-            name=self.name,
-            directory=str(self.directory),
-            was_running=False,
-            stopped=[],
-            killed=[],
-            foreign=[],
-            purged=False,
-            elapsed_ms=0,
-        )
+        result = DownResult(name=self.name, directory=str(self.directory))
         is_ours = aliases.started_as(self.directory) == self.link.absolute()
         if is_ours and not self.file.ephemeral:  # stopping an ephemeral cluster deletes it
             result = self.down(now=now, here=True, timeout_ms=timeout_ms)
         with disk_errors(self.link):
             self.link.unlink(missing_ok=True)
-        name = self.file.name if owner is None else owner.name
-        return msgspec.structs.replace(result, alias_of=name, warnings=[advice])
+        result.alias_of = self.file.name if owner is None else owner.name
+        result.warnings = [self.advisor.render(advice)]
+        return result
 
     def serve(self, http: str) -> None:
         """Serve HTTP on this host at HOST:PORT from now on, without affecting any node.

@@ -15,7 +15,8 @@ import pytest
 from tests.cluster.harness import check_nothing_left, processes_of, wait_until
 from tests.cluster.supervised import NAME, Home, home, living
 from zraft.cluster.connect.supervisors.record import find_supervisor
-from zraft.cluster.control import Cluster, UpEvent, UpFailed, UpSpec, list_clusters
+from zraft.cluster.control import Cluster, UpEvent, UpFailed, UpSpec
+from zraft.cluster.lifecycle.listing import list_clusters
 from zraft.errors import (
     ConfigError,
     ControlError,

@@ -14,7 +14,7 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.cluster.supervised import home, living
-from zraft.cluster.control import list_clusters
+from zraft.cluster.lifecycle.listing import list_clusters
 from zraft.lab.figure_16 import measure
 from zraft.lab.lesson import load, names, parse
 from zraft.lab.real_world import RealWorld

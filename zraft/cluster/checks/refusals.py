@@ -63,7 +63,7 @@ def check_data_dir(link: Path, data: Path | None, *, ephemeral: bool) -> None:
             f'cluster "{link.name}" is in {os.path.realpath(link)}',
             why=f"it cannot be in {data} as well",
             try_=(
-                suggest("cluster up", cluster=link.name, note="without --dir"),
+                suggest("cluster up", note="without --dir"),
                 suggest("cluster up", dir=data, cluster="NAME", note="makes another one"),
             ),
         )
@@ -76,7 +76,7 @@ def check_host(cluster: ClusterFile) -> None:
             f'cluster "{cluster.name}" has no node on this machine',
             why="it runs on other machines, and this one has a key to reach it",
             try_=(
-                suggest("cluster status", cluster=cluster.name),
+                suggest("cluster status"),
                 "echo CODE | "
                 + suggest("cluster join -", cluster="NAME", note="makes this machine a host of it"),
             ),
@@ -92,11 +92,11 @@ def check_same(up: Up, cluster: ClusterFile) -> None:
             f'cluster "{name}" has {have} nodes, not {up.nodes}',
             why="-n is for a new cluster; this one keeps its data and its members",
             try_=(
-                suggest("cluster up", cluster=name, note=f"starts the {have}"),
-                suggest("node add", cluster=name)
+                suggest("cluster up", note=f"starts the {have}"),
+                suggest("node add")
                 + ", "
-                + suggest("node remove NAME", cluster=name, note="change them"),
-                suggest("cluster down --purge", cluster=name, note="deletes it and its data"),
+                + suggest("node remove NAME", note="change them"),
+                suggest("cluster down --purge", note="deletes it and its data"),
                 suggest(
                     "cluster up", n=up.nodes, cluster="NAME", note="makes another one beside it"
                 ),
@@ -116,7 +116,7 @@ def check_same(up: Up, cluster: ClusterFile) -> None:
                 suggest(
                     "backup restore", up.restore, cluster="NAME", note="makes another one beside it"
                 ),
-                suggest("cluster down --purge", cluster=name, note="deletes this one and its data"),
+                suggest("cluster down --purge", note="deletes this one and its data"),
             ),
         )
     if up.ephemeral and not cluster.ephemeral:
@@ -124,7 +124,7 @@ def check_same(up: Up, cluster: ClusterFile) -> None:
             f'cluster "{name}" keeps its data',
             why="whether a cluster is ephemeral is fixed when it is made",
             try_=(
-                suggest("cluster up", cluster=name),
+                suggest("cluster up"),
                 suggest("cluster up --ephemeral", cluster="NAME"),
             ),
         )

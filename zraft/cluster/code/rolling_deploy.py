@@ -216,7 +216,7 @@ class Deploy(HoldingOperation):
             if leader is None and self._deadline.over:
                 raise Unavailable(
                     "the leader keeps changing; nothing was changed",
-                    try_=suggest("cluster status", cluster=self._cluster.name),
+                    try_=suggest("cluster status"),
                 )
             with self._deadline.paused():  # one that was cut off just now takes the whole grace
                 self._wait_for_late_members()  # after a new election, they would seem absent

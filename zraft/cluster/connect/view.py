@@ -79,6 +79,8 @@ from zraft.topology.paths import (
 )
 from zraft.transport.control import ControlSockets, PendingRequests, SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
+from zraft.protocol.results import Result
+from typing import cast
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000
@@ -106,13 +108,15 @@ def with_leader(
     return check
 
 
-class WaitResult(msgspec.Struct, frozen=True, kw_only=True):
+class WaitResult(Result, tag="zraft.cluster.wait/1", dict=True):
     """The state of the cluster at the moment when all conditions held."""
 
-    elapsed_ms: int
+    conditions: list[str]
     leader: str | None
     term: int | None
-    statuses: dict[str, NodeStatus | None]
+    elapsed_ms: int
+
+    statuses = cast("Statuses", {})  # no field, so not in JSON
 
 
 class ClusterView:
@@ -333,12 +337,10 @@ class ClusterView:
             if any(reasons.values()):
                 return NotYet("; ".join(f"{name}: {why}" for name, why in reasons.items() if why))
             leader = leader_status(statuses)
-            return WaitResult(
-                elapsed_ms=deadline.elapsed_ms,
-                leader=leader.name if leader is not None else None,
-                term=leader.term if leader is not None else None,
-                statuses={**statuses},
-            )
+            name, term = (None, None) if leader is None else (leader.name, leader.term)
+            result = WaitResult([*conditions], name, term, deadline.elapsed_ms)
+            result.statuses = statuses
+            return result
 
         return self.watch(all_hold, deadline, f"{' and '.join(conditions)} did not hold")
 
@@ -370,11 +372,14 @@ class ClusterView:
         if why and down:  # else `known.json` lacks voters, and a node is about to rebuild it
             why = f"{', '.join(sorted(down))} will not come back without help: {why}"
             rows = self.table()
-            raise Unavailable(
-                "there is no leader, and there can be none without a quorum",
-                why=with_reason(why, rows.values()),
-                try_=RESCUE if needs_rescue(statuses, rows) else revival_advice(down, rows),
-            )
+            if needs_rescue(statuses, rows):
+                advice: Steps = RESCUE
+            elif all(row.desired == "down" for row in rows.values()):
+                advice = suggest("cluster up")
+            else:
+                advice = revival_advice(self.name, down, rows)
+            what = "there is no leader, and there can be none without a quorum"
+            raise Unavailable(what, why=with_reason(why, rows.values()), try_=advice)
 
     def need_help(self, statuses: Statuses, deadline: Deadline) -> set[str]:
         """Return the unresponsive nodes that cannot recover unaided before the deadline."""
@@ -426,7 +431,7 @@ class ClusterView:
                 raise Unavailable(
                     f"{failure} within {deadline.timeout_ms} ms",
                     why=with_reason(why, own_rows.values()),
-                    try_=(*try_,) or suggest("cluster status", cluster=self.name),
+                    try_=(*try_,) or suggest("cluster status"),
                 )
             if waiting is not None:
                 waiting(why)

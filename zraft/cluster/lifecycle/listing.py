@@ -1,4 +1,4 @@
-"""All clusters of one user, as `cluster list` shows them. It only reads files."""
+"""All clusters of one user, as `cluster list` shows them."""
 
 from __future__ import annotations
 
@@ -20,29 +20,43 @@ from zraft.topology.paths import (
     read_cluster_file,
     state_root,
 )
+from zraft.protocol.results import Result
+from zraft.cluster.health.conditions import leadership
 
 ClusterState = Literal["running", "degraded", "stopped", "elsewhere", "broken"]
 
 
-class ClusterSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """One line of `cluster list`. `up` counts running processes, by their locks.
-
-    If the state is `broken`, `error` has the reason.
-    """
+class ClusterSummary(msgspec.Struct, kw_only=True):
+    """One line of `cluster list`. `up` counts running processes, by their locks."""
 
     name: str
-    directory: str
-    nodes: int
-    up: int
+    nodes: int = 0
+    leader: str | None = None
+    term: int | None = None
+    up: int = 0
     state: ClusterState  # running: all · degraded: some · stopped: none · elsewhere: on other hosts
-    supervisor_pid: int | None = None
-    error: str = ""
+    dir: str
+    error: str = ""  # why it is broken
 
-    def with_other_hosts(self, answering: Sequence[bool]) -> ClusterSummary:
-        """Add the nodes of other hosts to those that run here, given which of them answer."""
-        nodes, up = self.nodes + len(answering), self.up + sum(answering)
-        state = "running" if up == nodes else "degraded"
-        return msgspec.structs.replace(self, nodes=nodes, up=up, state=state)
+
+class ClusterList(Result, tag="zraft.cluster.list/1"):
+    """The result of `cluster list`."""
+
+    clusters: list[ClusterSummary]
+
+
+def survey_clusters(environ: Mapping[str, str]) -> ClusterList:
+    """Return `list_clusters`, with the leaders and the other hosts' nodes of those that run."""
+    clusters = list_clusters(environ)
+    for one in (one for one in clusters if one.up):
+        with contextlib.closing(ClusterView.open(one.name, environ)) as view:
+            statuses = view.statuses(timeout_ms=500)
+        if found := leadership(statuses):
+            one.leader, one.term = found.leader, found.term
+        one.nodes += len(view.file.elsewhere)
+        one.up += sum(statuses.get(node.name) is not None for node in view.file.elsewhere)
+        one.state = "running" if one.up == one.nodes else "degraded"
+    return ClusterList(clusters)
 
 
 def list_clusters(environ: Mapping[str, str]) -> list[ClusterSummary]:
@@ -66,19 +80,10 @@ def _summary(name: str, environ: Mapping[str, str]) -> ClusterSummary:
     except NotRunning:
         raise
     except ZraftError as error:
-        return ClusterSummary(
-            name=name, directory=str(directory), nodes=0, up=0, state="broken", error=error.what
-        )
+        return ClusterSummary(name=name, dir=str(directory), state="broken", error=error.what)
     up = sum(find_owner(directory / node).kind == "ours" for node in cluster.names)
-    holder = find_supervisor(directory)
     state: ClusterState = "degraded" if up else "stopped"
     if up == len(cluster.members):
         state = "running" if up else "elsewhere"
-    return ClusterSummary(
-        name=name,
-        directory=str(directory),
-        nodes=len(cluster.members or read_cluster(link).names),
-        up=up,
-        state=state,
-        supervisor_pid=holder.pid if holder is not None else None,
-    )
+    nodes = len(cluster.members or read_cluster(link).names)
+    return ClusterSummary(name=name, dir=str(directory), nodes=nodes, up=up, state=state)

@@ -176,7 +176,7 @@ class JoinOperation:
                 why="only a machine that has no node yet can take the place of another",
                 try_=(
                     suggest(
-                        "node remove", wanted, cluster=cluster.name, note="if that node is lost"
+                        "node remove", wanted, note="if that node is lost"
                     ),
                     f"the same command without --replace    starts {node.name}",
                 ),
@@ -213,8 +213,7 @@ class JoinOperation:
                     "cluster down",
                     here=count > len(file.members),
                     purge=True,
-                    cluster=file.name,
-                    note="deletes it first",
+                    note="deletes it first"
                 ),
                 "echo CODE | "
                 + suggest(
@@ -249,11 +248,11 @@ class JoinOperation:
                 " than the last one",
                 try_=(
                     suggest(
-                        "host rekey", cluster=file.name, note="finishes one that was interrupted"
+                        "host rekey", note="finishes one that was interrupted"
                     ),
-                    "otherwise: " + suggest("cluster down --here --purge", cluster=file.name),
+                    "otherwise: " + suggest("cluster down --here --purge"),
                     "then: echo CODE | "
-                    + suggest("cluster join -", replace=node.name, cluster=file.name),
+                    + suggest("cluster join -", replace=node.name),
                 ),
             )
         if listed is None:
@@ -261,7 +260,7 @@ class JoinOperation:
                 f"{node.name}, the node of this machine, was removed from the cluster",
                 why="the others refuse its key; what it holds may be old",
                 try_=(
-                    suggest("cluster down --here --purge", cluster=file.name, note="deletes it"),
+                    suggest("cluster down --here --purge", note="deletes it"),
                     "then the same command again",
                 ),
             )

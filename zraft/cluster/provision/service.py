@@ -137,18 +137,6 @@ def _quoted(word: str) -> str:
     return escaped if _PLAIN_WORD.fullmatch(word) else f"'{escaped}'"
 
 
-def is_stop_after_reload(directory: Path, environ: Mapping[str, str]) -> bool:
-    """Return whether systemd runs this process as ExecStop= in the middle of a reload.
-
-    Units up to 0.4.3 run `cluster down --here` without `IF_SUPERVISOR_RUNS`, and such a unit may
-    still be installed. Without this check, its reload would stop the nodes.
-    """
-    return (
-        "MAINPID" not in environ
-        and environ.get("SERVICE_RESULT") == "success"
-        and environ.get("EXIT_STATUS") == str(EXIT_REPLACED)
-        and find_supervisor(directory) is None
-    )
 
 
 def reload(environ: Mapping[str, str]) -> int | None:

@@ -98,7 +98,7 @@ def wait_for_restarted(view: ClusterView, names: Collection[str], deadline: Dead
                     raise Unavailable(
                         f"{name} stopped before it had applied its log",
                         why=why_not_serving(row),
-                        try_=suggest("logs tail", name, cluster=view.name),
+                        try_=suggest("logs tail", name),
                     )
             elif _is_replaying(status, has_majority=has_majority):
                 return NotYet(f"{name} is still replaying its log, at entry {status.applied}")

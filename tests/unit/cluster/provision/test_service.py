@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cluster.provision.service import install, is_stop_after_reload, unit_for
+from zraft.cluster.provision.service import install, unit_for
 from zraft.errors import ControlError, SupervisorError
 
 PROGRAM = Path("/opt/my tools/zraft")
@@ -118,13 +118,6 @@ def test_only_a_stop_stops_the_nodes(environ, output):
     assert subprocess.check_output(words, env=environ, text=True) == output
 
 
-def test_the_reload_of_an_older_unit_is_told_from_a_stop(tmp_path):
-    """Also from the stop of a unit that runs `cluster up` once and remains."""
-    reload = {"SERVICE_RESULT": "success", "EXIT_CODE": "exited", "EXIT_STATUS": "143"}
-    assert is_stop_after_reload(tmp_path, reload)
-    assert not is_stop_after_reload(tmp_path, {"SERVICE_RESULT": "success", "MAINPID": "7"})
-    assert not is_stop_after_reload(tmp_path, reload | {"EXIT_STATUS": "0"})
-    assert not is_stop_after_reload(tmp_path, {})
 
 
 def test_each_step_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -27,60 +27,38 @@ if TYPE_CHECKING:
     from zraft.cluster.control import DownResult
 
 
-# ---------------------------------------------------------------------------------------- list
 
 
 @command(app, "cluster list", examples=["zraft cluster list", "zraft cluster list --json"])
 def list_(run: CommandContext) -> int:
     """List your clusters."""
-    from zraft.cluster.control import Cluster, leadership, list_clusters
+    from zraft.cluster.lifecycle.listing import survey_clusters
 
-    clusters: list[dict[str, Any]] = []
-    for summary in list_clusters(run.environ):
-        found = None
-        if summary.up:
-            cluster = Cluster.open(summary.name, run.environ)
-            statuses = cluster.statuses(timeout_ms=500)
-            found = leadership(statuses)
-            answering = [statuses.get(node.name) is not None for node in cluster.file.elsewhere]
-            summary = summary.with_other_hosts(answering)
-        clusters.append(
-            {
-                "name": summary.name,
-                "nodes": summary.nodes,
-                "leader": found.leader if found else None,
-                "term": found.term if found else None,
-                "up": summary.up,
-                "state": summary.state,
-                "dir": summary.directory,
-                "error": summary.error,
-            }
-        )
+    result = survey_clusters(run.environ)
 
     def human() -> None:
-        if not clusters:
+        if not result.clusters:
             run.out.message("no clusters yet; create one: " + suggest("cluster up -n 5"))
             return
         rows: list[list[Cell]] = [
             [
-                entry["name"],
-                str(entry["nodes"]),
-                entry["leader"] or "–",
-                str(entry["term"] or "–"),
-                "–" if entry["state"] == "elsewhere" else f"{entry['up']}/{entry['nodes']}",
-                entry["state"] + (f": {entry['error']}" if entry["error"] else ""),
-                home_short(entry["dir"]),
+                one.name,
+                str(one.nodes),
+                one.leader or "–",
+                str(one.term or "–"),
+                "–" if one.state == "elsewhere" else f"{one.up}/{one.nodes}",
+                one.state + (f": {one.error}" if one.error else ""),
+                home_short(one.dir),
             ]
-            for entry in clusters
+            for one in result.clusters
         ]
         columns = ("CLUSTER", "NODES", "LEADER", "TERM", "UP", "STATE", "DIR")
         print_fitted(run.out, columns, rows, drop=("NODES", "DIR"), wrap="STATE")
 
-    run.out.result({"schema": "zraft.cluster.list/1", "ok": True, "clusters": clusters}, human)
+    run.out.result(result, human)
     return EXIT_OK
 
 
-# ---------------------------------------------------------------------------------------- wait
 
 
 @command(
@@ -104,28 +82,18 @@ def wait(
     ] = None,
 ) -> int:
     """Wait until all conditions hold at the same time. Exit 6 on timeout."""
-    from zraft.cluster.control import Cluster, check_conditions
+    from zraft.cluster.control import Cluster
 
     wanted = conditions or ["leader"]
     cluster = Cluster.open(run.cluster, run.environ)
-    check_conditions(wanted, len(cluster.file.names))
     with run.out.working(f"waiting for {', '.join(wanted)}"):
         result = cluster.wait_for(wanted, timeout_ms=run.timeout_ms(UP_TIMEOUT_MS))
-    document = {
-        "schema": "zraft.cluster.wait/1",
-        "ok": True,
-        "conditions": wanted,
-        "leader": result.leader,
-        "term": result.term,
-        "elapsed_ms": result.elapsed_ms,
-    }
     leader = f"leader {result.leader} (term {result.term})" if result.leader else "no leader"
     text = f"{', '.join(wanted)} after {format_ms(result.elapsed_ms)}: {leader}"
-    run.out.result(document, lambda: run.out.message(text))
+    run.out.result(result, lambda: run.out.message(text))
     return EXIT_OK
 
 
-# --------------------------------------------------------------------------------------- down
 
 
 @command(
@@ -147,7 +115,6 @@ def down(
     """Stop all nodes, on all hosts. Keep the data, unless you pass --purge."""
     from zraft.cluster.control import Cluster, clean_up, forget_missing
     from zraft.cluster.lifecycle.aliases import owner_of
-    from zraft.cluster.provision.service import is_stop_after_reload
     from zraft.topology.paths import missing_target
 
     delete = suggest("cluster down", here=here, purge=True)  # advice must never reach more hosts
@@ -162,9 +129,6 @@ def down(
                 confirm(run, f"{lost.what}. Forget that cluster", flag="--yes", again=delete)
             return _print_down(run, forget_missing(run.directory), delete, now=now)
         raise
-    if here and not purge and is_stop_after_reload(cluster.directory, run.environ):
-        run.out.message("systemd is replacing the supervisor; the nodes keep running")
-        return EXIT_OK
     if purge and not yes:
         hosts = sorted({*cluster.file.hosts.values()})
         where = (
@@ -185,22 +149,6 @@ def _print_down(run: CommandContext, result: DownResult, delete: Advice, *, now:
     from zraft.transport.control import error_of
 
     is_missing = not (result.purged or os.path.lexists(result.directory))
-    document = {
-        "schema": "zraft.cluster.down/1",
-        "ok": not result.foreign and not result.failures,
-        "cluster": result.name,
-        "dir": result.directory,
-        "was_running": result.was_running,
-        "stopped": result.stopped,
-        "killed": result.killed,
-        "foreign": result.foreign,
-        "lost": result.lost,
-        "purged": result.purged,
-        "alias_of": result.alias_of or None,
-        "warnings": result.warnings,
-        "failures": {host: failure.message for host, failure in result.failures.items()},
-        "elapsed_ms": result.elapsed_ms,
-    }
 
     def human() -> None:
         if result.was_running:
@@ -225,16 +173,12 @@ def _print_down(run: CommandContext, result: DownResult, delete: Advice, *, now:
             doctor = suggest("doctor")
             run.out.line(f"Data   files of {lost} were lost      see what is left: " + doctor)
         elif result.was_running or not (result.failures or is_missing):
-            run.out.line(
-                f"Data   kept in {home_short(result.directory)}      start again: "
-                + suggest("cluster up")
-                + "   delete: "
-                + delete
-            )
+            ways = "start again: " + suggest("cluster up") + "   delete: " + delete
+            run.out.line(f"Data   kept in {home_short(result.directory)}      " + ways)
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     for warning in result.warnings if result.lost else ():  # also with --quiet or --json
         run.out.warning(warning)
-    if result.failures:
-        raise error_of(next(iter(result.failures.values())))
+    if result.first_failure is not None:
+        raise error_of(result.first_failure)
     return EXIT_OK
