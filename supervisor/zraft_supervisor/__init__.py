@@ -8,8 +8,7 @@ It also injects faults and serves the control requests of `zraft.protocol.superv
     control          the control socket (ipc)
     listener         the TCP listener for requests from other hosts
     requests         requests whose reply waits for processes: up, down, node actions
-    class_checks     trying the installed classes in a child, before a restart or a deploy
-    next_start       the same after a service has moved to another environment
+    class_checks     trying the installed classes in a child, while the loop goes on
     fleet            the nodes of this host: persists desired state, then acts on it
     process          the pure state machine of one node process
     children         spawning, adopting and signalling processes through pidfds
@@ -21,17 +20,12 @@ It also injects faults and serves the control requests of `zraft.protocol.superv
     copy_detection   the note that a host has a new path or address, and may be a copy
     creation         crash-safe creation of a cluster, and changes to its address and settings
     seeding          the first state of the members of a restored cluster
-    etcd_settings    checking the etcd settings of `up`, and choosing ports
     gateways         the etcd gateways, which share the fate of their nodes
-    gateway_probe    telling whether one of them hangs
     monitor          logging when a problem of the cluster begins and ends
     members          crash-safe addition, replacement and removal of a member on disk
-    member_requests  the requests that make those changes
     inviting         answering a new host's join request, after checking that it is reachable
     faults           the registry of faults, pushed to the nodes
-    failed_disks     keeps a node down for as long as a fault makes its disk fail
-    rot              flipping a bit in the files of a stopped node
-    truncate_log     shortening its log, or rolling its directory back
+    damage  flipping a bit in the files of a stopped node, or shortening its log
     files            remote reads of logs and snapshots
     helpers          auxiliary processes: the web server and the resolver
     naming           the resolver process for hostnames

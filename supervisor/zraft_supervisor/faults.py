@@ -39,7 +39,14 @@ from zraft.call_faults.counters import Counters, remove_counters
 from zraft.call_faults.records import remove_records
 from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.errors import ControlError, NotFound, StorageError
-from zraft.faults.node_faults import AT_START, LEASE_MS, RECORD, check_node_fault, describe
+from zraft.faults.node_faults import (
+    AT_START,
+    LEASE_MS,
+    RECORD,
+    check_node_fault,
+    describe,
+    stopping_fault,
+)
 from zraft.protocol.node import (
     CALL_FAULTS,
     NODE_FAULTS,
@@ -53,8 +60,8 @@ from zraft.protocol.supervisor import FaultsReply, HealFaults, HeldFault, PutFau
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.system import processes
 from zraft.system.processes import open_pidfd
-from zraft_supervisor.fleet import SupervisedNode
-from zraft_supervisor.rot import Rot
+from zraft_supervisor.damage import Rot
+from zraft_supervisor.fleet import Fleet, SupervisedNode
 
 RENEW_MS = 500
 SILENT_MS = 10_000  # reconnect to a running node that has not replied for this long
@@ -66,6 +73,8 @@ MAX_FOR_MS = 24 * 3600 * 1000
 FORMAT = 3  # 2 had nothing about calls, and 1 no `node_faults` and `healed`; readers ignore those
 
 _NOT_OF_LINKS = NODE_FAULTS.union(CALL_FAULTS)
+DISK_FAILS = "its disk fails"
+"""How the reason of such a node begins. It is in `state.json`, so the next supervisor knows."""
 
 
 class FaultFile(msgspec.Struct, frozen=True):
@@ -580,3 +589,40 @@ class PendingFault:
         if missed and clock.now_ms() < self.deadline_ms:
             return None
         return self._registry.failure() or msgspec.structs.replace(self._reply, missed=missed)
+
+
+def waits_for_disk(node: SupervisedNode) -> bool:
+    """Return whether a node is down until a disk fault ends."""
+    return node.process.state == "fatal" and node.process.fatal.startswith(DISK_FAILS)
+
+
+def follow_disk_faults(fleet: Fleet, faults: FaultRegistry) -> bool:
+    """Hold the nodes that a disk fault has stopped, and start those whose fault has ended.
+
+    A node stops when a write or a sync of its log fails. Restarts would fail too, until the
+    supervisor gives up permanently; then the node would stay down after the fault is healed.
+
+    Returns:
+        Whether the fleet has something to commit.
+    """
+    has_changed = False
+    for node in fleet:
+        if waits_for_disk(node):
+            if not faults.failing_disk(node.name):
+                fleet.do(node, node.process.start())
+                has_changed = True
+        elif (fault_id := _stopped_by(node, faults)) is not None:
+            faults.count_fatal_hit(fault_id)
+            reason = f"{DISK_FAILS} (fault {fault_id}); it starts again when that is healed"
+            fleet.do(node, node.process.suspend_restarts(reason))
+            has_changed = True
+    return has_changed
+
+
+def _stopped_by(node: SupervisedNode, faults: FaultRegistry) -> str | None:
+    """Return the active fault on which a node has crashed."""
+    last = node.process.last_exit
+    if last is None or node.process.state not in {"backoff", "fatal"}:
+        return None
+    fault_id = stopping_fault(last)
+    return fault_id if fault_id in faults.failing_disk(node.name) else None

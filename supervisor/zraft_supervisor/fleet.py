@@ -39,7 +39,7 @@ from zraft.config import Supervisor as SupervisorConfig
 from zraft.errors import EXIT_LOCKED, ConfigError, StorageError
 from zraft.events.writer import Telemetry
 from zraft.protocol.node import Stop
-from zraft.protocol.supervisor import ALIVE, NodeMemory, NodeRecord, NodeRow, Progress
+from zraft.protocol.supervisor import ALIVE, NodeMemory, NodeRecord, NodeRow, Progress, Step
 from zraft.system.memory import memory_limits
 from zraft.system.processes import signal_pidfd
 from zraft.topology.paths import ClusterFile
@@ -61,9 +61,7 @@ from zraft_supervisor.process import (
 )
 from zraft_supervisor.state import StateStore
 
-START_DELAY_MS = (
-    1_000  # a new supervisor waits this long for a request before starting missing nodes
-)
+START_DELAY_MS = 1_000  # a new supervisor waits this long for a request, then starts missing nodes
 PAUSE_POLL_MS = 1  # how often to check whether SIGSTOP has taken effect
 LOAD_POLL_MS = 250  # how often to read the progress of a node that starts or stops
 BUSY_TICKS = 2  # of the CPU between two such polls, before a node reports any progress
@@ -534,15 +532,11 @@ class Fleet:
             node.stop_socket.close(0)
             node.stop_socket = None
 
-    def _report(self, node: SupervisedNode, step: str, elapsed_ms: int, message: str = "") -> None:
-        progress = {
-            "step": step,
-            "name": node.name,
-            "pid": node.process.pid,
-            "elapsed_ms": elapsed_ms,
-            "message": message,
-        }
-        self._report_progress(msgspec.convert(progress, Progress))
+    def _report(self, node: SupervisedNode, step: Step, elapsed_ms: int, message: str = "") -> None:
+        pid = node.process.pid
+        self._report_progress(
+            Progress(step=step, name=node.name, pid=pid, elapsed_ms=elapsed_ms, message=message)
+        )
 
     # -------------------------------------------------------------------------------- queries
 

@@ -12,6 +12,7 @@ it answers the calls that have begun. Once its node has ended, it is simply kill
 import contextlib
 import select
 import signal
+import socket
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -36,15 +37,15 @@ from zraft.events.spec import EventReporter
 from zraft.protocol.supervisor import GatewayRow, LastExit, ProcessState
 from zraft.storage.files import PRIVATE_DIRECTORY
 from zraft.system import IS_LINUX, processes
-from zraft.topology.paths import ClusterFile
+from zraft.topology.paths import LOOPBACK, ClusterFile
 from zraft_supervisor import children
 from zraft_supervisor.children import Child, NodeProgram, Serving
-from zraft_supervisor.gateway_probe import GatewayProbe
 from zraft_supervisor.process import Process, RecentCrashes
 
 KILL_WAIT_MS = 1_000
 MAX_HANG_MS = 60_000
 TLS_POLL_MS = 1_000  # between two looks at the TLS files, while a gateway is fatal
+_LOOPBACK_OF = {"0.0.0.0": LOOPBACK, "::": "::1"}
 
 
 class Node(Protocol):
@@ -52,6 +53,53 @@ class Node(Protocol):
 
     process: Process
     child: Child | None
+
+
+class GatewayProbe:
+    """Tells whether a gateway serves its port. Call `step` every few seconds.
+
+    The kernel accepts connections even for a process that hangs. So the probe connects and hangs
+    up, and the gateway has to hang up too. That needs neither TLS nor credentials, and logs
+    nothing.
+    """
+
+    def __init__(self, host: str, port: int) -> None:
+        """Probe the gateway that listens at this address."""
+        self.has_failed = False
+        self._address = _LOOPBACK_OF.get(host, host), port
+        self._socket: socket.socket | None = None
+        self._has_hung_up = False
+
+    def step(self) -> None:
+        """Hang up; or look for the answer to that, and connect again."""
+        if self._socket is not None and not self._has_hung_up:
+            with contextlib.suppress(OSError):  # the gateway was first
+                self._socket.shutdown(socket.SHUT_WR)
+            self._has_hung_up = True
+            return
+        has_failed = self._socket is not None and _is_open(self._socket)
+        self.reset()
+        self.has_failed = has_failed
+        with contextlib.suppress(OSError):  # such as no free descriptor: the next step tries again
+            self._socket = socket.socket(
+                socket.AF_INET6 if ":" in self._address[0] else socket.AF_INET
+            )
+            self._socket.setblocking(False)
+            self._socket.connect_ex(self._address)
+
+    def reset(self) -> None:
+        """Close the connection, and forget the last outcome."""
+        if self._socket is not None:
+            self._socket.close()
+        self._socket, self._has_hung_up, self.has_failed = None, False, False
+
+
+def _is_open(connection: socket.socket) -> bool:
+    try:
+        connection.recv(1)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 @dataclass(slots=True)

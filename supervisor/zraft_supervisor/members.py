@@ -17,6 +17,7 @@ or no longer has it.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Literal
 
 import msgspec
@@ -25,13 +26,31 @@ from zraft import clock
 from zraft.advice import suggest
 from zraft.cluster.connect.ports import can_bind, ports_of
 from zraft.errors import Conflict, ControlError, SupervisorError
-from zraft.protocol.supervisor import AddMember, DropMember, ReplaceMember
+from zraft.protocol.supervisor import (
+    ALIVE,
+    Act,
+    ActionResult,
+    AddMember,
+    DropMember,
+    MemberReply,
+    MemberRequest,
+    ReplaceMember,
+)
 from zraft.storage.files import OS_FILES, sync_directory
 from zraft.storage.private import disk_errors
 from zraft.topology.addresses import PORTS_PER_CLUSTER
-from zraft.topology.paths import MAX_NODES, ClusterFile, FormerMember, MemberRecord, check_node_name
-from zraft_supervisor.creation import write_cluster_file
-from zraft_supervisor.layout import ClusterDirs, delete_member
+from zraft.topology.paths import (
+    MAX_NODES,
+    ClusterFile,
+    FormerMember,
+    MemberRecord,
+    check_node_name,
+    read_cluster,
+)
+from zraft_supervisor.creation import make_members, write_cluster_file
+from zraft_supervisor.fleet import Fleet
+from zraft_supervisor.layout import ClusterDirs, delete_member, remove_sockets_of
+from zraft_supervisor.requests import PendingAct
 
 Departure = Literal["removed", "replaced"]
 _ASIDE: dict[Departure, str] = {"removed": "removed", "replaced": "quarantine"}
@@ -210,3 +229,135 @@ def _put_aside(dirs: ClusterDirs, member: FormerMember) -> bool:
             source.rename(target)
             sync_directory(OS_FILES, dirs.directory)
         return target.exists()
+
+
+# ------------------------------------------------------------------------------------ requests
+
+
+class MemberRequests:
+    """Handles member requests one at a time; `on_change` receives every new cluster file."""
+
+    def __init__(
+        self,
+        dirs: ClusterDirs,
+        fleet: Fleet,
+        emit: Callable[..., None],
+        on_change: Callable[[ClusterFile], None],
+        on_step: Callable[[str], None],
+    ) -> None:
+        self._dirs = dirs
+        self._fleet = fleet
+        self._emit = emit
+        self._on_change = on_change
+        self._on_step = on_step
+
+    def begin(
+        self, cluster: Callable[[], ClusterFile], request: MemberRequest
+    ) -> PendingMember | MemberReply:
+        """Do the synchronous part of a request; return its reply or a pending request.
+
+        Raises:
+            ControlError, Conflict, SupervisorError: it is refused; nothing was done.
+            StorageError, ForeignDataError: a disk operation failed; a retry resumes.
+        """
+        match request:
+            case AddMember():
+                if not request.name:  # free on all hosts
+                    name = free_name(read_cluster(self._dirs.directory))
+                    request = msgspec.structs.replace(request, name=name)
+                return self._begin_new(cluster(), with_added(cluster(), request), request)
+            case ReplaceMember():
+                request = resumed(cluster(), request)
+                wanted = with_replaced(cluster(), request)
+                if wanted is not cluster():
+                    _check_down(self._fleet, request.name)
+                return self._begin_new(cluster(), wanted, request)
+            case DropMember():
+                member = cluster().member(request.name)
+                if member is None or member.member_id != request.member_id:
+                    return MemberReply(
+                        name=request.name, member_id=request.member_id, changed=False
+                    )
+                stop = Act(action="stop", names=[request.name], timeout_ms=request.timeout_ms)
+                return PendingMember(
+                    self._fleet, stop, lambda result: self._finish_drop(cluster(), request, result)
+                )
+
+    def _begin_new(
+        self, before: ClusterFile, wanted: ClusterFile, request: AddMember | ReplaceMember
+    ) -> PendingMember:
+        changed = wanted is not before
+        if changed:
+            write_cluster_file(self._dirs.directory, wanted)
+            self._on_change(wanted)
+            self._on_step("member recorded")
+        made = archive_former(self._dirs, wanted, self._on_step)
+        made = make_members(self._dirs, made, self._on_step)
+        self._on_change(made)
+        member = next(one for one in made.members if one.member_id == request.member_id)
+        self._fleet.add(made, member.name)
+        name, member_id = member.name, member.member_id
+        if changed and isinstance(request, AddMember):
+            self._emit("supervisor.member_added", name=name, member_id=member_id)
+        elif changed:
+            self._emit("supervisor.member_replaced", name=name, member_id=member_id)
+        start = Act(action="start", names=[name], timeout_ms=request.timeout_ms)
+        return PendingMember(self._fleet, start, partial(_reply, member_id, changed=changed))
+
+    def _finish_drop(
+        self, cluster: ClusterFile, request: DropMember, stop: ActionResult
+    ) -> MemberReply:
+        """Record that a member is gone, if it has stopped."""
+        if stop.failure is not None:
+            return _reply(request.member_id, stop, changed=False)
+        wanted = with_dropped(cluster, request)
+        write_cluster_file(self._dirs.directory, wanted)
+        self._on_change(wanted)
+        self._on_step("member recorded as former")
+        remove_sockets_of(cluster, request.name)
+        self._fleet.remove(request.name)
+        wanted = archive_former(self._dirs, wanted, self._on_step, purge=request.purge)
+        self._on_change(wanted)
+        data = wanted.former[-1].data
+        self._emit(
+            "supervisor.member_removed", name=request.name, member_id=request.member_id, data=data
+        )
+        return _reply(request.member_id, stop, changed=True, data=data)
+
+
+def _reply(member_id: str, result: ActionResult, *, changed: bool, data: str = "") -> MemberReply:
+    return MemberReply(
+        name=result.name,
+        member_id=member_id,
+        changed=changed,
+        pid=result.pid,
+        data=data,
+        failure=result.failure,
+    )
+
+
+class PendingMember:
+    """A request that waits for its node to start or stop. `finish` then makes the reply."""
+
+    def __init__(
+        self, fleet: Fleet, act: Act, finish: Callable[[ActionResult], MemberReply]
+    ) -> None:
+        self._act = PendingAct(fleet, act)
+        self.deadline_ms = self._act.deadline_ms
+        self._finish = finish
+
+    def poll(self) -> MemberReply | None:
+        """Return the reply, or None while the node is on its way. Raises StorageError."""
+        reply = self._act.poll()
+        return None if reply is None else self._finish(reply.results[0])
+
+
+def _check_down(fleet: Fleet, name: str) -> None:
+    """Raise ControlError if the node to be replaced is running."""
+    process = fleet.nodes[name].process
+    if process.state in ALIVE or process.state == "foreign":
+        raise ControlError(
+            f"{name} runs (pid {process.pid}); only a node that is down can be replaced",
+            why="its data is in use, and as valid as any other member's",
+            try_=suggest("node stop", name),
+        )

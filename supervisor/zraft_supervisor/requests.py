@@ -114,7 +114,7 @@ class PendingAct:
             accept_replay(fleet.nodes[name] for name in act.names)
         self._targets = [self._begin(fleet.nodes[name]) for name in act.names]
 
-    def poll(self) -> SupervisorReply | None:
+    def poll(self) -> ActReply | None:
         """Return the reply once every node has a result."""
         if self._act.extends and self._fleet.is_loading(self._act.names):
             self.deadline_ms = clock.now_ms() + self._act.timeout_ms
@@ -138,14 +138,11 @@ class PendingAct:
         if node.process.state == "foreign":
             if self._act.action in {"start", "restart"}:
                 self._fleet.do(node, node.process.start())  # as soon as the lock is free
-            return _Target(
-                node, None, self._ended, self._result(node, failure=foreign(self._fleet, node))
-            )
-        if self._needs_start(node) and not os.access(sys.executable, os.X_OK):
-            return _Target(
-                node, None, self._ended, self._result(node, failure=python_is_gone(node))
-            )
-        outcome = begin(node)
+            outcome: _Outcome = self._result(node, failure=foreign(self._fleet, node))
+        elif self._needs_start(node) and not os.access(sys.executable, os.X_OK):
+            outcome = self._result(node, failure=python_is_gone(node))
+        else:
+            outcome = begin(node)
         if isinstance(outcome, ActionResult):
             return _Target(node, before, self._ended, outcome)
         return _Target(node, before, outcome)

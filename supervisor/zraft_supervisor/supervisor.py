@@ -96,13 +96,13 @@ from zraft.transport.listeners import Listeners, raise_limit
 from zraft.transport.poller import PlainPoller
 from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram
-from zraft_supervisor.class_checks import PendingCheck
+from zraft_supervisor.class_checks import NextStart, PendingCheck
 from zraft_supervisor.control import ControlSocket, Requester, stopped_meanwhile, stopping
 from zraft_supervisor.copy_detection import doubt_about, forget_move
+from zraft_supervisor.creation import with_etcd
+from zraft_supervisor.damage import Rot, find_rot, rot_file, shorten_log, still_running
 from zraft_supervisor.disk_retry import DiskRetry
-from zraft_supervisor.etcd_settings import with_etcd
-from zraft_supervisor.failed_disks import follow_disk_faults, waits_for_disk
-from zraft_supervisor.faults import FaultRegistry, PendingFault
+from zraft_supervisor.faults import FaultRegistry, PendingFault, follow_disk_faults, waits_for_disk
 from zraft_supervisor.files import read_files
 from zraft_supervisor.fleet import Fleet
 from zraft_supervisor.helpers import Helpers, helpers_of, web_warning
@@ -116,14 +116,10 @@ from zraft_supervisor.layout import (
 )
 from zraft_supervisor.listener import CopiedHostError, TcpListener
 from zraft_supervisor.lock import HeldLock
-from zraft_supervisor.member_requests import MemberRequests
-from zraft_supervisor.members import archive_former
+from zraft_supervisor.members import MemberRequests, archive_former
 from zraft_supervisor.monitor import Monitor
-from zraft_supervisor.next_start import NextStart
 from zraft_supervisor.requests import Pending, PendingAct, PendingDown, PendingUp
-from zraft_supervisor.rot import Rot, find_rot, rot_file, still_running
 from zraft_supervisor.state import StateStore
-from zraft_supervisor.truncate_log import shorten_log
 
 if TYPE_CHECKING:
     from zraft.cluster.logs.service import ServiceLog
@@ -512,10 +508,9 @@ class Supervisor:
                 case signal.SIGTERM | signal.SIGINT | signal.SIGHUP:
                     if self._foreground:
                         self._begin_down(now=self._down is not None, purge=False)
-                        self._exit_reason = signal.Signals(number).name
                     else:
                         self._end_timed_pauses()
-                        self._exit_reason = signal.Signals(number).name
+                    self._exit_reason = signal.Signals(number).name
                 case _:
                     pass
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from tests.etcd.certificates import AUTHORITY, issue
 from tests.support.data_directories import make_cluster
 from zraft import clock
+from zraft.advice import Advisor
 from zraft.cli.main import main
 from zraft.cli.render.up import _etcd_text
 from zraft.cluster.checks.gateway_tls import certificates_in
@@ -110,7 +111,7 @@ def test_status_and_doctor_warn_of_the_servers_files(file, tmp_path, monkeypatch
 
 
 def test_up_says_when_every_certificate_has_all_rights(file):
-    assert "if the cluster never had one, every certificate" in _etcd_text(file)
+    assert "if the cluster never had one, every certificate" in Advisor().render(_etcd_text(file))
 
 
 def test_key_add_warns_of_a_path_as_a_name_and_of_a_cas_certificate(file, tmp_path, monkeypatch):

@@ -15,7 +15,7 @@ from zraft.cluster.connect.credentials import JoinCode
 from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.control import Cluster
 from zraft.cluster.members import membership
-from zraft.cluster.provision import announcement, rekey
+from zraft.cluster.provision import rekey
 from zraft.cluster.provision.join import JoinOperation, JoinSpec
 from zraft.errors import ControlError, MembershipRefused, Unavailable
 from zraft.topology.keys import read_key_pair
@@ -57,7 +57,7 @@ def test_a_key_is_rotated_without_losing_the_quorum(monkeypatch):
         site.a.sh("zraft key add laptop")
         cluster.act("stop", ["n3"])
         with monkeypatch.context() as patch:
-            patch.setattr(announcement, "MISSING_TIMEOUT_MS", 0)
+            patch.setattr(rekey, "MISSING_TIMEOUT_MS", 0)
             with pytest.raises(MembershipRefused, match="no quorum"):
                 change_key(site.b)
         assert not (directory / "rekey").exists()
@@ -66,7 +66,7 @@ def test_a_key_is_rotated_without_losing_the_quorum(monkeypatch):
         cluster.wait_for(["up=3", "converged"])
 
         # n3 fails too late for any check: there is no quorum until n2 has restarted.
-        with interrupted(announcement.Announcement, "_is_confirmed"):
+        with interrupted(rekey.Announcement, "_is_confirmed"):
             change_key(site.b)
         wait_until(
             "n1 has the change",

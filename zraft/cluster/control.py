@@ -17,13 +17,15 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import cast
 
 import msgspec
+from msgspec import field
 
 from zraft import clock
 from zraft._version import __version__
 from zraft.advice import suggest
-from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform
+from zraft.cluster.checks.refusals import check_platform
 from zraft.cluster.code.holding import DeployEvent
 from zraft.cluster.code.preflight import check_restart
 from zraft.cluster.code.rolling_deploy import Deploy, DeployResult
@@ -40,7 +42,7 @@ from zraft.cluster.connect.supervisors.remote import Host, ask_hosts, host_of, o
 from zraft.cluster.connect.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.cluster.faults.faults import TRACK_MS, Faults
 from zraft.cluster.faults.renewal import stop_renewing
-from zraft.cluster.health.conditions import Leadership, check_conditions, leadership
+from zraft.cluster.health.conditions import leadership
 from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.health.problems.codes import Problem
 from zraft.cluster.lifecycle import aliases
@@ -49,8 +51,7 @@ from zraft.cluster.lifecycle.environments import (
     new_supervisor_warnings,
     temporary_warnings,
 )
-from zraft.cluster.lifecycle.listing import ClusterSummary, list_clusters
-from zraft.cluster.lifecycle.up import Foreground, UpEvent, UpFailed, UpOperation, UpResult, UpSpec
+from zraft.cluster.lifecycle.up import UpEvent, UpFailed, UpOperation, UpResult, UpSpec
 from zraft.cluster.lifecycle.versions import check_versions
 from zraft.cluster.members.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.members.membership import MemberEvent, MemberResult, MembershipOperation
@@ -71,6 +72,7 @@ from zraft.errors import (
 )
 from zraft.inputs.settings import Settings
 from zraft.protocol.node import Campaign, ControlFailure, StepDown
+from zraft.protocol.results import Result
 from zraft.protocol.supervisor import (
     STOPPING,
     Act,
@@ -94,9 +96,6 @@ from zraft.topology.holders import NODE_PROGRAM
 from zraft.topology.paths import advisor_for, read_cluster, state_root
 from zraft.transport.control import SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, with_margin
-from zraft.protocol.results import Result
-from typing import cast
-from msgspec import field
 
 __all__ = [
     "DEFAULT_TIMEOUT_MS",

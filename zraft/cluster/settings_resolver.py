@@ -15,7 +15,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zraft.cluster.checks.idle_settings import idle_settings
 from zraft.config import (
     BUILT_IN_MACHINE,
     Config,
@@ -27,6 +26,7 @@ from zraft.config import (
 )
 from zraft.errors import ControlError
 from zraft.inputs.settings import Settings, with_absolute_paths
+from zraft.protocol.wire import MAX_BATCH_BYTES
 
 
 class Given(NamedTuple):
@@ -142,3 +142,34 @@ def _with_classes(machine: Machine, listed: Machine, objects: Sequence[type | st
 
     with _keeping_directory():
         return with_objects(machine, [*split_names(listed.objects), *objects], listed.directory)
+
+
+def idle_settings(config: Config) -> dict[str, str]:
+    """Return a warning for each dotted key that was changed, but has no effect.
+
+    The section `etcd` is not judged, because a flag or a later command may open the gateways.
+    """
+    values = to_jsonable(config)
+    defaults = to_jsonable(Config())
+    warnings = {}
+    for key, reason in _without_effect(config):
+        section, _, name = key.partition(".")
+        if values[section][name] != defaults[section][name]:
+            warnings[key] = f"{key} has no effect{reason}"
+    return warnings
+
+
+def _without_effect(config: Config) -> Iterator[tuple[str, str]]:
+    yield "limits.max_key_bytes", "; a key has at most 8 KiB"
+    if config.replication.max_batch_bytes > MAX_BATCH_BYTES:
+        yield "replication.max_batch_bytes", f" beyond {MAX_BATCH_BYTES >> 20} MiB"
+    if not config.reads.lease:
+        yield "reads.clock_drift_percent", " while reads.lease is false"
+    if config.logging.trace != "auto":
+        yield "logging.trace_events_per_s", f' while logging.trace is "{config.logging.trace}"'
+    if not config.supervisor.restart:  # the backoff still applies to the gateways
+        for name in ("crash_limit", "crash_window_s"):
+            yield f"supervisor.{name}", " while supervisor.restart is false"
+    if config.machine.name != BUILT_IN_MACHINE:
+        for name in config.store.__struct_fields__:
+            yield f"store.{name}", f"; {config.machine.name} replaces the key-value store"

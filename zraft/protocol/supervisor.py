@@ -31,6 +31,7 @@ STOPPING = "supervisor.stopping"
 """The error code of a supervisor that is about to exit; retry with the next one."""
 
 Action = Literal["kill", "stop", "start", "restart", "pause", "resume"]
+Step = Literal["created", "spawned", "ready", "recovering", "failed", "adopted", "warning"]
 RottingFile = Literal["wal", "snapshot"]
 Desired = Literal["up", "down", "paused"]
 ProcessState = Literal[
@@ -469,7 +470,7 @@ class TableReply(msgspec.Struct, tag="table-reply", frozen=True):
 class Progress(msgspec.Struct, tag="progress", frozen=True, kw_only=True):
     """One step of a long request, as it happens."""
 
-    step: Literal["created", "spawned", "ready", "recovering", "failed", "adopted", "warning"]
+    step: Step
     name: str = ""
     pid: int | None = None
     elapsed_ms: int = 0

@@ -3,7 +3,7 @@
 import contextlib
 import socket
 
-from zraft_supervisor.gateway_probe import GatewayProbe
+from zraft_supervisor.gateways import GatewayProbe
 
 
 def test_a_port_fails_until_its_process_hangs_up_too():

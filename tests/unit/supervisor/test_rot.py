@@ -24,8 +24,7 @@ from zraft.storage.inspection import inspect_log
 from zraft.storage.mark import EndMarkFile
 from zraft.storage.snapshots.format import snapshot_name
 from zraft.storage.wal import Wal
-from zraft_supervisor.rot import find_rot, rot_file
-from zraft_supervisor.truncate_log import shorten_log
+from zraft_supervisor.damage import find_rot, rot_file, shorten_log
 
 
 @pytest.fixture

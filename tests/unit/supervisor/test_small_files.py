@@ -36,7 +36,8 @@ from zraft.storage.files import OsFiles
 from zraft.topology.hostnames import update_cached_ips
 from zraft.topology.keys import Role, new_key_pair
 from zraft.web.tokens import make_tokens
-from zraft_supervisor import layout, rot
+from zraft_supervisor import damage as rot
+from zraft_supervisor import layout
 from zraft_supervisor.copy_detection import note_move
 from zraft_supervisor.faults import FaultRegistry
 from zraft_supervisor.state import StateStore

@@ -2,7 +2,6 @@
 
 refusals       validation of requests before anything is started
 settings       the differences between two sets of settings
-idle_settings  the settings that were changed, but have no effect
 gateways       the rules for the etcd gateways' settings, and finding their processes
 gateway_tls    loading the gateways' TLS files, and saying what is wrong with them
 gateway_texts  the words by which a gateway's failure is recognized

@@ -93,9 +93,7 @@ def check_same(up: Up, cluster: ClusterFile) -> None:
             why="-n is for a new cluster; this one keeps its data and its members",
             try_=(
                 suggest("cluster up", note=f"starts the {have}"),
-                suggest("node add")
-                + ", "
-                + suggest("node remove NAME", note="change them"),
+                suggest("node add") + ", " + suggest("node remove NAME", note="change them"),
                 suggest("cluster down --purge", note="deletes it and its data"),
                 suggest(
                     "cluster up", n=up.nodes, cluster="NAME", note="makes another one beside it"

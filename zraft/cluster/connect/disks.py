@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Literal
 
-from zraft.cluster.connect.supervisors.files import HostFiles
+from zraft.cluster.connect.supervisors.remote import HostFiles
 from zraft.cluster.connect.view import ClusterView
 from zraft.errors import Unavailable
 from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, Piece, ReadFiles

@@ -11,9 +11,7 @@ import contextlib
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple, Self, TypeVar
-
-import msgspec
+from typing import NamedTuple, Self, TypeVar, cast
 
 from zraft import clock
 from zraft.advice import Advisor, Text, suggest
@@ -22,13 +20,13 @@ from zraft.cluster.connect.contexts import (
     is_old,
     update_known,
 )
-from zraft.cluster.connect.supervisors.files import HostFiles
 from zraft.cluster.connect.supervisors.launch import greet
 from zraft.cluster.connect.supervisors.ownership import find_owner
 from zraft.cluster.connect.supervisors.record import rows_without_supervisor
 from zraft.cluster.connect.supervisors.remote import (
     TABLE_MS,
     Host,
+    HostFiles,
     host_of,
     other_hosts,
 )
@@ -48,7 +46,7 @@ from zraft.cluster.health.conditions import (
 from zraft.cluster.health.failures import RESCUE, needs_rescue, revival_advice, with_reason
 from zraft.cluster.health.problems.codes import Problem
 from zraft.cluster.health.problems.facts import Facts
-from zraft.errors import ControlError, NotRunning, Unavailable
+from zraft.errors import ControlError, NotRunning, Steps, Unavailable
 from zraft.protocol.node import (
     ControlFailure,
     GetKnown,
@@ -60,6 +58,7 @@ from zraft.protocol.node import (
     Whoami,
     WhoamiReply,
 )
+from zraft.protocol.results import Result
 from zraft.protocol.supervisor import (
     ALIVE,
     GetFaults,
@@ -79,8 +78,6 @@ from zraft.topology.paths import (
 )
 from zraft.transport.control import ControlSockets, PendingRequests, SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
-from zraft.protocol.results import Result
-from typing import cast
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000
@@ -377,7 +374,7 @@ class ClusterView:
             elif all(row.desired == "down" for row in rows.values()):
                 advice = suggest("cluster up")
             else:
-                advice = revival_advice(self.name, down, rows)
+                advice = revival_advice(down, rows)
             what = "there is no leader, and there can be none without a quorum"
             raise Unavailable(what, why=with_reason(why, rows.values()), try_=advice)
 

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal
 
 import msgspec
 
 from zraft.cluster.connect.supervisors.ownership import find_owner
-from zraft.cluster.connect.supervisors.record import find_supervisor
+from zraft.cluster.connect.view import ClusterView
+from zraft.cluster.health.conditions import leadership
 from zraft.errors import ControlError, NotRunning, ZraftError
+from zraft.protocol.results import Result
 from zraft.topology.paths import (
     cluster_dir,
     missing_target,
@@ -20,8 +22,6 @@ from zraft.topology.paths import (
     read_cluster_file,
     state_root,
 )
-from zraft.protocol.results import Result
-from zraft.cluster.health.conditions import leadership
 
 ClusterState = Literal["running", "degraded", "stopped", "elsewhere", "broken"]
 

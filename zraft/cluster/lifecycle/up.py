@@ -58,7 +58,7 @@ from zraft.cluster.lifecycle.aliases import check_own_supervisor, started_as
 from zraft.cluster.lifecycle.environments import move_here, temporary_warnings
 from zraft.cluster.lifecycle.listing import list_clusters
 from zraft.cluster.lifecycle.versions import check_versions_at
-from zraft.cluster.restart.readiness import wait_for_level, wait_for_objects, wait_for_replay
+from zraft.cluster.restart.catchup import wait_for_level, wait_for_objects, wait_for_replay
 from zraft.errors import (
     EXIT_CONFIG,
     EXIT_DATA,

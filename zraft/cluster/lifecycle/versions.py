@@ -28,8 +28,7 @@ def check_versions(cluster: ClusterView) -> None:
                 f"without an outage: upgrade all nodes to {LAST_RELEASE} first",
                 "or take the steps of docs/operate/upgrading.md#before-you-stop",
                 "then stop all nodes: " + suggest("cluster down"),
-                f"then, with {__version__} on each host: "
-                + suggest("cluster up"),
+                f"then, with {__version__} on each host: " + suggest("cluster up"),
             ),
         )
 

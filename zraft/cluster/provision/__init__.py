@@ -13,7 +13,6 @@ locate          finding members after all of them have changed address
 renew           host codes, and renewing an outdated list of members with one
 rekey           rotating this host's key
 rekey_files     the files of an unfinished rotation
-announcement    telling the other hosts of the new key, without losing the quorum
 service         the systemd user unit
 container       volume permissions and PID 1 signal handling in containers
 release         the jobs of a release under Compose or Kubernetes

@@ -175,9 +175,7 @@ class JoinOperation:
                 f"this machine has joined as {node.name}, so it cannot replace {wanted}",
                 why="only a machine that has no node yet can take the place of another",
                 try_=(
-                    suggest(
-                        "node remove", wanted, note="if that node is lost"
-                    ),
+                    suggest("node remove", wanted, note="if that node is lost"),
                     f"the same command without --replace    starts {node.name}",
                 ),
             )
@@ -213,7 +211,7 @@ class JoinOperation:
                     "cluster down",
                     here=count > len(file.members),
                     purge=True,
-                    note="deletes it first"
+                    note="deletes it first",
                 ),
                 "echo CODE | "
                 + suggest(
@@ -247,12 +245,9 @@ class JoinOperation:
                 why="a host rekey was interrupted, or this disk was restored from an image older"
                 " than the last one",
                 try_=(
-                    suggest(
-                        "host rekey", note="finishes one that was interrupted"
-                    ),
+                    suggest("host rekey", note="finishes one that was interrupted"),
                     "otherwise: " + suggest("cluster down --here --purge"),
-                    "then: echo CODE | "
-                    + suggest("cluster join -", replace=node.name),
+                    "then: echo CODE | " + suggest("cluster join -", replace=node.name),
                 ),
             )
         if listed is None:

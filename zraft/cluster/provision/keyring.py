@@ -228,9 +228,7 @@ def _no_keys(cluster: ClusterView) -> ControlError:
         f'cluster "{cluster.name}" has no keys for other machines',
         why="it is on one machine, and only its owner's processes can reach it",
         try_=(
-            suggest("cluster down")
-            + ", then: "
-            + suggest("cluster up --host ADDRESS"),
+            suggest("cluster down") + ", then: " + suggest("cluster up --host ADDRESS"),
             "for credentials at the etcd API, give cluster up --etcd-ca FILE",
         ),
     )

@@ -27,7 +27,6 @@ from typing import NamedTuple
 
 from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.launch import PROGRAM, start_successor
-from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.cluster.lifecycle.versions import check_versions_at
 from zraft.errors import ControlError, SupervisorError
@@ -135,8 +134,6 @@ def _quoted(word: str) -> str:
         )
     escaped = word.replace("%", "%%").replace("\\", "\\\\").replace("'", "\\'")
     return escaped if _PLAIN_WORD.fullmatch(word) else f"'{escaped}'"
-
-
 
 
 def reload(environ: Mapping[str, str]) -> int | None:

@@ -1,7 +1,6 @@
 """Restarting nodes, and waiting until they serve again.
 
 catchup     waiting until started nodes have caught up with the leader
-readiness   waiting for started nodes to apply their logs
 lost_files  finding the nodes that could not start again
 rolling     rolling and full restarts
 """

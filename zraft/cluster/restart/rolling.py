@@ -39,9 +39,8 @@ from zraft.cluster.health.failures import has_failed
 from zraft.cluster.health.objects import is_migrating, long_entry_text
 from zraft.cluster.health.quorum import Electorate, awaiting_snapshot
 from zraft.cluster.members.leadership import transfer
-from zraft.cluster.restart.catchup import late_failure
+from zraft.cluster.restart.catchup import late_failure, wait_for_replay
 from zraft.cluster.restart.lost_files import check_files
-from zraft.cluster.restart.readiness import wait_for_replay
 from zraft.errors import NotRunning, ZraftError
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.results import Result

@@ -58,7 +58,7 @@ def dirs(tmp_path, monkeypatch):
 
 def changed(dirs):
     now = read_cluster_file(dirs.directory).settings
-    return {key: new for key, _, new in differences(RECORDED, now)}
+    return {one.key: one.new for one in differences(RECORDED, now)}
 
 
 @pytest.mark.slow

@@ -14,7 +14,6 @@ import zraft
 from zraft.cli.commands.config import cluster_settings, temporary_settings
 from zraft.cli.main import main
 from zraft.config import KEYS, READY_MADE, Config, load_config
-from zraft.errors import NotRunning
 
 CONFIGS = Path(__file__).parents[4] / "configs"
 
@@ -118,15 +117,11 @@ def test_a_batch_beyond_a_frame_warns(mib, warns, capsys) -> None:
     assert ("has no effect beyond 3 MiB" in capsys.readouterr().err) == warns
 
 
-def test_each_way_to_start_a_cluster_warns_of_a_setting_without_an_effect(caplog) -> None:
+def test_each_way_to_start_a_cluster_warns_of_a_setting_without_an_effect(caplog, tmp_path) -> None:
     warnings = []
     variables = {"ZRAFT_LIMITS_MAX_KEY_BYTES": "100"}
-
-    def cluster_file():
-        raise NotRunning("no such cluster")
-
     out = SimpleNamespace(warning=warnings.append)
-    run = SimpleNamespace(out=out, environ=variables, cluster_file=cluster_file)
+    run = SimpleNamespace(out=out, environ=variables, directory=tmp_path / "none")
     cluster_settings(run, None, None, None)
     temporary_settings(run, None, variables, {})
     zraft.start(settings={"limits": {"max_key_bytes": 100}})

@@ -19,7 +19,7 @@ from zraft.local import up_spec
 from zraft.protocol.supervisor import GatewayRow, Up
 from zraft.topology.paths import cluster_dir, read_cluster
 from zraft_supervisor import creation
-from zraft_supervisor.etcd_settings import with_etcd
+from zraft_supervisor.creation import with_etcd
 from zraft_supervisor.layout import ClusterDirs
 
 RESTORE = "backup restore b.zbak -n 1 --yes"

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from zraft.cluster.checks.settings import differences
+from zraft.cluster.checks.settings import Difference, differences
 from zraft.config import Config, to_jsonable, to_recorded
 
 
 def test_a_missing_key_has_its_default():
     assert differences(to_recorded(Config()), to_jsonable(Config())) == []
     assert differences({"replication": {"thrifty": False}}, {}) == [
-        ("replication.thrifty", False, True)
+        Difference("replication.thrifty", False, True)
     ]
 
 

@@ -6,6 +6,7 @@ import pytest
 from tests.unit.cluster.lifecycle.scripted import Scripted
 from zraft import clock
 from zraft.cluster.code.rolling_deploy import Deploy
+from zraft.cluster.connect.advising import advising
 from zraft.cluster.members.membership import MemberResult
 from zraft.errors import ConfigError, ControlError, DivergedError, StorageError, Unavailable
 from zraft.machine.build import Build
@@ -28,6 +29,7 @@ HOUR_MS = 3_600_000
 CHECKED = f"{Build({}).fingerprint:014x}"
 
 
+@advising
 class Deployed(Scripted):
     """It records its steps. A hold is ready one look after it was applied."""
 

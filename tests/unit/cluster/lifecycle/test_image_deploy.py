@@ -11,7 +11,7 @@ from tests.unit.cluster.lifecycle.test_deploy_steps import CHECKED, Deployed
 from zraft.cluster.code import image_deploy
 from zraft.cluster.code.preflight import check_replicas, check_same_classes
 from zraft.cluster.code.trial import try_migrations
-from zraft.cluster.restart.readiness import wait_for_objects
+from zraft.cluster.restart.catchup import wait_for_objects
 from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.machine.holds import MAX_HOLD_MS
 from zraft.protocol.node import (

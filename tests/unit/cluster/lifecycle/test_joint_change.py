@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.cluster.lifecycle.test_deploy_steps import Deployed
 from zraft.cluster.members.membership import would_lose_quorum
-from zraft.cluster.provision.announcement import Announcement
+from zraft.cluster.provision.rekey import Announcement
 from zraft.cluster.restart.rolling import RollingRestart
 from zraft.errors import Unavailable
 from zraft.protocol.node import PeerStatus

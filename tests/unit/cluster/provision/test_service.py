@@ -118,8 +118,6 @@ def test_only_a_stop_stops_the_nodes(environ, output):
     assert subprocess.check_output(words, env=environ, text=True) == output
 
 
-
-
 def test_each_step_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing else is done."""
     monkeypatch.setenv("PATH", str(tmp_path))

@@ -7,7 +7,7 @@ deletes anything, and prints the result.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -25,8 +25,6 @@ from zraft.errors import NotRunning
 
 if TYPE_CHECKING:
     from zraft.cluster.control import DownResult
-
-
 
 
 @command(app, "cluster list", examples=["zraft cluster list", "zraft cluster list --json"])
@@ -57,8 +55,6 @@ def list_(run: CommandContext) -> int:
 
     run.out.result(result, human)
     return EXIT_OK
-
-
 
 
 @command(
@@ -92,8 +88,6 @@ def wait(
     text = f"{', '.join(wanted)} after {format_ms(result.elapsed_ms)}: {leader}"
     run.out.result(result, lambda: run.out.message(text))
     return EXIT_OK
-
-
 
 
 @command(

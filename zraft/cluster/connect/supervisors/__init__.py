@@ -5,6 +5,5 @@ record      reading the supervisor's `state.json` and lock file
 variables   the environment variables that a supervisor gets, and passes to its nodes
 launch      finding the local supervisor, and starting or replacing it
 leftovers   processes whose directory was deleted or moved
-remote      sending requests to the supervisors of other hosts
-files       reading other hosts' logs and snapshots through their supervisors
+remote      requests to the supervisors of other hosts, also for their logs and snapshots
 """

@@ -26,14 +26,16 @@ from zraft.protocol.supervisor import (
     SUPERVISOR_CONTROL_VERSION,
     Act,
     ActReply,
+    FilesReply,
     Hello,
     HelloReply,
     NodeRow,
+    ReadFiles,
     SupervisorReply,
     SupervisorRequest,
 )
 from zraft.topology.paths import ClusterFile
-from zraft.transport.control import ControlSockets, PendingRequests
+from zraft.transport.control import ControlSockets, PendingRequests, error_of
 from zraft.transport.tcp import is_unresolved
 
 GREETING_MS = 1_000
@@ -181,3 +183,43 @@ def _outcome_unknown(host: Host) -> ControlFailure:
         why="it stopped answering after the request was sent; the request may still take effect",
         exit_code=OutcomeUnknown.exit_code,
     ).with_advice(suggest("cluster status"), "then the same command again")
+
+
+class HostFiles:
+    """A reader of one remote host's files, with at most one request in flight."""
+
+    def __init__(self, sockets: ControlSockets, host: Host) -> None:
+        self.name = host.name
+        self.nodes = host.nodes
+        self._sockets = sockets
+        self._host = host
+        self._pending: PendingRequests[SupervisorReply] | None = None
+
+    def ask(self, request: ReadFiles, timeout_ms: int) -> FilesReply:
+        """Send a request and wait for the reply. Raises Unavailable on timeout."""
+        self.begin(request)
+        reply = self.take(timeout_ms)
+        if reply is None:
+            raise Unavailable(
+                f"the supervisor of {self.name} does not answer",
+                why="the host is down or cut off, or no supervisor runs on it",
+                try_=suggest("cluster status"),
+            )
+        return reply
+
+    def begin(self, request: ReadFiles) -> None:
+        """Send a request without waiting, abandoning any unanswered one."""
+        self._pending = self._sockets.ask_supervisors({self._host.supervisor: request})
+
+    def take(self, wait_ms: int) -> FilesReply | None:
+        """Return the reply, or None if it does not arrive within `wait_ms`.
+
+        Raises:
+            ZraftError: the host refused, because this key may not read its files.
+        """
+        assert self._pending is not None, "nothing was asked"
+        answers = self._pending.finish(wait_ms) if wait_ms else self._pending.look()
+        answer = answers.get(self._host.supervisor)
+        if isinstance(answer, ControlFailure):
+            raise error_of(answer)
+        return answer if isinstance(answer, FilesReply) else None
