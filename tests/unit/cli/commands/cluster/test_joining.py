@@ -128,7 +128,7 @@ def test_a_refused_up_leaves_no_key_of_a_hosts_file(home, capsys, flags):
     (home / "hosts.toml").write_text(capsys.readouterr().out)
     assert main(["cluster", "up", "--hosts", "hosts.toml", "--host", "127.0.0.1", *flags]) != 0
     assert flags[1] in capsys.readouterr().err
-    assert os.listdir(home / "state") == []
+    assert [*home.glob("state/*")] == []
 
 
 def test_a_command_without_a_name_points_at_the_installed_cluster(
