@@ -17,7 +17,6 @@ It also injects faults and serves the control requests of `zraft.protocol.superv
     disk_retry       retrying writes of that state while the disk fails
     disk_probe       trying whether the nodes' disks take a write
     layout           creating and removing a cluster's directories
-    copy_detection   the note that a host has a new path or address, and may be a copy
     creation         crash-safe creation of a cluster, and changes to its address and settings
     seeding          the first state of the members of a restored cluster
     gateways         the etcd gateways, which share the fate of their nodes

@@ -52,8 +52,8 @@ from zraft.topology.paths import (
     render_cluster_file,
     socket_dir,
 )
-from zraft_supervisor.copy_detection import note_move
 from zraft_supervisor.layout import ClusterDirs
+from zraft_supervisor.listener import note_move
 
 Settings = dict[str, dict[str, Any]]
 FREE_PORTS = range(11_000, FIRST_PORT, 20)

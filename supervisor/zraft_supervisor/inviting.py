@@ -44,20 +44,7 @@ class PendingOffer:
         known: KnownMembers,
         request: AskToJoin,
     ) -> None:
-        """Connect to the new host.
-
-        Args:
-            context: of the supervisor.
-            poller: wakes the loop when the answer comes.
-            directory: of the cluster.
-            keys: of this host.
-            cluster: what the new host joins.
-            known: the members' addresses.
-            request: the new host's address and key.
-
-        Raises:
-            ControlError: the address or key is invalid.
-        """
+        """Connect to the new host with this host's `keys`. ControlError: its address is invalid."""
         self._give_up_ms = self.deadline_ms = clock.now_ms() + HELLO_TIMEOUT_MS
         self._address = NodeAddress.parse(request.address)
         self._directory = directory

@@ -21,6 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.advice import suggest
+from zraft.cluster.checks.refusals import check_same_directory
 from zraft.cluster.connect.supervisors.record import LockFile, supervisor_dir
 from zraft.cluster.lifecycle.aliases import claim
 from zraft.cluster.provision.container import is_own_volume
@@ -90,15 +91,8 @@ def make_cluster_dirs(link: Path, *, data: Path | None, ephemeral: bool) -> Clus
     if lost := missing_target(link):
         raise lost
     dirs = ClusterDirs(link, Path(os.path.realpath(link)))
-    if data is not None and Path(os.path.realpath(data)) != dirs.directory:
-        raise ControlError(
-            f'cluster "{dirs.name}" is in {dirs.directory}',
-            why=f"it cannot be in {data} as well",
-            try_=(
-                suggest("cluster up", cluster=dirs.name),
-                "or another name: " + suggest("cluster up", cluster="NAME"),
-            ),
-        )
+    if data is not None:
+        check_same_directory(link, data)
     make_private(dirs.directory)
     make_private(supervisor_dir(dirs.directory))
     sync_names(link, supervisor_dir(dirs.directory))

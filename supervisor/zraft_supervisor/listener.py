@@ -24,6 +24,8 @@ from zraft.advice import suggest
 from zraft.core.model import MemberId
 from zraft.errors import EXIT_LOCKED, ControlError, StorageError, SupervisorError
 from zraft.protocol.supervisor import AskToJoin, Hello, HelloReply
+from zraft.storage.files import OS_FILES, replace_file
+from zraft.storage.private import disk_errors
 from zraft.topology.addresses import (
     KNOWN_FILE,
     KnownMembers,
@@ -33,6 +35,7 @@ from zraft.topology.addresses import (
 )
 from zraft.topology.hostnames import is_ip_address, read_cached_ips
 from zraft.topology.keys import KeyPair, Role
+from zraft.topology.paths import MOVED_FILE
 from zraft.transport.bind import make_router
 from zraft.transport.gate import ZapHandler
 from zraft.transport.listeners import Listeners
@@ -102,14 +105,7 @@ class TcpListener:
         directory: Path,
         listeners: Listeners,
     ) -> None:
-        """Create the listener unbound; `open` binds it.
-
-        Args:
-            context: of the supervisor.
-            poller: of its loop.
-            directory: of the cluster.
-            listeners: of the supervisor; they limit the connections.
-        """
+        """Create the listener unbound; `open` binds it. `listeners` limit the connections."""
         self.endpoint = ""  # the advertised endpoint with its key; empty while unbound
         self.is_unconfirmed = False  # its hostname did not lead here at the last self-check
         self.router: zmq.Socket[bytes] | None = None
@@ -298,3 +294,30 @@ def _copied_host(endpoint: str) -> CopiedHostError:
         ),
         exit_code=EXIT_LOCKED,
     )
+
+
+def note_move(directory: Path) -> None:
+    """Note durably that this host has a new path or address. Raises StorageError.
+
+    Other hosts cannot tell a copy from the original, so a purge from here would reach them. Only
+    nodes that keep running show that the directory has taken the host's place: the nodes of an
+    outdated copy are refused. While they run, they are the proof. The note ends when `cluster down`
+    stops them.
+    """
+    with disk_errors(directory / MOVED_FILE):
+        replace_file(OS_FILES, directory / MOVED_FILE, b"")
+
+
+def forget_move(directory: Path) -> None:
+    """Record that nodes have run here. Not synced: a note that returns only spares other hosts."""
+    with contextlib.suppress(OSError):
+        (directory / MOVED_FILE).unlink()
+
+
+def doubt_about(directory: Path, listener: TcpListener) -> str:
+    """Return why a host without running nodes may be a copy; empty if nothing suggests that."""
+    if not listener.endpoint or listener.is_unconfirmed:
+        return "it is not reached at that address"
+    if (directory / MOVED_FILE).exists():
+        return "its path or address has changed, and its nodes do not run"
+    return ""

@@ -188,13 +188,7 @@ def archive_former(
 ) -> ClusterFile:
     """Set aside the directories of former members, and return the updated cluster file.
 
-    Idempotent. None of these members may be running.
-
-    Args:
-        dirs: of the cluster.
-        cluster: as it is recorded.
-        on_step: is called after each durable step.
-        purge: delete instead.
+    Idempotent. None of these members may be running. With `purge`, they are deleted instead.
 
     Raises:
         StorageError: a disk operation failed (exit 74).

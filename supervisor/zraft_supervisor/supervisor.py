@@ -98,7 +98,6 @@ from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram
 from zraft_supervisor.class_checks import NextStart, PendingCheck
 from zraft_supervisor.control import ControlSocket, Requester, stopped_meanwhile, stopping
-from zraft_supervisor.copy_detection import doubt_about, forget_move
 from zraft_supervisor.creation import with_etcd
 from zraft_supervisor.damage import Rot, find_rot, rot_file, shorten_log, still_running
 from zraft_supervisor.disk_retry import DiskRetry
@@ -114,7 +113,7 @@ from zraft_supervisor.layout import (
     remove_sockets,
     write_lock_file,
 )
-from zraft_supervisor.listener import CopiedHostError, TcpListener
+from zraft_supervisor.listener import CopiedHostError, TcpListener, doubt_about, forget_move
 from zraft_supervisor.lock import HeldLock
 from zraft_supervisor.members import MemberRequests, archive_former
 from zraft_supervisor.monitor import Monitor

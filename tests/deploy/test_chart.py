@@ -16,8 +16,7 @@ from tests.deploy.platforms import CHART, render_chart, row, yaml_in
 from tests.deploy.playing import DEPLOY, PAGES, pod_of, recipe
 from tests.support.etcd_server import etcd
 from zraft import __version__
-from zraft.cluster.provision.hosts_file import new_entries
-from zraft.cluster.provision.keys_directory import write_keys
+from zraft.cluster.provision.hosts_file import new_entries, write_keys
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("helm")]
 PLAIN = DEPLOY / "kubernetes"

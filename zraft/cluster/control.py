@@ -47,12 +47,12 @@ from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.health.problems.codes import Problem
 from zraft.cluster.lifecycle import aliases
 from zraft.cluster.lifecycle.environments import (
+    check_versions,
     move_here,
     new_supervisor_warnings,
     temporary_warnings,
 )
 from zraft.cluster.lifecycle.up import UpEvent, UpFailed, UpOperation, UpResult, UpSpec
-from zraft.cluster.lifecycle.versions import check_versions
 from zraft.cluster.members.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.members.membership import MemberEvent, MemberResult, MembershipOperation
 from zraft.cluster.restart.lost_files import check_files, stop_warnings

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cluster.provision.hosts_file import new_entries, render_hosts_file
-from zraft.cluster.provision.keys_directory import write_keys
+from zraft.cluster.provision.hosts_file import new_entries, render_hosts_file, write_keys
 
 ROOT = Path(__file__).parents[3]
 

@@ -23,9 +23,9 @@ from zraft.protocol.supervisor import DropMember
 from zraft.topology.keys import new_key_pair
 from zraft.topology.paths import FormerMember, MemberRecord
 from zraft.transport.control import ControlSockets
-from zraft_supervisor.copy_detection import doubt_about, forget_move
 from zraft_supervisor.creation import with_keys, write_cluster_file
 from zraft_supervisor.layout import make_cluster_dirs, remove_data, write_lock_file
+from zraft_supervisor.listener import doubt_about, forget_move
 from zraft_supervisor.members import archive_former, with_dropped
 
 KEY = "ab" * 32

@@ -38,8 +38,8 @@ from zraft.topology.keys import Role, new_key_pair
 from zraft.web.tokens import make_tokens
 from zraft_supervisor import damage as rot
 from zraft_supervisor import layout
-from zraft_supervisor.copy_detection import note_move
 from zraft_supervisor.faults import FaultRegistry
+from zraft_supervisor.listener import note_move
 from zraft_supervisor.state import StateStore
 
 KEYS = new_key_pair()

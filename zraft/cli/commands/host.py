@@ -321,7 +321,7 @@ def _public(file: HostsFile) -> list[dict[str, str]]:
 
 
 def _write_keys(run: CommandContext, file: HostsFile, directory: Path) -> int:
-    from zraft.cluster.provision.keys_directory import packing_warnings, write_keys
+    from zraft.cluster.provision.hosts_file import packing_warnings, write_keys
 
     file = write_keys(file, run.cluster, directory)
     warnings = packing_warnings(directory)

@@ -56,6 +56,11 @@ def check_data_dir(link: Path, data: Path | None, *, ephemeral: bool) -> None:
             "--dir and --ephemeral contradict each other",
             why="an ephemeral cluster lives in a temporary directory of its own",
         )
+    check_same_directory(link, data)
+
+
+def check_same_directory(link: Path, data: Path) -> None:
+    """Refuse a `--dir` for a cluster that is elsewhere: ControlError (exit 2)."""
     if os.path.lexists(link) and os.path.realpath(link) != os.path.realpath(data):
         if lost := missing_target(link):
             raise ControlError(lost.what, why=lost.why, try_=lost.advice)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from zraft.advice import Text, suggest
 from zraft.cluster.connect.supervisors.record import has_users_code
-from zraft.cluster.connect.supervisors.remote import Host, host_of
+from zraft.cluster.connect.supervisors.remote import SILENT, Host, host_of
 from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
 from zraft.errors import ConfigError, ZraftError
@@ -132,7 +132,9 @@ def _refusal(cluster: ClusterView, host: Host | None, failure: ControlFailure) -
     """Return a host's failure as an error that names the host, if there are several."""
     error = error_of(failure)
     where = f"on {_host_name(host)}, " if cluster.file.elsewhere else ""
-    what = error.what.removesuffix("; nothing was done there")
+    what = failure.message
+    if failure.code == SILENT:  # its own message says what was done only on that host
+        what = f"the supervisor of {_host_name(host)} does not answer"
     error.what = f"{where}{what}; nothing was changed"
     return error
 

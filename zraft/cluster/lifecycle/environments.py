@@ -15,6 +15,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from zraft import clock
+from zraft._version import LAST_RELEASE, __version__
 from zraft.advice import Text, suggest
 from zraft.cluster.checks.gateways import check_gateways
 from zraft.cluster.checks.settings import differences, value_text
@@ -25,6 +26,7 @@ from zraft.cluster.connect.supervisors.launch import (
     ensure_supervisor,
     greet,
     is_newer,
+    is_too_old,
     retire,
 )
 from zraft.cluster.connect.supervisors.record import (
@@ -35,10 +37,10 @@ from zraft.cluster.connect.supervisors.record import (
     rows_without_supervisor,
 )
 from zraft.cluster.connect.supervisors.variables import variables_to_keep
-from zraft.cluster.connect.view import ClusterView
+from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.cluster.health.memory import memory_warnings
 from zraft.config import given_keys, load_config, to_jsonable
-from zraft.errors import ConfigError
+from zraft.errors import ConfigError, NotRunning
 from zraft.inputs.settings import with_absolute_paths
 from zraft.protocol.node import ControlFailure, GetStatus, NodeStatus
 from zraft.protocol.supervisor import CheckClasses, HelloReply
@@ -167,3 +169,29 @@ def _why_unfit(directory: Path, cluster: ClusterFile, environ: Mapping[str, str]
     if isinstance(reply, ControlFailure):
         return f"{reply.message} ({reply.why})" if reply.why else reply.message
     return ""
+
+
+def check_versions(cluster: ClusterView) -> None:
+    """Refuse if a node that answers is older than the last release: ConfigError (exit 78)."""
+    answers = cluster.ask_all(cluster.file.names, GetStatus(), timeout_ms=ASK_MS).values()
+    old = [one for one in answers if isinstance(one, NodeStatus) and is_too_old(one.version)]
+    if old:
+        raise ConfigError(
+            f"zraft {__version__} cannot run beside nodes older than {LAST_RELEASE};"
+            " no node was stopped or started",
+            why=", ".join(f"{one.name} runs {one.version}" for one in old),
+            try_=(
+                f"without an outage: upgrade all nodes to {LAST_RELEASE} first",
+                "or take the steps of docs/operate/upgrading.md#before-you-stop",
+                "then stop all nodes: " + suggest("cluster down"),
+                f"then, with {__version__} on each host: " + suggest("cluster up"),
+            ),
+        )
+
+
+def check_versions_at(link: Path, environ: Mapping[str, str]) -> None:
+    """Do `check_versions` for the cluster at `link`, if there is one."""
+    with suppress(NotRunning):
+        file = read_cluster(link, look_up=True)
+        with closing(ClusterView(link, file, environ)) as cluster:
+            check_versions(cluster)

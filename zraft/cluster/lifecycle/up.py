@@ -55,9 +55,8 @@ from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.objects import code_warnings
 from zraft.cluster.health.quorum import Electorate
 from zraft.cluster.lifecycle.aliases import check_own_supervisor, started_as
-from zraft.cluster.lifecycle.environments import move_here, temporary_warnings
+from zraft.cluster.lifecycle.environments import check_versions_at, move_here, temporary_warnings
 from zraft.cluster.lifecycle.listing import list_clusters
-from zraft.cluster.lifecycle.versions import check_versions_at
 from zraft.cluster.restart.catchup import wait_for_level, wait_for_objects, wait_for_replay
 from zraft.errors import (
     EXIT_CONFIG,

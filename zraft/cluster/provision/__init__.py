@@ -5,7 +5,6 @@ etcd_credentials  passwords and certificates for the etcd API, as rows of the ke
 join            joining this machine to an existing cluster
 join_listener   the temporary listener of a host that is joining
 hosts_file      the hosts file: a static list of machines with pre-generated keys
-keys_directory  a hosts file and access files, made together before their cluster
 bootstrap       creating a cluster exactly once from a hosts file
 first_start     admitting the other hosts and the access keys of that file
 forming         `host run`: joining or creating that cluster without a command

@@ -22,8 +22,7 @@ from zraft.cluster.connect.credentials import JoinCode
 from zraft.cluster.connect.supervisors.launch import become_supervisor
 from zraft.cluster.connect.supervisors.record import find_cluster, find_supervisor, recorded_config
 from zraft.cluster.control import Cluster, UpSpec
-from zraft.cluster.lifecycle.environments import unused_settings_warnings
-from zraft.cluster.lifecycle.versions import check_versions_at
+from zraft.cluster.lifecycle.environments import check_versions_at, unused_settings_warnings
 from zraft.cluster.provision import container
 from zraft.cluster.provision.bootstrap import bootstrap, has_cluster, install_host_key
 from zraft.cluster.provision.first_start import (

@@ -203,20 +203,14 @@ class JoinOperation:
             self._check_still_member(file, known)
             return True
         count = max(len(file.members), 0 if known is None else len(known.members))
+        is_part = count > len(file.members)  # a purge must not reach its other hosts
+        join = suggest("cluster join -", cluster="NAME", note="keeps it, and names the other one")
         raise ControlError(
             f"this machine holds another cluster of {plural(count, 'node')}",
             why=f'"{file.name}" is in {self._directory}',
             try_=(
-                suggest(
-                    "cluster down",
-                    here=count > len(file.members),
-                    purge=True,
-                    note="deletes it first",
-                ),
-                "echo CODE | "
-                + suggest(
-                    "cluster join -", cluster="NAME", note="keeps it, and names the other one"
-                ),
+                suggest("cluster down", here=is_part, purge=True, note="deletes it first"),
+                "echo CODE | " + join,
             ),
         )
 

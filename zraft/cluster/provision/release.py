@@ -14,7 +14,7 @@ from zraft.cluster.code.image_deploy import CheckResult, ImageDeploy, PrepareRes
 from zraft.cluster.code.preflight import REPLICAS_VARIABLE
 from zraft.cluster.connect.named_file import may_be_first_start
 from zraft.cluster.control import Cluster
-from zraft.cluster.lifecycle.versions import check_versions
+from zraft.cluster.lifecycle.environments import check_versions
 from zraft.errors import Unavailable
 from zraft.transport.deadlines import Deadline
 

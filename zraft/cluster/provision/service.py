@@ -28,7 +28,7 @@ from typing import NamedTuple
 from zraft.advice import suggest
 from zraft.cluster.connect.supervisors.launch import PROGRAM, start_successor
 from zraft.cluster.connect.supervisors.variables import child_environment
-from zraft.cluster.lifecycle.versions import check_versions_at
+from zraft.cluster.lifecycle.environments import check_versions_at
 from zraft.errors import ControlError, SupervisorError
 from zraft.storage.files import DiskStep
 from zraft.storage.private import sync_names

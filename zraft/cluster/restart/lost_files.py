@@ -9,10 +9,7 @@ from zraft.advice import Text, suggest
 from zraft.cluster.connect.supervisors.ownership import find_owner
 from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.health.conditions import settled_index
-from zraft.cluster.health.failures import (
-    can_replace,
-    lost_file_text,
-)
+from zraft.cluster.health.failures import can_replace, lost_file_text
 from zraft.cluster.health.quorum import can_start_again, has_lost_state
 from zraft.errors import ForeignDataError, StorageError
 from zraft.machine.snapshot_checks import finding_of

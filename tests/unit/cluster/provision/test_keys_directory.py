@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.in_process import run_in_process
 from zraft.cluster.connect.credentials import parse_access_file
-from zraft.cluster.provision import keys_directory
+from zraft.cluster.provision import hosts_file
 from zraft.cluster.provision.hosts_file import parse_hosts_file, read_hosts_file
 from zraft.errors import ConfigError
 
@@ -68,7 +68,7 @@ def test_after_a_full_disk_the_command_can_be_repeated(host_keys, tmp_path, monk
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     with monkeypatch.context() as patch:
-        patch.setattr(keys_directory, "fsync", fsync)
+        patch.setattr(hosts_file, "fsync", fsync)
         host_keys("a.test --into keys", expect=74)
     host_keys("a.test --into keys")
 
@@ -90,7 +90,7 @@ def test_it_warns_of_an_image_or_a_chart_that_would_get_the_keys(host_keys, tmp_
     assert warning.endswith(f"add the line prod/keys to its {ignore}")
     for text in "prod/keys\n", "# secrets\r\n/prod/\r\n", "**/keys":
         (tmp_path / ignore).write_text(text)
-        assert keys_directory.packing_warnings(tmp_path / "prod/keys") == []
+        assert hosts_file.packing_warnings(tmp_path / "prod/keys") == []
 
 
 def test_a_file_with_more_hosts_keeps_the_keys_but_creates_no_cluster(host_keys, tmp_path):
