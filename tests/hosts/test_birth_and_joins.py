@@ -65,3 +65,15 @@ def test_a_join_that_is_killed_goes_on_when_it_is_repeated() -> None:
             assert len(voters) == 3
             b.zraft(f"node remove {voters[-1]} --yes")
             c.zraft("cluster down --here --purge --yes")
+
+
+def test_a_leader_and_a_follower_are_removed_on_their_own_hosts() -> None:
+    """From then on, the other hosts refuse the machine on which the command runs."""
+    with hosts(3) as (a, b, c):
+        HostCluster([a, b, c])
+        a.zraft("node transfer-leadership --to n1")
+        assert a.json("node remove n1 --yes --timeout 30s")["voters"] == ["n2", "n3"]
+        b.zraft("cluster wait --for leader --for voters=2")
+        b.zraft("node transfer-leadership --to n2")
+        assert "removed n3" in c.zraft("node remove n3 --yes --timeout 30s")
+        b.zraft("cluster wait --for leader --for voters=1")

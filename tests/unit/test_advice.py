@@ -26,7 +26,6 @@ COMPUTED_WORDS = {
     "cli/commands/fault/links.py": ["fault drop", "fault delay"],
     "cli/commands/kv/bounds.py": ["kv export", "kv ls", "kv scan", "kv count", "kv watch"],
     "cli/commands/kv/verbs.py": ["kv get", "kv delete"],
-    "cli/commands/node/lifecycle.py": ["node start", "node resume"],
     "cli/commands/node/membership.py": ["node remove", "node replace", "node demote"],
     "cluster/health/failures.py": ["node start", "node resume"],
     "cluster/members/membership.py": ["node remove", "node replace", "node demote"],

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -157,11 +156,10 @@ def _resolve_at(run: CommandContext, at: str, file: ClusterFile) -> str:
     """Return the one node that `--at` names, by name or by role."""
     if at in file.names:
         return at
-    from zraft.cluster.connect.targets import resolve, views
+    from zraft.cluster.connect.targets import select
     from zraft.cluster.control import Cluster
 
-    cluster = Cluster.open(run.cluster, run.environ)
-    found = resolve([at], views(cluster.statuses(), cluster.table()), random.Random())
+    found = select(Cluster.open(run.cluster, run.environ), [at], seed=None).names
     if len(found) != 1:
         raise ControlError(f'--at: "{at}" matches {plural(len(found), "node")}, not one')
     run.out.message(f"{at} is {found[0]}")

@@ -5,22 +5,24 @@
 
 A `majority` is a quorum, and a `minority` leaves one. Like the other words, both include learners.
 
-This module is pure: it takes the nodes' states and a random generator, and returns names. "leader"
-may be another node a moment later, so callers always report the names, and `check_term` makes an
-action conditional on the term.
+"leader" may be another node a moment later, so callers always report the names, and `check_term`
+makes an action conditional on the term.
 """
 
 from __future__ import annotations
 
 import random
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from zraft.advice import suggest
 from zraft.cluster.health.quorum import Electorate, count_text, majority, minority
 from zraft.errors import Conflict, ControlError, Unavailable, did_you_mean
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
+
+if TYPE_CHECKING:
+    from zraft.cluster.control import Cluster
 
 WORDS = (
     "leader",
@@ -47,6 +49,42 @@ class NodeView(NamedTuple):
     term: int = 0
     is_voter: bool = True
     is_outgoing: bool = False  # one of the old voters, in a joint configuration
+
+
+class ResolvedTargets(NamedTuple):
+    """The nodes that a target resolved to, and the state of the cluster at that moment."""
+
+    cluster: Cluster
+    target: str
+    names: list[str]
+    nodes: list[NodeView]
+    statuses: Mapping[str, NodeStatus | None]
+
+    @property
+    def leader(self) -> str | None:
+        """Return the leader before the action."""
+        return leader_of(self.nodes)
+
+    @property
+    def term(self) -> int:
+        """Return the term before the action."""
+        return current_term(self.nodes)
+
+    def described(self, name: str) -> str:
+        """Return what is known about a node, for a sentence: `leader of term 4`."""
+        status = self.statuses.get(name)
+        return "" if status is None else f"{status.role} of term {status.term}"
+
+
+def select(
+    cluster: Cluster, targets: Sequence[str], expect_term: int | None = None, seed: int | None = 0
+) -> ResolvedTargets:
+    """Ask all nodes, and resolve the targets. Raises as `resolve` and `check_term`."""
+    statuses = cluster.statuses()
+    nodes = views(statuses, cluster.table())
+    check_term(expect_term, nodes)
+    names = resolve(targets, nodes, random.Random(seed))
+    return ResolvedTargets(cluster, ",".join(targets), names, nodes, statuses)
 
 
 def views(statuses: Mapping[str, NodeStatus | None], rows: Mapping[str, NodeRow]) -> list[NodeView]:

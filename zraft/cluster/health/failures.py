@@ -139,7 +139,9 @@ def revival_advice(down: Iterable[str], rows: Mapping[str, NodeRow]) -> tuple[Te
     edited = {name for name, last in exits.items() if has_changed_results(last)}
     lost = {name for name, last in exits.items() if last is not None and last.code == EXIT_DATA}
     startable = [name for name in exits if name not in edited | lost]
-    advice = start_commands(startable, rows)
+    is_stopped = all(row.pid is None and row.state != "unknown" for row in rows.values())
+    starts_all = is_stopped and {*startable} == {*rows}
+    advice: list[Text] = [suggest("cluster up")] if starts_all else start_commands(startable, rows)
     if any(last is not None and last.out_of_memory for last in exits.values()):
         advice.insert(0, more_memory_advice())
     if edited:

@@ -12,17 +12,21 @@ from __future__ import annotations
 
 import secrets
 from collections import deque
-from collections.abc import Mapping
-from types import TracebackType
-from typing import Any, NamedTuple, Self
+from collections.abc import Callable, Sequence
+from typing import NamedTuple, Self
 
 import zmq
 
 from zraft import clock
+from zraft.advice import suggest
+from zraft.cluster.connect.targets import ResolvedTargets, electorate_of
 from zraft.cluster.connect.view import ClusterView
-from zraft.errors import ProtocolError
+from zraft.cluster.health.quorum import count_text
+from zraft.cluster.members.actions import Leader, NodeAction
+from zraft.cluster.members.leadership import LeadershipChange
+from zraft.errors import ProtocolError, Unavailable
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
-from zraft.protocol.node import NodeStatus
+from zraft.protocol.supervisor import ActionResult
 from zraft.protocol.wire import decode_replies, encode_requests
 from zraft.topology.paths import read_keys
 from zraft.transport.tcp import connect
@@ -75,19 +79,14 @@ class WriteProbe:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_error: object) -> None:
         self._context.destroy(linger=0)
 
     def first_accepted(self, timeout_ms: int) -> AcceptedWrite | None:
         """Return the first accepted write, or None if none was accepted in time."""
         end_ms = clock.now_ms() + timeout_ms
         while self._nodes and (now_ms := clock.now_ms()) < end_ms:
-            asked = [self._nodes[i] for i in range(min(MAX_OUTSTANDING, len(self._nodes)))]
+            asked = [*self._nodes][:MAX_OUTSTANDING]
             for node in asked:
                 if now_ms >= node.next_ms:
                     self._send(node, now_ms)
@@ -145,34 +144,70 @@ class WriteProbe:
                     node.next_ms = clock.now_ms() + RETRY_MS
 
 
-def failover_timings(
-    started_ns: int,
-    accepted: AcceptedWrite,
-    after: Mapping[str, NodeStatus | None],
-) -> dict[str, Any]:
-    """Return the timings of a failover in ms since the signal; None for phases that did not run."""
-    leaders = [
-        status for status in after.values() if status is not None and status.role == "leader"
-    ]
+def measure_failover(
+    done: NodeAction,
+    goal: ResolvedTargets,
+    act: Callable[[], Sequence[ActionResult]],
+    timeout_ms: int,
+) -> tuple[Sequence[ActionResult], Unavailable | None]:
+    """Run `act`, which takes the targets down, and add the failover's timings to `done`.
+
+    Returns what `act` returns, and an error if no write was accepted afterwards.
+    """
+    survivors = [node.name for node in goal.nodes if node.up and node.name not in goal.names]
+    with WriteProbe(goal.cluster, survivors) as probe:
+        results = act()
+        accepted = probe.first_accepted(timeout_ms)
+    if accepted is None:
+        return results, _no_write(done.action, goal, survivors)
+    started_ns = min((one.mono_ns for one in results if one.mono_ns is not None), default=None)
+    if started_ns is None:
+        return results, None
+    leaders = [one for one in goal.cluster.statuses().values() if one and one.role == "leader"]
     leader = max(leaders, key=lambda status: status.term, default=None)
-    unavailable_ms = max(0, round((accepted.mono_ns - started_ns) / 1e6))
-    fields: dict[str, Any] = {
-        "failover_ms": None,
-        "detected_ms": None,
-        "election_ms": None,
-        "unavailable_ms": unavailable_ms,
-        "new": {
-            "leader": leader.name if leader else None,
-            "term": leader.term if leader else accepted.term,
-        },
-    }
-    since_ns = leader.leader_since_mono_ns if leader else None
-    if leader is None or since_ns is None or since_ns < started_ns:
-        return fields  # the leader is unchanged, so there was no election
-    campaign_ns = leader.election_started_mono_ns or since_ns
-    fields["failover_ms"] = round((since_ns - started_ns) / 1e6)
-    fields["detected_ms"] = min(
-        fields["failover_ms"], max(0, round((campaign_ns - started_ns) / 1e6))
+    done.new = Leader(leader.name, leader.term) if leader else Leader(None, accepted.term)
+    done.unavailable_ms = _elapsed_ms(started_ns, accepted.mono_ns)
+    done.unavailable_at_most = done.action == "stop"  # probed only after the exit
+    done.failover_ms = done.detected_ms = done.election_ms = None
+    # If the leader is unchanged, there was no election.
+    if leader and (since_ns := leader.leader_since_mono_ns) and since_ns >= started_ns:
+        campaign_ns = min(since_ns, leader.election_started_mono_ns or since_ns)
+        done.failover_ms = _elapsed_ms(started_ns, since_ns)
+        done.detected_ms = _elapsed_ms(started_ns, campaign_ns)
+        done.election_ms = done.failover_ms - done.detected_ms
+    return results, None
+
+
+def measure_handover(
+    done: NodeAction, goal: ResolvedTargets, act: Callable[[], LeadershipChange], timeout_ms: int
+) -> LeadershipChange:
+    """Run `act`, which waits for the next leader, and add the handover's timings to `done`."""
+    with WriteProbe(goal.cluster, [node.name for node in goal.nodes if node.up]) as probe:
+        change = act()
+        accepted = probe.first_accepted(timeout_ms) if change.changed else None
+    done.old = Leader(change.old_leader, change.old_term)
+    done.new = Leader(change.leader, change.term)
+    done.failover_ms = change.handover_ms
+    done.unavailable_ms = (
+        _elapsed_ms(change.started_mono_ns, accepted.mono_ns) if accepted else None
     )
-    fields["election_ms"] = fields["failover_ms"] - fields["detected_ms"]
-    return fields
+    done.unavailable_at_most = True  # the probe starts after the new leader is seen
+    return change
+
+
+def _elapsed_ms(from_ns: int, to_ns: int) -> int:
+    return max(0, round((to_ns - from_ns) / 1e6))
+
+
+def _no_write(action: str, goal: ResolvedTargets, survivors: list[str]) -> Unavailable:
+    tally = electorate_of(goal.nodes).tally(survivors)
+    count = count_text(tally.have, len(tally.voters), len(goal.nodes))
+    left = ", ".join(name for name in survivors if name in tally.voters)
+    names = ",".join(goal.names)
+    undo = suggest("node resume", names) if action == "pause" else suggest("node start", names)
+    look = suggest("cluster status", note="it may only be slow")
+    return Unavailable(
+        "no node accepted a write afterwards",
+        why=f"{count} are left ({left}); a quorum needs {tally.need}",
+        try_=(look, undo) if tally.margin >= 0 else undo,
+    )

@@ -18,7 +18,6 @@ from zraft.errors import Unavailable
 from zraft.protocol.node import (
     Campaign,
     ControlFailure,
-    NodeReply,
     NodeStatus,
     StepDown,
     TransferLeadership,
@@ -43,12 +42,12 @@ class LeadershipChange(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _StartedTransfer(NamedTuple):
-    """A leader that was asked to transfer leadership. `accepted`: its answer, if there was one."""
+    """A leader that was asked to transfer leadership. `is_accepted`: it has answered."""
 
     leader: NodeStatus
     started_ns: int
     message: str
-    accepted: NodeReply | None = None
+    is_accepted: bool = False
 
 
 def transfer(cluster: ClusterView, to: str, timeout_ms: int, *, wait: bool) -> LeadershipChange:
@@ -77,14 +76,15 @@ def transfer(cluster: ClusterView, to: str, timeout_ms: int, *, wait: bool) -> L
             if reply.code == NOT_LEADER or reply.passes:
                 return NotYet(reply.message)
             raise error_of(reply)
-        return _StartedTransfer(leader, started_ns, getattr(reply, "message", "") or "begun", reply)
+        message = getattr(reply, "message", "") or "begun"
+        return _StartedTransfer(leader, started_ns, message, reply is not None)
 
-    leader, started_ns, message, accepted = cluster.watch(
+    leader, started_ns, message, is_accepted = cluster.watch(
         begin, deadline, "leadership was not transferred"
     )
     if leader.name == to or not wait:
         return _outcome(leader, leader, started_ns, message)
-    return _next_leader(cluster, leader, started_ns, deadline, may_give_up=accepted is not None)
+    return _next_leader(cluster, leader, started_ns, deadline, may_give_up=is_accepted)
 
 
 def _only_targets_behind(leader: NodeStatus, to: str) -> list[str]:

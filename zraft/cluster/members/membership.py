@@ -16,11 +16,11 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Literal, TypeVar
 
 import msgspec
 
-from zraft.advice import suggest
+from zraft.advice import Text, suggest
 from zraft.cluster.connect.supervisors.remote import Host, host_of
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import (
@@ -57,7 +57,9 @@ REFUSED = "membership_refused"
 REFUSED_MS = 1_000  # a refusal must persist this long: the leader's view may be about to change
 
 MemberAction = Literal["add", "remove", "replace", "promote", "demote"]
+MemberRole = Literal["voter", "learner", "joining", "gone"]
 Progress = Callable[["MemberEvent"], None]
+T = TypeVar("T")
 
 
 class MemberEvent(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,7 +88,7 @@ class MemberResult(msgspec.Struct, frozen=True, kw_only=True):
     action: MemberAction
     name: str
     member_id: str
-    role: Literal["voter", "learner", "joining", "gone"]
+    role: MemberRole
     changed: bool
     pid: int | None = None
     config_index: int = 0
@@ -100,17 +102,6 @@ class MemberResult(msgspec.Struct, frozen=True, kw_only=True):
     data: str = ""
     message: str = ""  # a remark for the operator
     elapsed_ms: int = 0
-
-
-def ignore(_event: MemberEvent) -> None:
-    """Discard a progress event."""
-
-
-class ConfiguredMember(NamedTuple):
-    """A member's name and id in the leader's configuration."""
-
-    name: str
-    member_id: str
 
 
 class ReplacementNote:
@@ -142,20 +133,16 @@ class ReplacementNote:
             sync_directory(OS_FILES, self._path.parent)
 
 
-def configured(leader: NodeStatus) -> set[ConfiguredMember]:
-    """Return all members of the leader's newest configuration."""
+def _configured(leader: NodeStatus) -> dict[str, str]:
+    """Return the names of the members in the leader's newest configuration, by id."""
     names = {*leader.voters, *leader.outgoing, *leader.learners}
-    found = {
-        ConfiguredMember(peer.name, peer.member_id) for peer in leader.peers if peer.name in names
-    }
-    return found | (
-        {ConfiguredMember(leader.name, leader.member_id)} if leader.name in names else set()
-    )
+    known = {peer.member_id: peer.name for peer in leader.peers} | {leader.member_id: leader.name}
+    return {member_id: name for member_id, name in known.items() if name in names}
 
 
 def has_member(leader: NodeStatus, member_id: str) -> bool:
     """Return whether a member id is in the leader's newest configuration."""
-    return any(member.member_id == member_id for member in configured(leader))
+    return member_id in _configured(leader)
 
 
 def would_lose_quorum(name: str, leader: NodeStatus, up: Collection[str]) -> str:
@@ -188,7 +175,7 @@ class MembershipOperation:
         self._cluster = cluster
         self._ask_supervisor = ask_supervisor
         self._deadline = Deadline(timeout_ms)
-        self._report = progress or ignore
+        self._report = progress or (lambda _event: None)
         self._leader = cluster.wait_for_leader(self._deadline)  # start nothing without a leader
         self._before = self._leader
         self._pid: int | None = None
@@ -211,56 +198,51 @@ class MembershipOperation:
                     suggest("cluster invite", note="prints what makes another machine a host"),
                 ),
             )
-        elsewhere = host_of(file, name)
-        if elsewhere is not None:
-            raise ControlError(
-                f'there is a node "{name}" already',
-                why=f"it is on {elsewhere.name}",
-                try_=suggest("node add", note="(takes the first free name)"),
-            )
-        known = file.member(name) if name else None
-        if known is not None and self._has_role(known.name, known.member_id, learner=learner):
-            raise ControlError(
-                f'there is a node "{name}" already',
-                why=f"it is a {'learner' if learner else 'voter'} of cluster {file.name}",
-                try_=suggest("node add", note="(takes the first free name)"),
-            )
+        known, why = file.member(name) if name else None, ""
+        if (elsewhere := host_of(file, name)) is not None:
+            why = f"it is on {elsewhere.name}"
+        elif known is not None and self._has_role(name, known.member_id, learner=learner):
+            why = f"it is a {'learner' if learner else 'voter'} of cluster {file.name}"
+        if why:
+            another = suggest("node add", note="(takes the first free name)")
+            raise ControlError(f'there is a node "{name}" already', why=why, try_=another)
         member_id = known.member_id if known is not None else _new_member_id()
         reply = self._ask(
             AddMember(member_id=member_id, name=name, timeout_ms=self._deadline.left_ms)
         )
-        kind: Literal["add", "add-learner"] = "add-learner" if learner else "add"
-        spec = self._addition(kind, reply.name, member_id)
-        return self._join("add", [spec], spec, learner=learner, wait=wait)
+        spec = self._addition(reply.name, member_id, learner)
+        return self._join("add", [spec], learner=learner, wait=wait)
 
     def replace(self, name: str, *, force: bool, wait: bool, learner: bool = False) -> MemberResult:
         """See `Cluster.replace_node`. A `learner` is not promoted."""
-        kind: Literal["add", "add-learner"] = "add-learner" if learner else "add"
-        self._wait_until_stable()
+        self._watch_leader(  # so that each name stands for one member
+            lambda leader, _: None if has_stable_members(leader) else NotYet(_under_way(leader)),
+            "an earlier change was not done",
+        )
         file = self._cluster.reload()
         self._owner = host_of(file, name)
         current = f"{file.member_id(name):016x}"
-        old = next((one.member_id for one in _named(self._leader, name)), current)
+        old = next(iter(_ids_of(self._leader, name)), current)
         note = ReplacementNote(self._cluster.directory, name)
         is_successor = name in self._leader.joining or note.old_id() not in {"", old}
         if is_successor and self._cluster.table()[name].state in ALIVE:  # nothing left but to wait
-            spec = self._addition(kind, name, old)
+            spec = self._addition(name, old, learner)
             self._data = self._put_aside(note.old_id())
             self._message = f"{name} is a new member already; it was not replaced again"
-            result = self._join("replace", [spec], spec, learner=learner, wait=wait)
+            result = self._join("replace", [spec], learner=learner, wait=wait)
         else:
             self._check_quorum("replace", name, force=force)
             member_id = self._successor_id(name, old, current)
             note.write(old)
             try:
-                spec = self._start_successor(self._addition(kind, name, member_id), old)
+                spec = self._start_successor(self._addition(name, member_id, learner), old)
             except (ControlError, Conflict, Unavailable):  # refused: nothing was begun
                 note.remove()
                 raise
-            lost = [one.member_id for one in _named(self._leader, name)]
+            lost = _ids_of(self._leader, name)
             specs = [ChangeSpec(kind="remove", name=name, member_id=one) for one in lost] + [spec]
             self._data = self._put_aside(old)
-            result = self._join("replace", specs, spec, learner=learner, wait=wait)
+            result = self._join("replace", specs, learner=learner, wait=wait)
         note.remove()
         return result
 
@@ -269,36 +251,38 @@ class MembershipOperation:
         file = self._cluster.reload()
         self._owner = host_of(file, name)
         member_id = f"{file.member_id(name):016x}"
+        # The other hosts refuse this one as soon as its last member is out.
+        leaves = [one.name for one in file.members] == [name]
         if has_member(self._leader, member_id):
             self._check_quorum("remove", name, force=force)
             spec = ChangeSpec(kind="remove", name=name, member_id=member_id)
-            self._change([spec], lambda leader: not has_member(leader, member_id))
+            self._change([spec], lambda leader: not has_member(leader, member_id), leaves=leaves)
         self._report(MemberEvent(kind="out", name=name))
-        config = self._leader
         request = DropMember(
             name=name, member_id=member_id, purge=purge, timeout_ms=self._deadline.left_ms
         )
         self._drop(request)
         self._cluster.reload()
-        if config.name == name:  # the removed node was the leader
+        if self._leader.name == name and not leaves:
             self._leader = self._cluster.wait_for_leader(self._deadline)
         return self._result("remove", name, member_id, "gone")
 
     def promote(self, name: str, *, wait: bool) -> MemberResult:
         """See `Cluster.promote`."""
-        member_id = f"{self._cluster.reload().member_id(name):016x}"
-        self._check_member(name, member_id)
-        if wait and name in self._leader.voters and self._stays_down(name):
+        member_id = self._member_id(name)
+        may_be_done = wait and name in self._leader.voters
+        if may_be_done and name in self._cluster.need_help(
+            self._cluster.statuses(), self._deadline
+        ):
             self._check_alive(name)
             self._message = f"{name} was a voter already, and does not answer"
             wait = False
         spec = ChangeSpec(kind="promote", name=name, member_id=member_id)
-        return self._join("promote", [spec], spec, learner=False, wait=wait)
+        return self._join("promote", [spec], learner=False, wait=wait)
 
     def demote(self, name: str, *, force: bool) -> MemberResult:
         """See `Cluster.demote`."""
-        member_id = f"{self._cluster.reload().member_id(name):016x}"
-        self._check_member(name, member_id)
+        member_id = self._member_id(name)
         if name in self._leader.voters:
             self._check_quorum("demote", name, force=force)
         spec = ChangeSpec(kind="demote", name=name, member_id=member_id)
@@ -309,22 +293,15 @@ class MembershipOperation:
     # -------------------------------------------------------------------------------- the change
 
     def _join(
-        self,
-        action: MemberAction,
-        specs: Sequence[ChangeSpec],
-        spec: ChangeSpec,
-        *,
-        learner: bool,
-        wait: bool,
+        self, action: MemberAction, specs: Sequence[ChangeSpec], *, learner: bool, wait: bool
     ) -> MemberResult:
-        """Add a member to the log, and wait until it has the role that was asked for."""
-        name, member_id = spec.name, spec.member_id
-        promote = spec.kind == "promote"
+        """Add the member of the last spec, and wait until it has the role that was asked for."""
+        name, member_id = specs[-1].name, specs[-1].member_id
 
         def is_in(leader: NodeStatus) -> bool:
-            if promote:
+            if action == "promote":
                 return name in leader.voters or name in leader.joining
-            return has_member(leader, member_id) and len([*_named(leader, name)]) == 1
+            return _ids_of(leader, name) == [member_id]
 
         caught_up_ms = None
         while True:
@@ -335,16 +312,21 @@ class MembershipOperation:
             caught_up_ms = self._wait_for_catch_up(action, name, member_id, learner=learner)
             if caught_up_ms is not None:
                 break
-        role: Literal["voter", "learner", "joining"] = "joining"
-        if learner:
-            role = "learner"
-        elif self._has_role(name, member_id, learner=False):
-            role = "voter"
+        is_voter = self._has_role(name, member_id, learner=False)
+        role: MemberRole = "learner" if learner else "voter" if is_voter else "joining"
         result = self._result(action, name, member_id, role)
         return msgspec.structs.replace(result, caught_up_ms=caught_up_ms)
 
-    def _change(self, specs: Sequence[ChangeSpec], reached: Callable[[NodeStatus], bool]) -> None:
+    def _change(
+        self,
+        specs: Sequence[ChangeSpec],
+        reached: Callable[[NodeStatus], bool],
+        *,
+        leaves: bool = False,
+    ) -> None:
         """Send a change until the newest configuration has it, and that is committed.
+
+        If this host `leaves` the cluster, its node is the only one that can tell of the end.
 
         Raises:
             MembershipRefused: the leader refuses it, and not because another change is in progress.
@@ -355,6 +337,8 @@ class MembershipOperation:
         def done(statuses: Statuses) -> NotYet | None:
             nonlocal refused_ms
             leader = leader_status(statuses)
+            if leader is None and leaves and (own := statuses[specs[-1].name]) and own.removed:
+                leader = own
             if leader is None:
                 refused_ms = None
                 return NotYet(unmet("leader", statuses))
@@ -407,15 +391,11 @@ class MembershipOperation:
         goal: int | None = None
         shown: MemberEvent | None = None
 
-        def caught_up(statuses: Statuses) -> int | NotYet | None:
+        def caught_up(leader: NodeStatus, statuses: Statuses) -> int | NotYet | None:
             nonlocal goal, shown
-            leader = leader_status(statuses)
-            if leader is None:
-                return NotYet(unmet("leader", statuses))
-            self._leader = leader
             if not has_member(leader, member_id) and has_stable_members(leader):
                 return None
-            peer = _peer(leader, member_id)
+            peer = next((one for one in leader.peers if one.member_id == member_id), None)
             goal = catch_up_index(leader) if goal is None else goal
             status = statuses.get(name)
             if status is None:
@@ -437,18 +417,14 @@ class MembershipOperation:
             return NotYet(f"{name} {progress_text(event)}")
 
         effect = "undoes it" if action == "add" else "only if it is to leave the cluster"
-        return self._cluster.watch(
+        return self._watch_leader(
             caught_up,
-            self._deadline,
             f"{name} has joined, but {'did not catch up' if learner else 'was not promoted'}",
             try_=(
                 suggest("cluster wait", for_=f"learner-caught-up={name}", note="(it continues)"),
-                suggest("node remove", name, note=f"{effect}"),
+                suggest("node remove", name, note=effect),
             ),
         )
-
-    def _stays_down(self, name: str) -> bool:
-        return name in self._cluster.need_help(self._cluster.statuses(), self._deadline)
 
     def _check_alive(self, name: str) -> None:
         """Raise Unavailable if a node has failed, and its supervisor will not start it again."""
@@ -457,7 +433,7 @@ class MembershipOperation:
             raise Unavailable(
                 f"{name} has joined, but stopped before it had caught up",
                 why=why_not_serving(row),
-                try_=suggest("logs tail", name, cluster=self._cluster.name),
+                try_=suggest("logs tail", name),
             )
 
     def _is_caught_up(
@@ -471,35 +447,35 @@ class MembershipOperation:
 
     # --------------------------------------------------------------------------------- internal
 
-    def _wait_until_stable(self) -> None:
-        """Wait until no change is under way, so that each name stands for one member."""
+    def _watch_leader(
+        self,
+        until: Callable[[NodeStatus, Statuses], T | NotYet],
+        failure: str,
+        try_: Sequence[Text] = (),
+    ) -> T:
+        """Like `ClusterView.watch`, but `until` is asked only while there is a leader."""
 
-        def stable(statuses: Statuses) -> NotYet | None:
-            leader = leader_status(statuses)
-            if leader is None:
+        def with_leader(statuses: Statuses) -> T | NotYet:
+            if (leader := leader_status(statuses)) is None:
                 return NotYet(unmet("leader", statuses))
             self._leader = leader
-            return None if has_stable_members(leader) else NotYet(_under_way(leader))
+            return until(leader, statuses)
 
-        self._cluster.watch(stable, self._deadline, "an earlier change was not done")
+        return self._cluster.watch(with_leader, self._deadline, failure, try_=try_)
 
     def _successor_id(self, name: str, old: str, current: str) -> str:
         """Return a new id, or the one that an interrupted call has recorded on this host."""
         if old == current or self._owner is not None:
             return _new_member_id()
         if all(former.member_id != old for former in self._cluster.file.former):
-            join = "echo CODE | " + suggest(
-                "cluster join -", replace=name, cluster=self._cluster.name
-            )
             raise Conflict(
                 f'"{name}" is now a different member; nothing was done',
                 why=f"this machine's {name} was replaced by another machine's,"
-                " or its disk was put back to a time before a replacement",
+                " or its disk was restored from an image older than a replacement",
                 try_=(
                     "the same command on that machine",
-                    "if there is none: "
-                    + suggest("cluster down --here --purge", cluster=self._cluster.name),
-                    "then: " + join,
+                    "if there is none: " + suggest("cluster down --here --purge"),
+                    "then: echo CODE | " + suggest("cluster join -", replace=name),
                 ),
             )
         return current
@@ -515,7 +491,6 @@ class MembershipOperation:
         except Unavailable as error:
             if self._owner is None:
                 raise
-
             raise Unavailable(
                 error.what,
                 why=f"{error.why}; only its own host can give {name} a new directory",
@@ -530,9 +505,7 @@ class MembershipOperation:
     def _report_waiting(self, name: str, why: str) -> None:
         self._report(MemberEvent(kind="waiting", name=name, message=why))
 
-    def _addition(
-        self, kind: Literal["add", "add-learner"], name: str, member_id: str
-    ) -> ChangeSpec:
+    def _addition(self, name: str, member_id: str, is_learner: bool) -> ChangeSpec:
         """Return the change that adds a node; with tcp, it includes the address and key."""
         file = self._cluster.file
         address = key = ""
@@ -540,6 +513,7 @@ class MembershipOperation:
             address, key = remote.address, remote.key
         elif file.transport == "tcp":
             address, key = str(file.address(name)), file.key
+        kind: Literal["add", "add-learner"] = "add-learner" if is_learner else "add"
         return ChangeSpec(kind=kind, name=name, member_id=member_id, address=address, key=key)
 
     def _drop(self, request: DropMember) -> None:
@@ -558,10 +532,8 @@ class MembershipOperation:
             raise error_of(reply.failure)
         self._changed |= reply.changed
         self._pid = reply.pid
-        kind: Literal["started", "stopped"] = (
-            "stopped" if isinstance(request, DropMember) else "started"
-        )
-        self._report(MemberEvent(kind=kind, name=reply.name))
+        is_stopped = isinstance(request, DropMember)
+        self._report(MemberEvent(kind="stopped" if is_stopped else "started", name=reply.name))
         return reply
 
     def _has_role(self, name: str, member_id: str, *, learner: bool) -> bool:
@@ -576,13 +548,16 @@ class MembershipOperation:
     def _is_learner(leader: NodeStatus, name: str) -> bool:
         return name in leader.learners and name not in {*leader.joining, *leader.outgoing}
 
-    def _check_member(self, name: str, member_id: str) -> None:
+    def _member_id(self, name: str) -> str:
+        """Return the id of a node, which must be a member."""
+        member_id = f"{self._cluster.reload().member_id(name):016x}"
         if not has_member(self._leader, member_id):
             raise MembershipRefused(
                 f"{name} is not a member; nothing was changed",
                 why=f"the members are {', '.join(sorted(members(self._leader, {})))}",
                 try_=suggest("node add", name),
             )
+        return member_id
 
     def _check_quorum(self, action: str, name: str, *, force: bool) -> None:
         """Wait until the other voters are a quorum, allowing for nodes that recover unaided.
@@ -633,11 +608,7 @@ class MembershipOperation:
         return former[-1].data if former else ""
 
     def _result(
-        self,
-        action: MemberAction,
-        name: str,
-        member_id: str,
-        role: Literal["voter", "learner", "joining", "gone"],
+        self, action: MemberAction, name: str, member_id: str, role: MemberRole
     ) -> MemberResult:
         leader = self._leader
         return MemberResult(
@@ -652,7 +623,7 @@ class MembershipOperation:
             learners=leader.learners,
             old_leader=self._before.name,
             old_term=self._before.term,
-            leader=leader.name,
+            leader=leader.name if leader.role == "leader" else None,
             term=leader.term,
             data=self._data,
             message=self._message,
@@ -660,8 +631,9 @@ class MembershipOperation:
         )
 
 
-def _named(leader: NodeStatus, name: str) -> set[ConfiguredMember]:
-    return {member for member in configured(leader) if member.name == name}
+def _ids_of(leader: NodeStatus, name: str) -> list[str]:
+    """Return the members with this name: two while one replaces the other."""
+    return [member_id for member_id, one in _configured(leader).items() if one == name]
 
 
 def _under_way(leader: NodeStatus) -> str:
@@ -669,10 +641,6 @@ def _under_way(leader: NodeStatus) -> str:
         old, new = ", ".join(leader.outgoing), ", ".join(leader.voters)
         return f"a change is under way: from {old} to {new}"
     return f"the configuration at index {leader.config_index} is not committed"
-
-
-def _peer(leader: NodeStatus, member_id: str) -> PeerStatus | None:
-    return next((peer for peer in leader.peers if peer.member_id == member_id), None)
 
 
 def _catching_up(name: str, peer: PeerStatus | None, leader: NodeStatus) -> MemberEvent:

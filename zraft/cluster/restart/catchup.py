@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Sequence
-from typing import NamedTuple
 
 import msgspec
 
@@ -41,7 +40,7 @@ LEVEL_MS = 2_000
 ELECTIONS = 5  # election timeouts that a restarted node gets to learn the commit index
 
 
-class CatchUpResult(NamedTuple):
+class CatchUpResult(msgspec.Struct, frozen=True):
     """One node's catch-up after its start. `entries` and `elapsed_ms` are None if unknown."""
 
     name: str

@@ -35,3 +35,10 @@ def test_doctor_says_what_to_do_about_a_full_disk(tmp_path, monkeypatch):
     checks = environment.check_environment({"ZRAFT_HOME": str(tmp_path)})
     (state,) = [check for check in checks if check.name == "state"]
     assert (state.verdict, rendered(state.try_)[:15]) == ("error", "free some space")
+
+
+def test_a_stopped_cluster_is_started_as_a_whole():
+    rows = {name: NodeRow(name=name, desired="down", state="down") for name in ("n1", "n2")}
+    assert [*map(rendered, revival_advice(rows, rows))] == ["zraft cluster up"]
+    rows["n3"] = NodeRow(name="n3", desired="up", state="running", pid=7)
+    assert [*map(rendered, revival_advice(["n1", "n2"], rows))] == ["zraft node start n1,n2"]

@@ -6,8 +6,9 @@ leader, the duration of the handover by that leader's clock, and the time until 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Annotated, Any
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -17,12 +18,15 @@ from zraft.cli.commands.node.membership import one
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
-from zraft.protocol.node import Campaign, StepDown
+from zraft.cluster.members.actions import NodeAction, Outcome
 
 if TYPE_CHECKING:
     from zraft.cluster.control import LeadershipChange
 
 TIMEOUT_MS = 10_000
+
+Verb = Callable[..., "LeadershipChange"]
+"""A method of `Cluster` that takes `wait` and `timeout_ms`."""
 
 WaitHere = Annotated[
     bool,
@@ -55,17 +59,14 @@ def transfer_leadership(
     start an election immediately (TimeoutNow).
     """
     goal = resolve_targets(run, [to or "leader"], expect_term, seed)
-    name = one(goal) if to else ""
-
-    def act() -> LeadershipChange:
-        return goal.cluster.transfer_leadership(
-            name, wait=wait, timeout_ms=run.timeout_ms(TIMEOUT_MS)
-        )
-
+    done = NodeAction.on(goal, "transfer-leadership")
+    done.target = to or ""
+    verb = partial(goal.cluster.transfer_leadership, one(goal) if to else "")
     with run.out.working("handing leadership over"):
-        change, document = measured_change(run, goal, act, wait=wait)
-    document |= {"action": "transfer-leadership", "target": to or ""}
-    run.out.result(document, lambda: run.out.paragraph(change_text(change, document, wait=wait)))
+        change = _change(run, done, goal, verb, wait=wait)
+    if wait:
+        done.resolved = [change.leader] if change.leader else []
+    run.out.result(done, lambda: run.out.paragraph(_change_text(change, done, wait=wait)))
     return EXIT_OK
 
 
@@ -78,9 +79,8 @@ def step_down(
     seed: Seed = None,
 ) -> int:
     """Make the leader step down. The next leader may be any node, including this one."""
-    return _force_election(
-        run, "step-down", StepDown(), resolve_targets(run, targets, expect_term, seed), wait=wait
-    )
+    goal = resolve_targets(run, targets, expect_term, seed)
+    return _force_election(run, "step-down", goal.cluster.step_down, goal, wait=wait)
 
 
 @command(app, "node campaign", examples=["zraft node campaign n2 --wait"])
@@ -95,106 +95,53 @@ def campaign(
 
     They may lose: nodes that hear from a leader refuse to vote (Raft thesis, section 4.2.3).
     """
-    return _force_election(
-        run, "campaign", Campaign(), resolve_targets(run, targets, expect_term, seed), wait=wait
-    )
+    goal = resolve_targets(run, targets, expect_term, seed)
+    return _force_election(run, "campaign", goal.cluster.campaign, goal, wait=wait)
 
 
 def _force_election(
-    run: CommandContext,
-    action: str,
-    request: StepDown | Campaign,
-    goal: ResolvedTargets,
-    *,
-    wait: bool,
+    run: CommandContext, action: str, verb: Verb, goal: ResolvedTargets, *, wait: bool
 ) -> int:
     """Send one control request to each target; with `wait`, measure the effect of the last one."""
-    messages: dict[str, str] = {}
-    changes: list[LeadershipChange] = []
-    measures: Mapping[str, Any] = {}
-    for position, name in enumerate(goal.names):
-        last = wait and position == len(goal.names) - 1
-
-        def act(name: str = name, last: bool = last) -> LeadershipChange:
-            verb = goal.cluster.step_down if action == "step-down" else goal.cluster.campaign
-            return verb(name, wait=last, timeout_ms=run.timeout_ms(TIMEOUT_MS))
-
+    done, change = NodeAction.on(goal, action), None
+    for name in goal.names:
         with run.out.working(f"{action} {name}"):
-            change, measures = measured_change(run, goal, act, wait=last)
-        messages[name] = change.message
-        changes.append(change)
-    document: dict[str, Any] = {
-        **base_document(goal),
-        **measures,
-        "action": action,
-        "target": goal.target,
-        "resolved": goal.names,
-        "results": [{"name": name, "message": text} for name, text in messages.items()],
-    }
+            is_measured = wait and name == goal.names[-1]
+            change = _change(run, done, goal, partial(verb, name), wait=is_measured)
+        done.results.append(Outcome(name, message=change.message))
 
     def human() -> None:
-        if not messages:
+        for row in done.results:
+            run.out.paragraph(f"{row.name} ({goal.described(row.name)}): {row.message or 'done'}")
+        if change is None:
             run.out.paragraph(f'"{goal.target}" matches no node right now')
-        for name, text in messages.items():
-            run.out.paragraph(f"{name} ({goal.described(name)}): {text or 'done'}")
-        if wait and changes:
-            run.out.paragraph(change_text(changes[-1], document, wait=True))
-        elif changes:
+        elif wait:
+            run.out.paragraph(_change_text(change, done, wait=True))
+        else:
             run.out.hint("see who leads: " + suggest("cluster status"))
 
-    run.out.result(document, human)
+    run.out.result(done, human)
     return EXIT_OK
 
 
-def base_document(goal: ResolvedTargets) -> dict[str, Any]:
-    """Return the fields that every leadership change reports, without measurements."""
-    return {
-        "schema": "zraft.node.action/1",
-        "ok": True,
-        "action": "",
-        "target": goal.target,
-        "resolved": goal.names,
-        "signal": None,
-        "old": {"leader": goal.leader, "term": goal.term},
-        "results": [],
-    }
+def _change(
+    run: CommandContext, done: NodeAction, goal: ResolvedTargets, verb: Verb, *, wait: bool
+) -> LeadershipChange:
+    from zraft.cluster.members.failover import measure_handover
+
+    timeout_ms = run.timeout_ms(TIMEOUT_MS)
+    act = partial(verb, wait=wait, timeout_ms=timeout_ms)
+    return measure_handover(done, goal, act, timeout_ms) if wait else act()
 
 
-def measured_change(
-    run: CommandContext, goal: ResolvedTargets, act: Callable[[], LeadershipChange], *, wait: bool
-) -> tuple[LeadershipChange, dict[str, Any]]:
-    """Run `act`; with `wait`, measure the time until a write is accepted in a later term."""
-    from zraft.cluster.members.failover import WriteProbe
-
-    if not wait:
-        change = act()
-        return change, base_document(goal)
-    up = [node.name for node in goal.nodes if node.up]
-    with WriteProbe(goal.cluster, up) as probe:
-        change = act()
-        accepted = probe.first_accepted(run.timeout_ms(TIMEOUT_MS)) if change.changed else None
-    unavailable_ms = None
-    if accepted is not None:
-        unavailable_ms = max(0, round((accepted.mono_ns - change.started_mono_ns) / 1e6))
-    return change, {
-        **base_document(goal),
-        "resolved": [change.leader] if change.leader else [],
-        "old": {"leader": change.old_leader, "term": change.old_term},
-        "new": {"leader": change.leader, "term": change.term},
-        "failover_ms": change.handover_ms,
-        "unavailable_ms": unavailable_ms,
-        "unavailable_at_most": True,  # the probe starts after the new leader is seen
-    }
-
-
-def change_text(change: LeadershipChange, document: Mapping[str, Any], *, wait: bool) -> str:
+def _change_text(change: LeadershipChange, done: NodeAction, *, wait: bool) -> str:
     """Return one sentence that names the current leader."""
     if not wait:
         return f"{change.old_leader or 'no node'} leads term {change.old_term}: {change.message}"
     if not change.changed:
         return f"{change.leader or 'no node'} still leads term {change.term}: {change.message}"
     took = "" if change.handover_ms is None else f" after {change.handover_ms}ms"
-    cost = document["unavailable_ms"]
+    cost = done.unavailable_ms
     unavailable = "" if cost is None else f" (writes unavailable at most {cost}ms)"
     old = change.old_leader or "no leader"
     return f"{old} → {change.leader} leader in term {change.term}{took}{unavailable}"

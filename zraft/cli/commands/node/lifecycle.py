@@ -7,8 +7,8 @@ first pre-vote, to its leadership, and to the next accepted write, all on CLOCK_
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import typer
@@ -19,12 +19,13 @@ from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
-from zraft.cluster.connect.targets import electorate_of
-from zraft.cluster.health.quorum import count_text
-from zraft.errors import ControlError, Unavailable, ZraftError
+from zraft.cluster.members.actions import Leader, NodeAction
+from zraft.errors import ControlError
+from zraft.protocol.results import Result
 from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
+    from zraft.cluster.health.status import NodeSummary
     from zraft.cluster.restart.catchup import CatchUpResult
     from zraft.protocol.supervisor import Action, ActionResult, Progress
 
@@ -52,21 +53,24 @@ For = Annotated[
 ]
 
 
+class NodeList(Result, tag="zraft.node.list/1", kw_only=True):
+    """The nodes of a cluster's `Status`."""
+
+    cluster: str
+    leader: str | None
+    term: int | None
+    nodes: list[NodeSummary]
+
+
 def raise_failures(results: Sequence[ActionResult]) -> None:
     """Raise the first failure of an action, if any, with its own error code and exit code."""
-    failed = [result for result in results if result.failure is not None]
-    if not failed:
-        return
-    failure = failed[0].failure
-    assert failure is not None
-    others = [result.name for result in failed[1:]]
-    why = failure.why + (f"; {', '.join(others)} failed too" if others else "")
-    name = failed[0].name
-    what = failure.message if failure.message.startswith(name) else f"{name}: {failure.message}"
-    error = ZraftError(what, why=why, try_=failure.steps)
-    error.code = failure.code  # type: ignore[misc]  # the node's own code, passed on
-    error.exit_code = failure.exit_code  # type: ignore[misc]  # likewise
-    raise error
+    from zraft.transport.control import error_of
+
+    if failed := [(one.name, one.failure) for one in results if one.failure is not None]:
+        (name, failure), others = failed[0], ", ".join(name for name, _ in failed[1:])
+        what = failure.message if failure.message.startswith(name) else f"{name}: {failure.message}"
+        why = f"{failure.why}; {others} failed too" if others else failure.why
+        raise error_of(msgspec.structs.replace(failure, message=what, why=why))
 
 
 # ---------------------------------------------------------------------------------------- list
@@ -78,17 +82,11 @@ def list_(run: CommandContext) -> int:
     from zraft.cli.shared.status import observe, print_nodes
     from zraft.cluster.control import Cluster
 
-    cluster = Cluster.open(run.cluster, run.environ)
-    status = observe(cluster, run.timeout_ms(1_000))
-    document = {
-        "schema": "zraft.node.list/1",
-        "ok": True,
-        "cluster": run.cluster,
-        "leader": status.leader,
-        "term": status.term,
-        "nodes": msgspec.to_builtins(status.nodes),
-    }
-    run.out.result(document, lambda: print_nodes(status.nodes, run.out))
+    status = observe(Cluster.open(run.cluster, run.environ), run.timeout_ms(1_000))
+    found = NodeList(
+        cluster=run.cluster, leader=status.leader, term=status.term, nodes=status.nodes
+    )
+    run.out.result(found, lambda: print_nodes(found.nodes, run.out))
     return EXIT_OK
 
 
@@ -173,90 +171,69 @@ def _break(
     With a `cut_seed`, the kill is a power cut; 0 is a random seed.
     """
     from zraft.cluster.faults.faults import CLI
-    from zraft.cluster.members.failover import WriteProbe, failover_timings
+    from zraft.cluster.members.failover import measure_failover
 
     for_ms = None if undo_after is None else parse_duration_ms(undo_after, "--for")
-    timeout_ms = run.timeout_ms(ACTION_TIMEOUT_MS)
-    survivors = [node.name for node in goal.nodes if node.up and node.name not in goal.names]
-    document: dict[str, Any] = {}
+    done, outage = NodeAction.on(goal, action), None
+    if cut_seed is not None:
+        done.power_cut = True
 
     def act() -> Sequence[ActionResult]:
         if cut_seed is None or not goal.names:
-            return _do(run, goal, action, for_ms, signal, timeout_ms)
+            return _act(run, goal, action, for_ms, signal)
         return goal.cluster.power_cut(goal.names, seed=cut_seed, for_ms=for_ms, owner=CLI)
 
     if wait and goal.names:
-        with WriteProbe(goal.cluster, survivors) as probe:
-            results = act()
-            accepted = probe.first_accepted(run.timeout_ms(FAILOVER_TIMEOUT_MS))
-        started_ns = min((r.mono_ns for r in results if r.mono_ns is not None), default=None)
-        if started_ns is not None and accepted is not None:
-            document = failover_timings(started_ns, accepted, goal.cluster.statuses())
-            document["unavailable_at_most"] = action == "stop"  # probed only after the exit
+        results, outage = measure_failover(done, goal, act, run.timeout_ms(FAILOVER_TIMEOUT_MS))
     else:
         results = act()
-        accepted = None
-    document = {**action_document(action, goal, results, for_ms), **document}
-    if cut_seed is not None:
-        _add_losses(document, results)
-
-    def human() -> None:
-        for line in action_lines(action, goal, results, document, for_ms):
-            run.out.paragraph(line)
-
-    run.out.result(document, human)
+    done.record(results, for_ms)
+    _show(run, done, action_lines(done, goal, results))
     raise_failures(results)
-    if wait and goal.names and accepted is None:
-        tally = electorate_of(goal.nodes).tally(survivors)
-        count = count_text(tally.have, len(tally.voters), len(goal.nodes))
-        left = ", ".join(name for name in survivors if name in tally.voters)
-        try_ = [suggest(f"node {_opposite(action)}", ",".join(goal.names))]
-        if tally.margin >= 0:
-            try_.insert(0, suggest("cluster status", note="it may only be slow"))
-        raise Unavailable(
-            "no node accepted a write afterwards",
-            why=f"{count} are left ({left}); a quorum needs {tally.need}",
-            try_=tuple(try_),
-        )
-    if wait is False and goal.leader in goal.names:
+    if outage is not None:
+        raise outage
+    if not wait and goal.leader in goal.names:
         run.out.hint("watch the failover: " + suggest("cluster status"))
     return EXIT_OK
 
 
-def _add_losses(document: dict[str, Any], results: Sequence[ActionResult]) -> None:
-    """Add what a power cut has lost to the document of its kill."""
-    losses = [result.power_loss for result in results]
-    document |= {"power_cut": True, "lost_bytes": sum(one.lost_bytes for one in losses if one)}
-    for row, loss in zip(document["results"], losses, strict=True):
-        row["power_loss"] = msgspec.to_builtins(loss)
+def _show(run: CommandContext, done: NodeAction, lines: Sequence[str]) -> None:
+    def human() -> None:
+        for line in lines:
+            run.out.paragraph(line)
+
+    run.out.result(done, human)
 
 
-def _do(
+def _act(
     run: CommandContext,
     goal: ResolvedTargets,
     action: Action,
-    for_ms: int | None,
-    signal: str | None,
-    timeout_ms: int,
+    for_ms: int | None = None,
+    signal: str | None = None,
 ) -> list[ActionResult]:
+    """Have the supervisors act on the targets, and warn of the harm that this does."""
+    from zraft.cluster.health.stops import stop_warning
     from zraft.cluster.lifecycle.environments import new_supervisor_warnings
+    from zraft.cluster.restart.lost_files import stop_warnings
 
     if not goal.names:
         return []
     if not all(map(goal.cluster.file.remote, goal.names)):
         for warning in new_supervisor_warnings(goal.cluster.directory, goal.cluster.file):
             run.out.early_warning(warning)
-    if action in {"stop", "restart"}:
-        from zraft.cluster.health.stops import stop_warning
-
-        if warning := stop_warning(goal.names, goal.statuses):
-            run.out.warning(warning)
-    warned = _warn_of_lost_files(run, goal) if action == "stop" else []
+    if action in {"stop", "restart"} and (warning := stop_warning(goal.names, goal.statuses)):
+        run.out.warning(warning)
+    answering = [name for name in goal.names if goal.statuses[name]]
+    warned = stop_warnings(goal.cluster, answering) if action == "stop" else {}
+    for warning in warned.values():
+        run.out.warning(warning)
 
     def show(step: Progress) -> None:
         if step.step == "recovering":
             run.out.progress(f"{step.name} is {step.message}")
 
+    timeout_ms = run.timeout_ms(ACTION_TIMEOUT_MS)
     results = goal.cluster.act(
         action, goal.names, for_ms=for_ms, signal=signal, timeout_ms=timeout_ms, progress=show
     )
@@ -266,64 +243,15 @@ def _do(
     return results
 
 
-def _warn_of_lost_files(run: CommandContext, goal: ResolvedTargets) -> list[str]:
-    """Warn of the nodes that would not start again, and return their names."""
-    from zraft.cluster.restart.lost_files import stop_warnings
-
-    answering = [node.name for node in goal.nodes if node.up and node.name in goal.names]
-    warnings = stop_warnings(goal.cluster, answering)
-    for warning in warnings.values():
-        run.out.warning(warning)
-    return [*warnings]
-
-
-def action_document(
-    action: str, goal: ResolvedTargets, results: Sequence[ActionResult], for_ms: int | None
-) -> dict[str, Any]:
-    """Return the document of an action on nodes, without measurements."""
-    signals = {result.signal for result in results if result.signal is not None}
-    return {
-        "schema": "zraft.node.action/1",
-        "ok": all(result.failure is None for result in results),
-        "action": action,
-        "target": goal.target,
-        "resolved": goal.names,
-        "signal": signals.pop() if len(signals) == 1 else None,
-        "for_ms": for_ms,
-        "old": {"leader": goal.leader, "term": goal.term},
-        "results": [
-            {
-                "name": result.name,
-                "changed": result.changed,
-                "pid": result.pid,
-                "signal": result.signal,
-                "exit_code": result.exit_code,
-                "incarnation": result.incarnation,
-                "message": result.failure.message if result.failure else result.message,
-                "error": result.failure.code if result.failure else None,
-            }
-            for result in results
-        ],
-    }
-
-
 _DONE = {"kill": "killed", "stop": "stopped", "pause": "paused", "resume": "resumed"}
 
 
-def _opposite(action: str) -> str:
-    return "resume" if action == "pause" else "start"
-
-
 def action_lines(
-    action: str,
-    goal: ResolvedTargets,
-    results: Sequence[ActionResult],
-    document: Mapping[str, Any],
-    for_ms: int | None,
+    done: NodeAction, goal: ResolvedTargets, results: Sequence[ActionResult]
 ) -> list[str]:
     """Return one sentence per node; the last one also reports the failover."""
     if not results:
-        return [f'nothing to {action}: "{goal.target}" matches no node right now']
+        return [f'nothing to {done.action}: "{goal.target}" matches no node right now']
     lines = []
     for result in results:
         if result.failure is not None:
@@ -331,33 +259,30 @@ def action_lines(
         if not result.changed:
             lines.append(f"{result.name}: {result.message or 'no change needed'}")
             continue
-        is_cut = "power_cut" in document and result.pid is not None
+        is_cut = done.power_cut and result.pid is not None
         how = "power cut" if is_cut else result.signal or ""
         process = "it had no process" if result.pid is None else f"pid {result.pid}"
         facts = [goal.described(result.name), process, how]
         details = ", ".join(fact for fact in facts if fact)
-        lasting = "" if for_ms is None else f" for {format_ms(for_ms)}"
-        lines.append(f"{_DONE[action]} {result.name} ({details}){lasting}")
+        lasting = f" for {format_ms(done.for_ms)}" if isinstance(done.for_ms, int) else ""
+        lines.append(f"{_DONE[done.action]} {result.name} ({details}){lasting}")
         if is_cut:
             from zraft.cluster.health.silence import loss_text
 
             lines[-1] += f": {loss_text(result.power_loss)}"
-    if "unavailable_ms" in document:
-        lines[-1] += f" {failover_text(document)}"
+    if done.new and lines:
+        lines[-1] += f" {_failover_text(done, done.new)}"
     return lines
 
 
-def failover_text(document: Mapping[str, Any]) -> str:
-    """Return the new leader and the timings of a failover."""
-    new = document["new"]
-    bound = "at most " if document["unavailable_at_most"] else ""
-    unavailable = f"writes unavailable {bound}{document['unavailable_ms']}ms"
-    if document["failover_ms"] is None:
-        return f"→ {new['leader'] or 'no node'} still leads term {new['term']} ({unavailable})"
+def _failover_text(done: NodeAction, new: Leader) -> str:
+    bound = "at most " if done.unavailable_at_most else ""
+    unavailable = f"writes unavailable {bound}{done.unavailable_ms}ms"
+    if done.failover_ms is None:
+        return f"→ {new.leader or 'no node'} still leads term {new.term} ({unavailable})"
     return (
-        f"→ {new['leader']} leader in term {new['term']} after {document['failover_ms']}ms"
-        f" (detected {document['detected_ms']}ms, election {document['election_ms']}ms;"
-        f" {unavailable})"
+        f"→ {new.leader} leader in term {new.term} after {done.failover_ms}ms"
+        f" (detected {done.detected_ms}ms, election {done.election_ms}ms; {unavailable})"
     )
 
 
@@ -398,7 +323,7 @@ def _repair(run: CommandContext, action: Action, goal: ResolvedTargets) -> int:
     begun_ms = clock.monotonic_ms()
     caught = []
     with run.out.working(f"{action} {' '.join(goal.names)}"):
-        results = _do(run, goal, action, None, None, run.timeout_ms(ACTION_TIMEOUT_MS))
+        results = _act(run, goal, action)
         changed = [result for result in results if result.changed and result.failure is None]
         if action != "resume":
             run.out.progress("catching up")
@@ -406,39 +331,27 @@ def _repair(run: CommandContext, action: Action, goal: ResolvedTargets) -> int:
             results = with_late_failures(goal.cluster, results, caught)
             failed = {result.name for result in results if result.failure is not None}
             caught = [one for one in caught if one.name not in failed]
-    document = action_document(action, goal, results, None)
-    document["caught_up"] = [one._asdict() for one in caught]
-    document["elapsed_ms"] = clock.monotonic_ms() - begun_ms
-
-    def human() -> None:
-        reported = {one.name for one in caught}
-        rest = [result for result in results if result.name not in reported]
-        for line in caught_up_lines(caught):
-            run.out.paragraph(line)
-        if rest or not results:
-            for line in action_lines(action, goal, rest, document, None):
-                run.out.paragraph(line)
-
-    run.out.result(document, human)
+    done = NodeAction.on(goal, action)
+    done.record(results)
+    done.caught_up, done.elapsed_ms = caught, clock.monotonic_ms() - begun_ms
+    lines = [*map(_caught_up_text, caught)]
+    rest = [result for result in results if result.name not in {one.name for one in caught}]
+    if rest or not results:
+        lines += action_lines(done, goal, rest)
+    _show(run, done, lines)
     raise_failures(results)
     return EXIT_OK
 
 
-def caught_up_lines(caught: Sequence[CatchUpResult]) -> list[str]:
-    """Return one sentence per node."""
-    lines = []
-    for one in caught:
-        if not one.done:
-            lines.append(f"{one.name} is up ({one.role or 'no answer'}) but has not caught up yet")
-        elif one.role == "leader":
-            lines.append(f"{one.name} is the leader")
-        elif one.entries is None or one.elapsed_ms is None:
-            lines.append(f"{one.name} is a {one.role}, caught up")
-        else:
-            what = "entry" if one.entries == 1 else "entries"
-            took = format_ms(one.elapsed_ms)
-            lines.append(f"{one.name} is a {one.role}, caught up {one.entries} {what} in {took}")
-    return lines
+def _caught_up_text(one: CatchUpResult) -> str:
+    if not one.done:
+        return f"{one.name} is up ({one.role or 'no answer'}) but has not caught up yet"
+    if one.role == "leader":
+        return f"{one.name} is the leader"
+    if one.entries is None or one.elapsed_ms is None:
+        return f"{one.name} is a {one.role}, caught up"
+    entries = f"{one.entries} {'entry' if one.entries == 1 else 'entries'}"
+    return f"{one.name} is a {one.role}, caught up {entries} in {format_ms(one.elapsed_ms)}"
 
 
 # ----------------------------------------------------------------------------------------- inspect

@@ -6,7 +6,7 @@ anything is lost, shows how far a new node has caught up, and reports the result
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -20,6 +20,7 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, resolve_targets
 from zraft.cluster.health.quorum import minority
+from zraft.cluster.members.actions import NodeAction
 from zraft.errors import ControlError
 from zraft.transport.deadlines import IdleTimeout
 
@@ -88,44 +89,16 @@ def step_text(event: MemberEvent) -> str:
     """Return a step as a sentence."""
     from zraft.cluster.members.membership import progress_text
 
-    match event.kind:
-        case "started":
-            return f"{event.name} is running"
-        case "waiting":
-            return f"{event.name} is waiting: {event.message}"
-        case "joined":
-            return f"{event.name} joined as a learner; it does not vote yet"
-        case "catching-up":
-            return f"{event.name} {progress_text(event)}"
-        case "promoted":
-            return f"{event.name} has caught up"
-        case "out":
-            return f"{event.name} is no longer a member"
-        case "stopped":
-            return f"{event.name} stopped"
-
-
-def member_document(result: MemberResult, target: str) -> dict[str, Any]:
-    """Return the document of a change of membership."""
-    return {
-        "schema": "zraft.node.action/1",
-        "ok": True,
-        "action": result.action,
-        "target": target,
-        "resolved": [result.name],
-        "signal": None,
-        "old": {"leader": result.old_leader, "term": result.old_term},
-        "new": {"leader": result.leader, "term": result.term},
-        "role": result.role,
-        "member_id": result.member_id,
-        "config_index": result.config_index,
-        "voters": result.voters,
-        "learners": result.learners,
-        "caught_up_ms": result.caught_up_ms,
-        "data": result.data,
-        "elapsed_ms": result.elapsed_ms,
-        "results": [{"name": result.name, "changed": result.changed, "pid": result.pid}],
+    words = {
+        "started": "is running",
+        "waiting": f"is waiting: {event.message}",
+        "joined": "joined as a learner; it does not vote yet",
+        "catching-up": progress_text(event),
+        "promoted": "has caught up",
+        "out": "is no longer a member",
+        "stopped": "stopped",
     }
+    return f"{event.name} {words[event.kind]}"
 
 
 def member_lines(result: MemberResult) -> list[str]:
@@ -155,30 +128,21 @@ def member_lines(result: MemberResult) -> list[str]:
         lines.append(f"{whose} data is now in {result.data}")
     if result.message:
         lines.append(result.message)
-    if result.leader != result.old_leader:
+    if result.leader not in {None, result.old_leader}:
         lines.append(f"{result.leader} leads term {result.term} (before: {result.old_leader})")
     return lines
 
 
 def _show(run: CommandContext, result: MemberResult, target: str) -> int:
     def human() -> None:
-        for line in member_lines(result):
-            run.out.line(line)
-        hint = advice(result)
-        if hint:
-            run.out.hint(hint)
+        run.out.lines(member_lines(result))
+        count, spare = len(result.voters), minority(result.voters)
+        if count % 2 == 0 and result.role != "joining":
+            tolerance = f"{count} voters tolerate the loss of {spare}, and so do {count - 1}"
+            run.out.hint(f"{tolerance}: use an odd number")
 
-    run.out.result(member_document(result, target), human)
+    run.out.result(NodeAction.of_change(result, target), human)
     return EXIT_OK
-
-
-def advice(result: MemberResult) -> str:
-    """Return a hint if the number of voters is even: one more voter than useful."""
-    count = len(result.voters)
-    if count % 2 or result.role == "joining":
-        return ""
-    spare = minority(result.voters)
-    return f"{count} voters tolerate the loss of {spare}, and so do {count - 1}: use an odd number"
 
 
 # ------------------------------------------------------------------------------------- the verbs
@@ -252,12 +216,8 @@ def remove(
     name = one(goal)
     _warn_of_last_copy(run, name)
     if purge and not yes:
-        confirm(
-            run,
-            f"Delete the data of {name}",
-            flag="--yes",
-            again=suggest("node remove", name, purge=True),
-        )
+        again = suggest("node remove", name, purge=True)
+        confirm(run, f"Delete the data of {name}", flag="--yes", again=again)
     if force and not yes:
         _confirm_lost_quorum(run, goal, name, "remove")
     with run.out.working(f"removing {name}"):
