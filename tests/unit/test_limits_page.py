@@ -39,7 +39,7 @@ CONSTANTS = {
     "zraft.lab.judge.program:MAX_STDERR_BYTES": "a node in one run | {size} |",
     "zraft.lab.judge.program:MAX_MEMORY_BYTES": "process group | {size},",
     "zraft.lab.judge.picture:MAX_EVENTS": "the last {n} events",
-    "zraft.cli.commands.logs:PLAIN_TRACE_BYTES": "the newest {size}; all of",
+    "zraft.cli.commands.logs.verbs:PLAIN_TRACE_BYTES": "the newest {size}; all of",
     "zraft.cli.shared.recordings:MAX_EVENTS": "the newest {n} events",
     "zraft.cli.shared.recordings:MAX_HEARTBEATS": "and {n} heartbeats",
 }

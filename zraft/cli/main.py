@@ -136,7 +136,7 @@ MODULES = {
     "elect": ("lock.elect",),
     "doctor": ("doctor.diagnose",),
     "run": ("run.run",),
-    **{noun: (f"{noun}.verbs",) for noun in ("check", "lab", "sim")},
+    **{noun: (f"{noun}.verbs",) for noun in ("check", "lab", "logs", "sim")},
 }
 """Where a command is in `zraft.cli.commands`, if not in the module of its name.
 

@@ -35,7 +35,7 @@ app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
 ERROR_MODULES = (
     "zraft.cli.commands.check.verbs",
-    "zraft.cli.commands.logs",
+    "zraft.cli.commands.logs.verbs",
     "zraft.transport.control",
     "zraft.cluster.lifecycle.up",
     "zraft.testing.rafttest.notation",

@@ -17,8 +17,8 @@ from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
-from zraft.cli.render.entries import configuration_document, describe_configuration
 from zraft.cluster.connect.targets import resolve, views
+from zraft.cluster.doctor.entries import configuration_document, describe_configuration
 from zraft.errors import (
     EXIT_DATA,
     Unavailable,

@@ -16,11 +16,11 @@ import typer
 
 from zraft import clock
 from zraft.advice import suggest
-from zraft.cli.commands.logs import open_files, report_gaps
+from zraft.cli.commands.logs.printer import time_of
+from zraft.cli.commands.logs.verbs import open_files, report_gaps
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
-from zraft.cli.render.logs import time_of
 from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.cluster.logs.blocks import HELD_LINES, BackwardScan, Block, Selection
 from zraft.cluster.logs.files import LogFiles

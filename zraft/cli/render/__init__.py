@@ -1,10 +1,6 @@
 """Results as text and as JSON documents. Nothing here defines a command.
 
 up         `cluster up`: progress, summary and next steps
-logs       log lines, with heartbeats folded
-log_texts  the sentences of pre-votes and of messages
-story      the rows of a plain `logs tail`
-entries    Raft log entries and configurations
 faults     fault arguments, active faults and their expected effects
 verdict    the verdicts of the checkers, with counterexamples
 tables     tables that fit a narrow terminal

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from zraft import clock
-from zraft.cli.commands.logs import wait_for_line
+from zraft.cli.commands.logs.verbs import wait_for_line
 from zraft.cli.main import main
 from zraft.cluster.logs.files import LogFile, LogFiles, boot_time
 from zraft.cluster.logs.heartbeats import HeartbeatClassifier

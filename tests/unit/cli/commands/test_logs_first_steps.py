@@ -9,7 +9,7 @@ import pytest
 from tests.unit.cli.commands.test_logs import BASE_NS, cluster, tail
 from tests.unit.cli.commands.test_logs_story import scene, told, words
 from zraft import clock
-from zraft.cli.commands import logs
+from zraft.cli.commands.logs import verbs as logs
 from zraft.cli.main import main
 
 __all__ = ["cluster", "scene"]

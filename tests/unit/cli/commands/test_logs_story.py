@@ -8,10 +8,10 @@ import pytest
 
 from tests.unit.cli.commands.test_logs import BASE_NS, cluster, record, tail, write
 from zraft import clock
-from zraft.cli.commands import logs
+from zraft.cli.commands.logs import story
+from zraft.cli.commands.logs import verbs as logs
+from zraft.cli.commands.logs.texts import event_and_text
 from zraft.cli.output import Output
-from zraft.cli.render import story
-from zraft.cli.render.log_texts import event_and_text
 from zraft.cluster.logs import streams
 from zraft.cluster.logs.files import stamp
 from zraft.cluster.logs.merge import Line

@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.cli.commands.test_logs import cluster, record, tail, write
 from tests.unit.cluster.logs.test_remote import Host
-from zraft.cli.commands import logs
+from zraft.cli.commands.logs import verbs as logs
 from zraft.cli.main import main
 from zraft.cli.shared import recordings
 from zraft.cluster.logs import blocks as logblocks
@@ -81,7 +81,7 @@ def rotate(path):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_search_finds_what_reading_everything_finds(cluster, capsys, monkeypatch, seed):
-    monkeypatch.setattr("zraft.cli.render.logs.HELD_LINES", 30)
+    monkeypatch.setattr("zraft.cli.commands.logs.printer.HELD_LINES", 30)
     rng, traffic = random.Random(seed), Traffic(cluster)
     for _ in range(25):
         traffic.rounds(rng.choice([0, 1, 3, 20]))

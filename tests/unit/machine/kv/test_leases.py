@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.kv_store import Store
 from tests.support.server_bench import ServerBench
-from zraft.cli.render.entries import describe_command
+from zraft.cluster.doctor.entries import describe_command
 from zraft.core.model import EntryType, Settings
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.kv.commands import (

@@ -6,7 +6,7 @@ import pytest
 
 import zraft
 from tests.support.shop import Jobs, Shop
-from zraft.cli.render.entries import describe_entry
+from zraft.cluster.doctor.entries import describe_entry
 from zraft.core.model import Command, EntryType
 from zraft.errors import DecodeError, LevelError, VersionError
 from zraft.machine.kv import refusals

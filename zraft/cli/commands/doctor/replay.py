@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
-from zraft.cli.render.entries import describe_entry
 from zraft.cluster.backup.recovery.plan import lost_origin
 from zraft.cluster.backup.recovery.replay import ENTRY_TIMEOUT_MS, ReplayOptions, find_fatal_entries
+from zraft.cluster.doctor.entries import describe_entry
 from zraft.errors import ChangedResultError
 
 if TYPE_CHECKING:

@@ -21,16 +21,16 @@ from zraft.cli.commands.snapshot import show_snapshot
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, join_and
-from zraft.cli.render.entries import (
+from zraft.cli.render.tables import print_fitted
+from zraft.cluster.backup.snapshot_files import newest_snapshot
+from zraft.cluster.connect.supervisors.ownership import Owner, find_owner
+from zraft.cluster.connect.targets import resolve, views
+from zraft.cluster.doctor.entries import (
     Names,
     configuration_document,
     describe_configuration,
     describe_entry,
 )
-from zraft.cli.render.tables import print_fitted
-from zraft.cluster.backup.snapshot_files import newest_snapshot
-from zraft.cluster.connect.supervisors.ownership import Owner, find_owner
-from zraft.cluster.connect.targets import resolve, views
 from zraft.core.model import Configuration, Entries
 from zraft.errors import EXIT_DATA, ControlError
 from zraft.protocol.node import GetStatus, NodeStatus

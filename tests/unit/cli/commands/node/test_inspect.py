@@ -12,7 +12,7 @@ from tests.support.data_directories import DiskCluster, append, make_cluster, no
 from tests.support.snapshot_files import take
 from zraft.cli.commands.node.inspect import parse_range
 from zraft.cli.main import main
-from zraft.cli.render.entries import describe_command, describe_entry, show
+from zraft.cluster.doctor.entries import describe_command, describe_entry, show
 from zraft.core.model import Configuration, EntryType, MemberInfo, SnapshotMeta
 from zraft.errors import ControlError
 from zraft.machine.kv.commands import Compare, Delete, Put, Relation, Target, Txn, encode_txn

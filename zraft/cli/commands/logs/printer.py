@@ -8,8 +8,8 @@ from datetime import UTC, date, datetime
 from itertools import islice
 
 from zraft import clock
+from zraft.cli.commands.logs.texts import event_and_text
 from zraft.cli.output import Output
-from zraft.cli.render.log_texts import event_and_text
 from zraft.cluster.logs.blocks import HELD_LINES
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles
 from zraft.cluster.logs.heartbeats import HeartbeatClassifier

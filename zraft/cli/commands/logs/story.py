@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 
 from zraft import clock
 from zraft.advice import suggest
+from zraft.cli.commands.logs.printer import RowWriter, aside, print_for_program, short_name, time_of
+from zraft.cli.commands.logs.texts import entries, event_and_text
 from zraft.cli.output import Output, join_and
-from zraft.cli.render.log_texts import entries, event_and_text
-from zraft.cli.render.logs import RowWriter, aside, print_for_program, short_name, time_of
 from zraft.cluster.logs.blocks import BEGINNING
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import Line, Merger, When

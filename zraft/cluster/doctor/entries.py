@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from zraft.cli.durations import format_ms
 from zraft.core.model import Configuration, EntryType
 from zraft.errors import DecodeError
 from zraft.inputs.text import escape_controls
+from zraft.inputs.units import format_ms
 from zraft.machine.authorized_keys import AddKey, RevokeKey, UseInvitation, decode_key_change
 from zraft.machine.base import CommandError
 from zraft.machine.holds import decode_hold_change

@@ -18,13 +18,13 @@ import typer
 
 from zraft import clock
 from zraft.advice import suggest
+from zraft.cli.commands.logs.printer import LogPrinter, name_width, time_of
+from zraft.cli.commands.logs.story import StoryPrinter
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.guesses import equivalent
 from zraft.cli.options import GLOBAL_FLAGS, CommandContext, GroupWithDefault, command, noun
 from zraft.cli.output import Output
-from zraft.cli.render.logs import LogPrinter, name_width, time_of
-from zraft.cli.render.story import StoryPrinter
 from zraft.cli.words import items
 from zraft.cluster.logs.blocks import read_new
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles
