@@ -124,7 +124,7 @@ MODULES = {
         "cluster.deploy",
         "cluster.join",
     ),
-    "node": ("node.lifecycle", "node.membership", "node.leadership"),
+    "node": ("node.lifecycle", "node.inspect", "node.membership", "node.leadership"),
     "kv": ("kv.verbs",),
     "queue": ("queue.verbs", "queue.work"),
     "backup": ("backup.verbs", "backup.continuous"),

@@ -13,6 +13,8 @@ damage in a log that is in use counts only if a second read finds the same bytes
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
 from zraft.advice import suggest
 from zraft.core.model import Configuration, Entries, EntryId, HardState, Recovered, SnapshotMeta
 from zraft.errors import CorruptLogError, ForeignDataError, StorageError
@@ -35,7 +37,7 @@ from zraft.storage.segment import (
 MAX_READ_ATTEMPTS = 20  # attempts to read a log that is changing
 
 
-class SegmentSummary(NamedTuple):
+class SegmentSummary(msgspec.Struct, frozen=True):
     """A summary of the valid part of one segment."""
 
     name: str
@@ -47,7 +49,7 @@ class SegmentSummary(NamedTuple):
     size_bytes: int
 
 
-class TornEnd(NamedTuple):
+class TornEnd(msgspec.Struct, frozen=True):
     """A batch at the end that was never acknowledged; the next start zeroes it."""
 
     path: str
@@ -56,7 +58,7 @@ class TornEnd(NamedTuple):
     why: str
 
 
-class LogDamage(NamedTuple):
+class LogDamage(msgspec.Struct, frozen=True):
     """Damaged bytes: the member would refuse to start (exit 65)."""
 
     path: str
@@ -114,7 +116,8 @@ def inspect_log(
             return facts
         last = contents[-1][1] if contents else b""
         # A read that a write has overtaken also finds damage, but the next read finds it elsewhere.
-        found = (facts.torn, last) if facts.damage is None else facts.damage[:2]
+        damage = facts.damage
+        found = (facts.torn, last) if damage is None else (damage.path, damage.offset)
         if found == seen:
             return facts
         seen = found

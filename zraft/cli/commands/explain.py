@@ -30,6 +30,7 @@ from zraft.cluster.health.problems.codes import CODES
 from zraft.errors import ConfigError, ControlError, ZraftError
 from zraft.events.catalog import EVENTS
 from zraft.lab.lesson import load, names
+from zraft.protocol.results import Result
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -54,7 +55,7 @@ _LEAD_IN = re.compile(r"(?<=\.) [^.]*:$")  # a last sentence that announces an e
 _LINK = re.compile(r"\[([^\]]+)\]\([^)]+\)")
 
 
-class Topic(msgspec.Struct, frozen=True, kw_only=True):
+class Topic(Result, tag="zraft.explain/1", kw_only=True):
     """One explanation. `see` lists commands and files with more detail."""
 
     name: str
@@ -62,6 +63,12 @@ class Topic(msgspec.Struct, frozen=True, kw_only=True):
     title: str
     text: list[str]  # paragraphs
     see: list[str]
+
+
+class Topics(Result, tag="zraft.explain/1", kw_only=True):
+    """The names of all that can be explained."""
+
+    topics: list[str]
 
 
 @command(
@@ -110,7 +117,6 @@ def explain(
             )
             or ("zraft explain",),
         )
-    document = {"schema": "zraft.explain/1", "ok": True, **msgspec.to_builtins(found)}
 
     def human() -> None:
         run.out.line(run.out.paint(found.title, "bold"))
@@ -123,7 +129,7 @@ def explain(
         for more in found.see:
             run.out.line(f"  {more}")
 
-    run.out.result(document, human)
+    run.out.result(found, human)
     return EXIT_OK
 
 
@@ -134,14 +140,13 @@ def _key(name: str) -> str:
 
 def _list(run: CommandContext, topics: dict[str, Topic], translated: list[Topic]) -> int:
     ideas = [one.name for one in topics.values() if one.kind == "idea"]
-    document = {"schema": "zraft.explain/1", "ok": True, "topics": [*topics]}
 
     def human() -> None:
         run.out.lines(wrap(" ".join(sorted(ideas)), WIDTH))
         run.out.lines(f"{one.name:<26}{one.title}" for one in translated)
         run.out.message(f"and {len(topics) - len(ideas)} problems, events and error codes, by name")
 
-    run.out.result(document, human)
+    run.out.result(Topics(topics=[*topics]), human)
     return EXIT_OK
 
 

@@ -7,28 +7,25 @@ fault of the disk: it is listed as damaged, and the exit code is 65.
 
 from __future__ import annotations
 
-import random
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from collections.abc import Collection
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 import typer
 
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
-from zraft.cli.output import join_and
-from zraft.cluster.connect.targets import resolve, views
-from zraft.cluster.doctor.entries import configuration_document, describe_configuration
-from zraft.errors import (
-    EXIT_DATA,
-    Unavailable,
-)
+from zraft.cli.output import Output, join_and
+from zraft.cluster.connect.targets import select
+from zraft.errors import EXIT_DATA, Unavailable
+from zraft.protocol.results import Result
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.snapshot_files import SnapshotListing
-    from zraft.cluster.backup.snapshots import VerifiedSnapshot
-    from zraft.cluster.control import Cluster
-
+    from zraft.cluster.backup.snapshots import SectionSize
+    from zraft.cluster.doctor.entries import NamedConfiguration
 
 app = noun(
     "snapshot",
@@ -37,7 +34,63 @@ app = noun(
 )
 
 
-# -------------------------------------------------------------------------------------------- take
+class SnapshotFile(msgspec.Struct):
+    """The header of a snapshot file, or where and why it is damaged."""
+
+    node: str
+    path: str
+    index: int | None = None
+    term: int | None = None
+    size_bytes: int | None = None
+    log_time_ms: int | None = None
+    digest: str | None = None
+    crc: str | None = None
+    damage: dict[str, int | str] | None = None
+
+    @classmethod
+    def of(cls, one: SnapshotListing) -> SnapshotFile:
+        """Describe a file."""
+        file = cls(one.node, str(one.path))
+        if (meta := one.meta) is not None:
+            file.index, file.term = meta.index, meta.term
+            file.size_bytes, file.log_time_ms = meta.size_bytes, meta.log_time_ms
+            file.digest, file.crc = f"{meta.digest:016x}", f"{meta.crc:08x}"
+        if (error := one.error) is not None:
+            file.damage = {"offset": error.offset, "why": f"damaged: {error.what} ({error.why})"}
+        return file
+
+
+class Taken(Result, tag="zraft.snapshot.take/1", kw_only=True):
+    """The snapshots that the targets have just taken."""
+
+    target: str
+    resolved: list[str]
+    snapshots: list[SnapshotFile]
+    elapsed_ms: int
+
+
+class Listed(Result, tag="zraft.snapshot.list/1", kw_only=True):
+    """The snapshots of some nodes. It is `ok` if none is damaged."""
+
+    cluster: str
+    snapshots: list[SnapshotFile]
+
+
+class Shown(Result, tag="zraft.snapshot.show/1", kw_only=True):
+    """A `SnapshotFile` of which every byte was checked, and what it holds."""
+
+    cluster: str
+    node: str
+    path: str
+    index: int
+    term: int
+    size_bytes: int
+    log_time_ms: int
+    digest: str
+    crc: str
+    damage: None
+    configuration: NamedConfiguration
+    sections: list[SectionSize]
 
 
 @command(app, "snapshot take", examples=["zraft snapshot take leader", "zraft snapshot take all"])
@@ -54,37 +107,19 @@ def take(
 
     deadline = Deadline(run.timeout_ms(TAKE_TIMEOUT_MS))
     cluster = Cluster.open(run.cluster, run.environ)
-    names = _resolve(cluster, target)
+    if not (names := select(cluster, [target]).names):
+        raise Unavailable(f'"{target}" matches no node right now', try_=suggest("cluster status"))
     with run.out.working(f"taking a snapshot on {join_and(names)}"):
         found = take_snapshots(cluster, names, deadline, run.out.progress)
-    document = {
-        "schema": "zraft.snapshot.take/1",
-        "ok": True,
-        "target": target,
-        "resolved": names,
-        "snapshots": [snapshot_document(one) for one in found],
-        "elapsed_ms": deadline.elapsed_ms,
-    }
-
-    def human() -> None:
-        for one in found:
-            meta = one.meta
-            assert meta is not None
-            path = f"{one.node}/snap/{one.path.name}"
-            run.out.line(f"{path}  {meta.size_bytes} bytes, the state after index {meta.index}")
-
-    run.out.result(document, human)
+    files = [*map(SnapshotFile.of, found)]
+    taken = Taken(target=target, resolved=names, snapshots=files, elapsed_ms=deadline.elapsed_ms)
+    lines = (
+        f"{one.node}/snap/{Path(one.path).name}  {one.size_bytes} bytes,"
+        f" the state after index {one.index}"
+        for one in files
+    )
+    run.out.result(taken, lambda: run.out.lines(lines))
     return EXIT_OK
-
-
-def _resolve(cluster: Cluster, target: str) -> list[str]:
-    names = resolve([target], views(cluster.statuses(), cluster.table()), random.Random(0))
-    if not names:
-        raise Unavailable(f'"{target}" matches no node right now', try_=suggest("cluster status"))
-    return names
-
-
-# ------------------------------------------------------------------------------------ list and show
 
 
 @command(app, "snapshot list", examples=["zraft snapshot list", "zraft snapshot list n1"])
@@ -100,15 +135,11 @@ def list_(
     from zraft.cluster.connect.view import ClusterView
 
     cluster = ClusterView.open(run.cluster, run.environ)
-    names = _known(run, nodes)
-    found = [one for name in names for one in snapshots_of(cluster, name)]
-    ok = all(one.error is None for one in found)
-    document = {
-        "schema": "zraft.snapshot.list/1",
-        "ok": ok,
-        "cluster": run.cluster,
-        "snapshots": [snapshot_document(one) for one in found],
-    }
+    for name in nodes or ():
+        cluster.file.member_id(name)  # refuses an unknown one
+    names = nodes or cluster.file.names
+    found = [SnapshotFile.of(one) for name in names for one in snapshots_of(cluster, name)]
+    listed = Listed(ok=not any(one.damage for one in found), cluster=run.cluster, snapshots=found)
 
     def human() -> None:
         if not found:
@@ -116,44 +147,14 @@ def list_(
             return
         rows = []
         for one in found:
-            if one.meta is None:
-                rows.append([one.node, "–", "–", "–", "–", _damage_text(one)])
-            else:
-                meta = one.meta
-                cells = [meta.index, meta.term, meta.size_bytes, f"{meta.digest:016x}"]
-                rows.append([one.node, *map(str, cells), one.path.name])
+            cells = [one.index, one.term, one.size_bytes, one.digest, Path(one.path).name]
+            rows.append(
+                [one.node, *map(str, [*"––––", one.damage["why"]] if one.damage else cells)]
+            )
         run.out.table(("NODE", "INDEX", "TERM", "BYTES", "DIGEST", "FILE"), rows)
 
-    run.out.result(document, human)
-    return EXIT_OK if ok else EXIT_DATA
-
-
-def _known(run: CommandContext, nodes: Sequence[str] | None) -> list[str]:
-    file = run.cluster_file()
-    for name in nodes or ():
-        file.member_id(name)  # refuses an unknown one
-    return list(nodes or file.names)
-
-
-def snapshot_document(one: SnapshotListing) -> dict[str, Any]:
-    """Return the facts about a snapshot file, for programs."""
-    meta, error = one.meta, one.error
-    return {
-        "node": one.node,
-        "path": str(one.path),
-        "index": None if meta is None else meta.index,
-        "term": None if meta is None else meta.term,
-        "size_bytes": None if meta is None else meta.size_bytes,
-        "log_time_ms": None if meta is None else meta.log_time_ms,
-        "digest": None if meta is None else f"{meta.digest:016x}",
-        "crc": None if meta is None else f"{meta.crc:08x}",
-        "damage": None if error is None else {"offset": error.offset, "why": _damage_text(one)},
-    }
-
-
-def _damage_text(one: SnapshotListing) -> str:
-    error = one.error
-    return "" if error is None else f"damaged: {error.what} ({error.why})"
+    run.out.result(listed, human)
+    return EXIT_OK if listed.ok else EXIT_DATA
 
 
 @command(app, "snapshot show", examples=["zraft snapshot show n1", "zraft snapshot show n1 --json"])
@@ -177,33 +178,31 @@ def show_snapshot(run: CommandContext, node: str, index: int | None = None) -> i
     """Run `snapshot show`, which `node inspect NAME snapshot` uses, too."""
     from zraft.cluster.backup.snapshots import verify_snapshot
     from zraft.cluster.connect.view import ClusterView
+    from zraft.cluster.doctor.entries import NamedConfiguration
 
-    cluster = ClusterView.open(run.cluster, run.environ)
-    snapshot = verify_snapshot(cluster, node, index)
-    document = {
-        "schema": "zraft.snapshot.show/1",
-        "ok": True,
-        "cluster": run.cluster,
-        **snapshot_document(snapshot.file),
-        "configuration": configuration_document(snapshot.meta.configuration, snapshot.member_names),
-        "sections": [section._asdict() for section in snapshot.sections],
-    }
-    run.out.result(document, lambda: _print_snapshot(run, snapshot))
+    snapshot = verify_snapshot(ClusterView.open(run.cluster, run.environ), node, index)
+    shown = Shown(
+        cluster=run.cluster,
+        configuration=NamedConfiguration.of(snapshot.meta.configuration, snapshot.member_names),
+        sections=snapshot.sections,
+        **msgspec.structs.asdict(SnapshotFile.of(snapshot.file)),
+    )
+    rows = [
+        ("file", shown.path),
+        ("covers", f"all entries to index {shown.index} (term {shown.term})"),
+        ("log time", f"{shown.log_time_ms} ms"),
+        ("digest", f"{shown.digest} of sessions and machine"),
+        ("membership", shown.configuration.text),
+        ("size", f"{shown.size_bytes} bytes, checksum {shown.crc}: every byte was checked"),
+    ]
+    for part in shown.sections:
+        rows.append((f"· {part.name}", f"{part.size_bytes} bytes in {part.chunks} chunks"))
+    run.out.result(shown, lambda: print_labelled(run.out, rows))
     return EXIT_OK
 
 
-def _print_snapshot(run: CommandContext, snapshot: VerifiedSnapshot) -> None:
-    meta = snapshot.meta
-    rows = [
-        ("file", str(snapshot.file.path)),
-        ("covers", f"all entries to index {meta.index} (term {meta.term})"),
-        ("log time", f"{meta.log_time_ms} ms"),
-        ("digest", f"{meta.digest:016x} of sessions and machine"),
-        ("membership", describe_configuration(meta.configuration, snapshot.member_names)),
-        ("size", f"{meta.size_bytes} bytes, checksum {meta.crc:08x}: every byte was checked"),
-    ]
-    for part in snapshot.sections:
-        rows.append((f"· {part.name}", f"{part.size_bytes} bytes in {part.chunks} chunks"))
+def print_labelled(out: Output, rows: Collection[tuple[str, object]]) -> None:
+    """Print labels, and beside them values that wrap in a narrow terminal."""
     width = max(len(label) for label, _ in rows)
-    for label, text in rows:
-        run.out.paragraph(f"{label.ljust(width)}  {text}", indent=width + 2)
+    for label, value in rows:
+        out.paragraph(f"{label.ljust(width)}  {value}", indent=width + 2)

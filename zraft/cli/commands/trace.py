@@ -6,7 +6,7 @@ It reads the same files as `zraft logs`. `zraft kv put --explain` prints the sam
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from itertools import groupby
 from typing import Annotated, Any
@@ -14,7 +14,6 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.commands.logs.printer import time_of
 from zraft.cli.commands.logs.verbs import open_files, report_gaps
@@ -22,11 +21,8 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
 from zraft.cluster.connect.view import ASK_MS, ClusterView
-from zraft.cluster.logs.blocks import HELD_LINES, BackwardScan, Block, Selection
-from zraft.cluster.logs.files import LogFiles
-from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
-from zraft.cluster.logs.request_trace import AROUND_NS, RequestStep, is_decided, request_steps
-from zraft.cluster.logs.streams import Span, Stream
+from zraft.cluster.logs.request_search import RequestSearch, find_request, line_time
+from zraft.cluster.logs.request_trace import RequestStep, request_steps
 from zraft.errors import ControlError, NotFound, RequestError
 from zraft.inputs.text import printable
 from zraft.protocol.node import Trace
@@ -37,10 +33,7 @@ app = typer.Typer(add_completion=False, rich_markup_mode=None)
 IS_ID = re.compile(r"[0-9a-f]{1,15}-[0-9]{1,19}")
 TRACE_MS = 10_000
 """How long the nodes trace everything for one request; the last steps come after its answer."""
-LATEST = suggest("logs tail -e request.taken") + "     (shows the latest requests)"
-
-LineTime = tuple[bool, int]
-"""A line's sort key: whether it is from this boot (each boot has its own clock), and its time."""
+LATEST = suggest("logs tail -e request.taken", note="(shows the latest requests)")
 
 CODES = {
     "UNKNOWN": "it may be applied later, or never",
@@ -72,11 +65,10 @@ def trace(
         )
     steps = read_steps(run, request)
     if not run.out.machine:
-        for line in timeline(request, steps, run.out.paint):
-            run.out.line(line)
+        run.out.lines(timeline(request, steps, run.out.paint))
         return EXIT_OK
     for step in steps:
-        document: dict[str, Any] = msgspec.to_builtins(step)
+        document = msgspec.to_builtins(step)
         value = document if run.out.field is None else document.get(run.out.field, "")
         run.out.value(value if isinstance(value, str) else to_json(value))
     return EXIT_OK
@@ -86,14 +78,9 @@ def trace(
 
 
 def read_steps(run: CommandContext, request: str) -> list[RequestStep]:
-    """Return the steps of a request; raise NotFound with the reason if the logs lack it.
-
-    Lines reach the files with a delay, so this waits for the last lines of a recent request.
-    """
-    run.cluster_file()
+    """Return the steps of a request; raise NotFound with the reason if the logs lack it."""
     with closing(open_files(run, None)) as files, run.out.working(f"looking for {request}"):
-        _wait_until_written(files, request)
-        found = _Search(files.streams(), request)
+        found = find_request(files, request)
         steps = request_steps(found.lines(), request, found.own) if found.own else []
     report_gaps(run, files)
     if not steps:
@@ -103,111 +90,20 @@ def read_steps(run: CommandContext, request: str) -> list[RequestStep]:
     return steps
 
 
-def _wait_until_written(files: LogFiles, request: str) -> None:
-    """Wait until the files have the lines of this moment, or those around the request's answer."""
-    window_ns = WINDOW_ELSEWHERE_NS if files.elsewhere else WINDOW_NS
-    complete_ns = clock.monotonic_ns() + window_ns
-    while True:
-        began_ns = clock.monotonic_ns()
-        own = _Search(files.streams(), request, since_ns=began_ns - AROUND_NS).own
-        if any(line.fields.get("event") == "request.answered" for line in own):
-            latest_ns = max(0 if line.old else line.mono_ns for line in own)
-            if latest_ns > clock.monotonic_ns() + window_ns:  # by the clock of another machine
-                return
-            complete_ns = latest_ns + window_ns
-        if began_ns >= complete_ns:
-            return
-        clock.pause((complete_ns - began_ns) / 1e6)
-
-
-class _Search:
-    """Searches the logs backwards to the start of a request, or to their start if it is absent.
-
-    `own` holds the lines that name the request. `oldest` and `newest` hold the first and the last
-    line that was read of each trace.
-    """
-
-    def __init__(
-        self, streams: Iterable[Stream], request: str, since_ns: int | None = None
-    ) -> None:
-        self.oldest: dict[str, Line] = {}
-        self.newest: list[Line] = []
-        self._busy: set[str] = set()
-        self._blocks: list[tuple[Stream, Span, LineTime]] = []
-        own: list[Line] = []
-        begin = None if since_ns is None else (True, since_ns)
-        walk, spelled = BackwardScan(streams), f'"{request}"'.encode()
-        for block in walk:
-            stream, first = block.stream, block.first
-            assert first is not None
-            self._blocks.append((stream, block.span, _when(first)))
-            if stream.is_trace:
-                if stream.node not in self.oldest:
-                    self.newest.append(block.lines[-1])
-                self.oldest[stream.node] = first
-            if spelled in block.data and len(own) < HELD_LINES:
-                own += [line for line in block.lines if line.fields.get("request") == request]
-                begin = _begin(own) if own else begin
-            if begin is not None and _when(first) < begin:
-                walk.leave(stream)
-        merger = Merger()
-        merger.add(own)
-        self.own = merger.drain()
-
-    def lines(self) -> Iterator[Line]:
-        """Yield the lines that may concern the request, in merged order."""
-        begin, (is_current, last_ns) = _begin(self.own), max(map(_when, self.own))
-        first, end = min(map(_when, self.own)), (is_current, last_ns + AROUND_NS)
-        is_over = is_decided(self.own)
-        blocks = Selection()
-        for stream, span, began in self._blocks:
-            if began <= end or not is_over:
-                blocks.keep(stream, span)
-
-        def is_irrelevant(block: Block) -> bool:
-            return block.is_idle and block.first is not None and _when(block.first) > end
-
-        for line in blocks.lines(is_irrelevant):
-            if line.fields.get("event") == "trace.suppressed" and first <= _when(line) <= end:
-                self._busy.add(line.node)
-            if _when(line) >= begin:
-                yield line
-
-    def gaps(self) -> Iterator[str]:
-        """Yield the reasons why `lines` may be incomplete."""
-        first = min(map(_when, self.own))
-        if late := sorted(node for node, line in self.oldest.items() if _when(line) > first):
-            yield f"the traces of {join_and(late)} do not reach back so far"
-        if self._busy:
-            yield f"{join_and(sorted(self._busy))} had more to trace than logging.trace allows"
-
-
-def _begin(own: Sequence[Line]) -> LineTime:
-    """Return the start of a request's time window, from the lines that name it."""
-    taken_ns = (line.mono_ns - line.fields.get("elapsed_ms", 0) * 1_000_000 for line in own)
-    return not own[0].old, min(taken_ns) - AROUND_NS
-
-
-def _when(line: Line) -> LineTime:
-    return not line.old, line.mono_ns
-
-
-def _unknown(request: str, found: _Search) -> NotFound:
+def _unknown(request: str, found: RequestSearch) -> NotFound:
     """Return the error for a request that no line names."""
+    what = f"no log names the request {request}"
+    note = "(traces a new write)" if found.oldest else "(traces this write, whatever the setting)"
+    again = suggest("kv put KEY VALUE --explain", note=note)
     if not found.oldest:
-        return NotFound(
-            f"no log names the request {request}",
-            why='the nodes have written no traces: logging.trace is "off"',
-            try_=suggest("kv put KEY VALUE --explain")
-            + "     (traces this write, whatever the setting)",
-        )
-    times = sorted((*found.oldest.values(), *found.newest), key=_when)
-    return NotFound(
-        f"no log names the request {request}",
-        why=f"the traces reach from {time_of(times[0])} to {time_of(times[-1])}; older ones "
-        "are deleted, and under load a node traces only some requests",
-        try_=(LATEST, suggest("kv put KEY VALUE --explain") + "     (traces a new write)"),
+        why = 'the nodes have written no traces: logging.trace is "off"'
+        return NotFound(what, why=why, try_=again)
+    times = sorted((*found.oldest.values(), *found.newest), key=line_time)
+    why = (
+        f"the traces reach from {time_of(times[0])} to {time_of(times[-1])}; older ones "
+        "are deleted, and under load a node traces only some requests"
     )
+    return NotFound(what, why=why, try_=(LATEST, again))
 
 
 # ----------------------------------------------------------------------------------- --explain

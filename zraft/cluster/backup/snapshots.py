@@ -7,6 +7,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
 from zraft.advice import suggest
 from zraft.cluster.backup.snapshot_files import SnapshotListing, find_snapshots
 from zraft.cluster.connect.disks import disk_of
@@ -31,7 +33,7 @@ class _Request(NamedTuple):
     applied: int
 
 
-class SectionSize(NamedTuple):
+class SectionSize(msgspec.Struct, frozen=True):
     """How much of a snapshot one section takes."""
 
     name: str

@@ -11,7 +11,6 @@ from typing import NamedTuple
 
 from zraft.advice import Text, joined, suggest
 from zraft.cluster.connect.contexts import is_context
-from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.errors import ZraftError
 from zraft.protocol.node import GetKnown, KnownReply
 from zraft.topology.paths import ACCESS_FILE_CLUSTER, ClusterFile, read_cluster, read_keys
@@ -23,15 +22,11 @@ ASK_MS = 1_000
 GREET_MS = 200  # a node that needs longer may just be too distant for a handshake in `ASK_MS`
 GET_CODE = suggest("host code", on="a host that is in the cluster")
 RENEW = "then " + suggest("cluster renew CODE")
-NEW_FILE = (
-    suggest("key add LABEL", on="a host of the cluster") + " > FILE    # for ZRAFT_ACCESS_FILE"
-)
+ADD_KEY = suggest("key add LABEL", on="a host of the cluster") + " > FILE"
+NEW_FILE = ADD_KEY + "    # for ZRAFT_ACCESS_FILE"
 IF_MOVED = suggest("host find ADDRESS...", note="# if the hosts have new addresses")
-IF_REPLACED = (
-    suggest("cluster renew CODE")
-    + "    # if they were replaced; CODE is from: "
-    + suggest("host code")
-)
+IF_REPLACED = suggest("cluster renew CODE", note="# if they were replaced; CODE is from: ")
+IF_REPLACED += suggest("host code")
 
 
 class Cause(NamedTuple):
@@ -49,12 +44,12 @@ class Cause(NamedTuple):
             error.advice = (*error.advice, *self.try_)
 
 
-def find_refusal(directory: Path, timeout_ms: int) -> Diagnosis | None:
-    """Return why the other hosts refuse this machine, if a handshake shows that."""
+def find_refusal(directory: Path, timeout_ms: int) -> tuple[str, Text] | None:
+    """Return why the other hosts refuse this machine and what to try, if a handshake shows it."""
     advice = diagnose(directory, timeout_ms)
     if advice is None or not advice.is_cause:
         return None
-    return Diagnosis(advice.why, joined("; ", advice.try_))
+    return advice.why, joined("; ", advice.try_)
 
 
 def diagnose(directory: Path, timeout_ms: int = ASK_MS) -> Cause | None:
@@ -107,21 +102,13 @@ def _outdated(file: ClusterFile, sign: str) -> Cause:
 
 def _silent(names: str) -> Cause:
     """A node that hangs looks just like one that does not know our key."""
-    return Cause(
-        f"the nodes on other hosts ({names}) take connections, but do not answer",
-        try_=(
-            suggest("cluster status", note="shows whether they hang"),
-            suggest(
-                "cluster status",
-                on="another host",
-                note="shows whether this host is still a member",
-            ),
-        ),
-        is_cause=False,
-    )
+    why = f"the nodes on other hosts ({names}) take connections, but do not answer"
+    here = suggest("cluster status", note="shows whether they hang")
+    note = "shows whether this host is still a member"
+    there = suggest("cluster status", on="another host", note=note)
+    return Cause(why, (here, there), is_cause=False)
 
 
 def _revoked(names: str) -> Cause:
     why = f"the key in the access file was revoked, and is refused by {names}"
-    add = suggest("key add LABEL", on="a host of the cluster") + " > FILE"
-    return Cause(why, (add, "then " + suggest("cluster use FILE")))
+    return Cause(why, (ADD_KEY, "then " + suggest("cluster use FILE")))

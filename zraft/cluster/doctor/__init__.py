@@ -1,7 +1,9 @@
-"""The checks of `zraft doctor`.
+"""What `zraft doctor`, `node inspect` and `snapshot show` find out. Nothing here changes data.
 
-environment  the checks of `zraft doctor` for this machine
-checkup      its check of a running cluster
-state_files  its search for damage in the files of durable machines
-entries      Raft log entries and configurations
+reports       the results of `zraft doctor`, for this machine and for a lost cluster
+environment   the checks of this machine, and of the files of its clusters
+checkup       the check of a running cluster
+state_files   the search for damage in the files of durable machines
+node_disk     `node inspect`: what one node has on disk
+entries       descriptions of log entries and configurations
 """

@@ -5,15 +5,11 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
-from typing import Literal
-
-import msgspec
+from typing import Literal, NamedTuple
 
 from zraft.advice import Advisor, Text, suggest
 from zraft.cluster.connect.view import ClusterView, survey
-from zraft.cluster.health.failures import (
-    can_replace,
-)
+from zraft.cluster.health.failures import can_replace
 from zraft.cluster.health.problems.codes import CODES, Problem
 from zraft.cluster.health.problems.evaluate import evaluate
 from zraft.cluster.health.problems.facts import Facts
@@ -24,21 +20,20 @@ from zraft.topology.paths import read_cluster
 Verdict = Literal["ok", "warn", "error"]
 
 
-class Check(msgspec.Struct, frozen=True, kw_only=True):
+class Check(NamedTuple):
     """The result of one check: its name, verdict, finding (`says`) and advice."""
 
     name: str
     verdict: Verdict
     says: str
-    try_: Text = msgspec.field(default="", name="try")
+    try_: Text = ""
     problem: Problem[str] | None = None
 
 
 def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
     """Ask the nodes of the cluster in the directory `link`, on all its hosts."""
     try:
-        file = read_cluster(link, look_up=True)
-        with contextlib.closing(ClusterView(link, file, environ)) as view:
+        with _opened(link, environ) as view:
             facts = survey(view)
     except ZraftError as error:
         return [_warning(link.name, f"progress not checked: {error.what}")]
@@ -54,7 +49,7 @@ def cluster_checks(facts: Facts) -> Iterator[Check]:
     for problem in (*health.problems, *errors):
         one = problem.rendered(Advisor(cluster))
         verdict = CODES[one.code].doctor
-        yield Check(name=name, verdict=verdict, says=one.text, try_=one.advice, problem=one)
+        yield Check(name, verdict, one.text, one.advice, one)
     yield from (_warning(cluster, str(one)) for one in health.unchecked)
     if not facts.answers:
         yield _warning(cluster, "progress not checked: no node answers")
@@ -62,12 +57,12 @@ def cluster_checks(facts: Facts) -> Iterator[Check]:
         count = len(quorum.group)
         says = f"{count} of {quorum.voters} voters make progress, {quorum.spare} more may fail"
         if all(one.severity != "critical" for one in health.problems):
-            yield Check(name=name, verdict="ok" if count == quorum.voters else "warn", says=says)
+            yield Check(name, "ok" if count == quorum.voters else "warn", says)
 
 
 def _warning(cluster: str, says: str) -> Check:
     try_ = suggest("cluster status", cluster=cluster)
-    return Check(name=f"cluster {cluster}", verdict="warn", says=says, try_=try_)
+    return Check(f"cluster {cluster}", "warn", says, try_)
 
 
 def refusal_advice(
@@ -77,15 +72,18 @@ def refusal_advice(
     statuses: Statuses = {}
     with contextlib.suppress(ZraftError):  # then no quorum is known
         statuses = _ask(link, environ)
-    replace = suggest("node replace", node, cluster=link.name)
+    replace = suggest("node replace", node)
     if can_replace(node, statuses):
         return replace
     if Electorate.newest(statuses).is_quorum(whole):
-        return suggest("cluster up", cluster=link.name) + ", then " + replace
+        return suggest("cluster up") + ", then " + replace
     return "start the other nodes; if no majority is left: " + suggest("doctor", link, cluster="")
 
 
 def _ask(link: Path, environ: Mapping[str, str]) -> Statuses:
-    file = read_cluster(link, look_up=True)
-    with contextlib.closing(ClusterView(link, file, environ)) as view:
+    with _opened(link, environ) as view:
         return view.statuses()
+
+
+def _opened(link: Path, environ: Mapping[str, str]) -> contextlib.closing[ClusterView]:
+    return contextlib.closing(ClusterView(link, read_cluster(link, look_up=True), environ))

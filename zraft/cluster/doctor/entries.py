@@ -8,7 +8,9 @@ log when something is wrong.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from msgspec import Struct
 
 from zraft.core.model import Configuration, EntryType
 from zraft.errors import DecodeError
@@ -50,6 +52,42 @@ VALUE_CHARACTERS = 32
 KEY_DIGITS = 8
 Names = Mapping[int, str]
 """Member id → name."""
+_BODIES: dict[int, str] = {
+    EntryType.CONFIG: "a configuration",
+    EntryType.SESSION: "a session entry",
+    EntryType.LEVEL: "a level",
+    EntryType.ACCESS: "a change of the keys",
+    EntryType.HOLD: "a hold",
+}
+
+
+class NamedConfiguration(Struct, frozen=True):
+    """A configuration with names, or with ids where the names are unknown."""
+
+    index: int
+    voters: list[str]
+    outgoing: list[str]
+    learners: list[str]
+    joining: list[str]
+    addresses: dict[str, str]
+
+    @classmethod
+    def of(cls, one: Configuration, names: Names) -> NamedConfiguration:
+        """Name the members of a configuration."""
+        known = {**names, **{member.member_id: member.name for member in one.members}}
+        voters, outgoing, learners, joining = (
+            sorted(known.get(member_id) or f"{member_id:016x}" for member_id in ids)
+            for ids in (one.voters, one.outgoing, one.learners, one.joining)
+        )
+        addresses = {member.name: member.address for member in one.members if member.address}
+        return cls(one.index, voters, outgoing, learners, joining, addresses)
+
+    @property
+    def text(self) -> str:
+        """It in words: `voters n1 n2 n3, learners n4`."""
+        others = {"outgoing": self.outgoing, "learners": self.learners, "joining": self.joining}
+        parts = [f"{kind} {' '.join(names)}" for kind, names in others.items() if names]
+        return ", ".join([f"voters {' '.join(self.voters)}", *parts])
 
 
 class EntryDescription(NamedTuple):
@@ -72,21 +110,12 @@ def describe_entry(payload: bytes, names: Names) -> EntryDescription:
         kind = EntryType(entry.type).name.lower()
     except ValueError:
         return EntryDescription(f"type {entry.type}", "from a newer version", entry)
-    text = ""
-    if entry.type == EntryType.COMMAND:
-        text = describe_command(entry.body)
-    elif entry.type == EntryType.CONFIG:
-        text = _describe_config(entry.body, names)
-    elif entry.type == EntryType.SESSION:
-        return EntryDescription(kind, _describe_session(entry), entry)
-    elif entry.type == EntryType.LEVEL:
-        text = _describe_level(entry.body)
-    elif entry.type == EntryType.ACCESS:
-        text = _describe_access(entry.body)
-    elif entry.type == EntryType.USERS:
-        text = _describe_users(entry.body)
-    elif entry.type == EntryType.HOLD:
-        text = _describe_hold(entry.body)
+    try:
+        text = _describe_body(entry, names)
+    except DecodeError as error:
+        text = f"not {_BODIES[entry.type]}: {error.what}"
+    if entry.type == EntryType.SESSION:
+        return EntryDescription(kind, text, entry)
     if entry.user:
         text = f"{text} (user {entry.user})"
     if entry.session:
@@ -94,32 +123,41 @@ def describe_entry(payload: bytes, names: Names) -> EntryDescription:
     return EntryDescription(kind, text, entry)
 
 
+def _describe_body(entry: Entry, names: Names) -> str:
+    match entry.type:
+        case EntryType.COMMAND:
+            return describe_command(entry.body)
+        case EntryType.CONFIG:
+            members = NamedConfiguration.of(decode_configuration(entry.body), names)
+            addresses = sorted(f"{name} at {at}" for name, at in members.addresses.items())
+            return ", ".join([members.text, *addresses])
+        case EntryType.SESSION:
+            return _describe_session(entry)
+        case EntryType.LEVEL:
+            return _describe_level(entry.body)
+        case EntryType.ACCESS:
+            return _describe_access(entry.body)
+        case EntryType.USERS:
+            return _describe_users(entry.body)
+        case EntryType.HOLD:
+            is_held = decode_hold_change(entry.body).is_held
+            return "holds the commands for a deploy" if is_held else "releases the commands"
+        case _:
+            return ""
+
+
 def _describe_level(body: bytes) -> str:
-    try:
-        number, version = decode_level(body)
-        of_class = decode_class_version(body)
-    except DecodeError as error:
-        return f"not a level: {error.what}"
+    number, version = decode_level(body)
+    of_class = decode_class_version(body)
     if of_class is not None:
         name = of_class.name if of_class.name.isidentifier() else "the class"
         return f"from here on version {of_class.number} of {name}, at level {number}"
     return f"from here on level {number} (zraft {version} or newer)"
 
 
-def _describe_hold(body: bytes) -> str:
-    try:
-        is_held = decode_hold_change(body).is_held
-    except DecodeError as error:
-        return f"not a hold: {error.what}"
-    return "holds the commands for a deploy" if is_held else "releases the commands"
-
-
 def _describe_access(body: bytes) -> str:
     """Describe a change of the access keys. A key is abbreviated to its first digits."""
-    try:
-        change = decode_key_change(body)
-    except DecodeError as error:
-        return f"not a change of the keys: {error.what}"
+    change = decode_key_change(body)
     key = change.key.hex()[:KEY_DIGITS]
     match change:
         case AddKey(_, role, label, lasts_ms):
@@ -143,10 +181,7 @@ def _describe_users(body: bytes) -> str:
 
 def _describe_session(entry: Entry) -> str:
     """Return what the entry does to a session. A new session gets the entry's index as its id."""
-    try:
-        op, numbers = decode_op(entry.body)
-    except DecodeError as error:
-        return f"not a session entry: {error.what}"
+    op, numbers = decode_op(entry.body)
     match op:
         case SessionOp.OPEN:
             ttl = f", expires {format_ms(numbers[0])} after its last use" if numbers else ""
@@ -164,7 +199,7 @@ def describe_command(body: bytes) -> str:
     except CommandError:
         return describe_call(body) or _bytes(body)
     match command:
-        case Put() | Delete():
+        case Put() | Set() | Delete():
             return _operation(command)
         case Cas():
             expect = "absent" if command.expect is None else show(command.expect)
@@ -173,8 +208,6 @@ def describe_command(body: bytes) -> str:
             return f"incr {show(command.key)} by {command.by}"
         case Txn():
             return _transaction(command)
-        case Set():
-            return _operation(command)
         case Grant():
             return f"grant a lease for {format_ms(command.ttl_ms)}"
         case Revoke():
@@ -256,51 +289,3 @@ def _bytes(data: bytes) -> str:
     shown = data[: VALUE_CHARACTERS // 2].hex()
     more = "…" if len(data) > VALUE_CHARACTERS // 2 else ""
     return f"0x{shown}{more} ({len(data)} bytes)"
-
-
-def _describe_config(body: bytes, names: Names) -> str:
-    try:
-        configuration = decode_configuration(body)
-    except DecodeError as error:
-        return f"not a configuration: {error.what}"
-    addresses = [f"{m.name} at {m.address}" for m in configuration.members if m.address]
-    return ", ".join([describe_configuration(configuration, names), *sorted(addresses)])
-
-
-def describe_configuration(configuration: Configuration, names: Names) -> str:
-    """Return a configuration in words: `voters n1 n2 n3, learners n4`."""
-    known = {**names, **{member.member_id: member.name for member in configuration.members}}
-    parts = [f"voters {_named(configuration.voters, known)}"]
-    if configuration.outgoing:
-        parts.append(f"outgoing {_named(configuration.outgoing, known)}")
-    if configuration.learners:
-        parts.append(f"learners {_named(configuration.learners, known)}")
-    if configuration.joining:
-        parts.append(f"joining {_named(configuration.joining, known)}")
-    return ", ".join(parts)
-
-
-def _named(ids: Sequence[int], names: Names) -> str:
-    return " ".join(sorted(member_label(member_id, names) for member_id in ids))
-
-
-def member_label(member_id: int, names: Names) -> str:
-    """Return the name of a member, or its id if the name is unknown."""
-    return names.get(member_id) or f"{member_id:016x}"
-
-
-def configuration_document(configuration: Configuration, names: Names) -> dict[str, Any]:
-    """Return a configuration for programs."""
-    known = {**names, **{member.member_id: member.name for member in configuration.members}}
-
-    def labels(ids: Sequence[int]) -> list[str]:
-        return sorted(member_label(member_id, known) for member_id in ids)
-
-    return {
-        "index": configuration.index,
-        "voters": labels(configuration.voters),
-        "outgoing": labels(configuration.outgoing),
-        "learners": labels(configuration.learners),
-        "joining": labels(configuration.joining),
-        "addresses": {m.name: m.address for m in configuration.members if m.address},
-    }

@@ -18,13 +18,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-import msgspec
-
 from zraft import clock
-from zraft.advice import Text, joined, quoted, suggest
+from zraft.advice import Advisor, Text, joined, quoted, suggest
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.checks.refusals import check_platform
-from zraft.cluster.connect.supervisors.ownership import find_owner, was_contradicted
+from zraft.cluster.connect.supervisors.ownership import Owner, find_owner, was_contradicted
 from zraft.cluster.connect.supervisors.record import (
     find_supervisor,
     free_bytes,
@@ -74,24 +72,18 @@ FILES_ERROR = 256
 
 def check_environment(environ: Mapping[str, str]) -> list[Check]:
     """Run the checks that do not depend on a particular cluster."""
-    return [
-        _python(),
-        _libraries(),
-        _kernel(),
-        _open_files(),
-        *_state(environ),
-        *_run_directory(environ),
-    ]
+    machine = [_python(), _libraries(), _kernel(), _open_files()]
+    return [*machine, *_state(environ), _run_directory(environ)]
 
 
 def _python() -> Check:
     says = f"python {platform.python_version()} · {os.cpu_count()} cores"
     if sys.version_info < OLDEST_PYTHON:
-        return Check(name="python", verdict="error", says=says, try_="use Python 3.11 or newer")
+        return Check("python", "error", says, "use Python 3.11 or newer")
     if sys.flags.optimize:
         says += " with -O: nodes refuse to start without their assertions"
-        return Check(name="python", verdict="error", says=says, try_="unset PYTHONOPTIMIZE")
-    return Check(name="python", verdict="ok", says=says)
+        return Check("python", "error", says, "unset PYTHONOPTIMIZE")
+    return Check("python", "ok", says)
 
 
 def _libraries() -> Check:
@@ -100,28 +92,26 @@ def _libraries() -> Check:
     says = f"pyzmq {zmq.__version__} (libzmq {zmq.zmq_version()})"
     if not zmq.has("ipc"):
         says += " without ipc sockets"
-        return Check(name="pyzmq", verdict="error", says=says, try_=pip_install("-U", "pyzmq"))
+        return Check("pyzmq", "error", says, pip_install("-U", "pyzmq"))
     if not zmq.has("curve"):
         says += " without CURVE: clusters on one machine work, tcp does not"
-        return Check(name="pyzmq", verdict="warn", says=says, try_=pip_install("-U", "pyzmq"))
-    return Check(name="pyzmq", verdict="ok", says=says)
+        return Check("pyzmq", "warn", says, pip_install("-U", "pyzmq"))
+    return Check("pyzmq", "ok", says)
 
 
 def _kernel() -> Check:
     try:
         check_platform()
     except ZraftError as error:
-        return Check(
-            name="kernel", verdict="error", says=error.what, try_=joined(", ", error.advice)
-        )
+        return Check("kernel", "error", error.what, joined(", ", error.advice))
     says = f"{sys.platform} {platform.release()}"
     for need, attempt in _NEEDS.items():
         try:
             attempt()
         except (OSError, ImportError) as error:
             try_ = "allow it in the container or sandbox; or use another build of Python"
-            return Check(name="kernel", verdict="error", says=f"{says}: {need}: {error}", try_=try_)
-    return Check(name="kernel", verdict="ok", says=says)
+            return Check("kernel", "error", f"{says}: {need}: {error}", try_)
+    return Check("kernel", "ok", says)
 
 
 def _try_pidfd() -> None:
@@ -153,11 +143,9 @@ def _open_files() -> Check:
     clients = DescriptorBudget(limit).clients.regular
     says = f"open files: at most {limit} a process, for {clients} clients a node"
     try_ = "raise the hard limit: ulimit -Hn as root, LimitNOFILE in a unit"
-    if limit < FILES_ERROR:
-        return Check(name="open_files", verdict="error", says=says, try_=try_)
     if limit < FILES_WARN:
-        return Check(name="open_files", verdict="warn", says=says, try_=try_)
-    return Check(name="open_files", verdict="ok", says=says)
+        return Check("open_files", "error" if limit < FILES_ERROR else "warn", says, try_)
+    return Check("open_files", "ok", says)
 
 
 # -------------------------------------------------------------------------------------------- disk
@@ -167,9 +155,9 @@ def _state(environ: Mapping[str, str]) -> Iterator[Check]:
     """Check the STATE directory, or its nearest existing parent."""
     root = state_root(environ)
     existing = _nearest_existing(root)
-    if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
+    if not _is_writable(existing):
         says = f"{existing} is not writable, and clusters live in {root}"
-        yield Check(name="state", verdict="error", says=says, try_="set ZRAFT_HOME")
+        yield Check("state", "error", says, "set ZRAFT_HOME")
         return
     free = free_bytes(existing)
     says = f"{root}: free space unknown" if free is None else f"{root}: {free >> 20} MiB free"
@@ -184,8 +172,12 @@ def _state(environ: Mapping[str, str]) -> Iterator[Check]:
         verdict = "warn"
         says += f", on {kind}: writes survive a crash of processes, not of the machine"
         advice = "keep the data on a disk: " + suggest("cluster up --dir DIR")
-    yield Check(name="state", verdict=verdict, says=says, try_=advice)
+    yield Check("state", verdict, says, advice)
     yield _sync_latency(existing, _timing(root.glob("*/")))
+
+
+def _is_writable(directory: Path) -> bool:
+    return directory.is_dir() and os.access(directory, os.W_OK | os.X_OK)
 
 
 def _nearest_existing(path: Path) -> Path:
@@ -210,23 +202,23 @@ def _sync_latency(directory: Path, timing: Timing) -> Check:
         times_us = measure_syncs(directory, SYNCS)
     except OSError as error:
         says = f"{directory}: {error.strerror}"
-        return Check(name="fsync", verdict="error", says=says, try_="another disk: --dir DIR")
+        return Check("fsync", "error", says, "another disk: --dir DIR")
     p50_ms = times_us[len(times_us) // 2] / 1000
     p99_ms = times_us[(len(times_us) - 1) * 99 // 100] / 1000
     says = f"fsync p50 {p50_ms:.1f}ms p99 {p99_ms:.1f}ms ({SYNCS} × 4 KiB)"
     if p99_ms > SLOWEST_SYNC_MS:
         says += f", above {SLOWEST_SYNC_MS}ms: the cluster may find no leader"
-        return Check(name="fsync", verdict="error", says=says, try_="a faster disk: --dir DIR")
+        return Check("fsync", "error", says, "a faster disk: --dir DIR")
     if p99_ms > timing.election_min_ms:
         says += (
             f", above the election timeout of {timing.election_min_ms}ms:"
             " the timeouts will grow, and a failover will take longer"
         )
-        return Check(name="fsync", verdict="warn", says=says, try_="a faster disk: --dir DIR")
+        return Check("fsync", "warn", says, "a faster disk: --dir DIR")
     if p99_ms > timing.heartbeat_ms / 2:
         says += f", above half a heartbeat ({timing.heartbeat_ms / 2:.0f}ms)"
-        return Check(name="fsync", verdict="warn", says=says, try_="longer timeouts: [timing]")
-    return Check(name="fsync", verdict="ok", says=says)
+        return Check("fsync", "warn", says, "longer timeouts: [timing]")
+    return Check("fsync", "ok", says)
 
 
 def measure_syncs(directory: Path, count: int) -> list[int]:
@@ -248,35 +240,33 @@ def measure_syncs(directory: Path, count: int) -> list[int]:
 # ----------------------------------------------------------------------------------------- sockets
 
 
-def _run_directory(environ: Mapping[str, str]) -> Iterator[Check]:
+def _run_directory(environ: Mapping[str, str]) -> Check:
     root = runtime_root(environ)
     try:
         longest = socket_dir(state_root(environ) / "default", environ) / "n99.client"
     except ZraftError as error:
-        yield Check(
-            name="sockets", verdict="error", says=error.why, try_=joined(", ", error.advice)
-        )
-        return
-    length = len(os.fsencode(longest))
-    says = f"socket path {length}/{MAX_SOCKET_PATH_BYTES} bytes"
+        return Check("sockets", "error", error.why, joined(", ", error.advice))
     try:
         seen = root.lstat()
     except OSError:
-        existing = _nearest_existing(root)
-        if existing.is_dir() and os.access(existing, os.W_OK | os.X_OK):
-            yield Check(name="sockets", verdict="ok", says=says)
-        else:
+        if not _is_writable(_nearest_existing(root)):
             says = f"{root} cannot be made, and the sockets live there"
-            yield Check(name="sockets", verdict="error", says=says, try_="unset XDG_RUNTIME_DIR")
-        return
-    if not stat.S_ISDIR(seen.st_mode) or seen.st_uid != os.getuid() or seen.st_mode & 0o077:
+            return Check("sockets", "error", says, "unset XDG_RUNTIME_DIR")
+    else:
         says = f"{root} is not a private directory owned by you"
-        yield Check(name="sockets", verdict="error", says=says, try_=f"chmod 700 {quoted(root)}")
-        return
-    yield Check(name="sockets", verdict="ok", says=says)
+        if not stat.S_ISDIR(seen.st_mode) or seen.st_uid != os.getuid():
+            return Check("sockets", "error", says, "set XDG_RUNTIME_DIR to a directory of your own")
+        if seen.st_mode & 0o077:
+            return Check("sockets", "error", says, f"chmod 700 {quoted(root)}")
+    length = len(os.fsencode(longest))
+    return Check("sockets", "ok", f"socket path {length}/{MAX_SOCKET_PATH_BYTES} bytes")
 
 
 # --------------------------------------------------------------------------------------- leftovers
+
+
+_Finding = tuple[Verdict, str, Text]
+"""A `Check` of a cluster, without its name."""
 
 
 def check_clusters(environ: Mapping[str, str]) -> list[Check]:
@@ -293,18 +283,12 @@ def check_clusters(environ: Mapping[str, str]) -> list[Check]:
             continue
         except ZraftError as error:
             says = f"{error.what}: {error.why}" if error.why else error.what
-            checks.append(Check(name=f"cluster {name}", verdict="error", says=says))
+            checks.append(Check(f"cluster {name}", "error", says))
             continue
-        directory = Path(os.path.realpath(link))
-        checks += _leftovers(link, cluster, environ)
-        if cluster.members and directory.stat().st_dev != root.stat().st_dev:  # with --dir
-            disk = _sync_latency(directory, _timing([directory]))
-            checks.append(msgspec.structs.replace(disk, name=f"cluster {name}"))
-        if not cluster.members or _is_alive(directory, cluster):
+        for verdict, says, try_ in _findings(link, cluster, environ):
+            checks.append(Check(f"cluster {name}", verdict, says, Advisor(name).render(try_)))
+        if not cluster.members or _is_alive(link.resolve(), cluster):
             checks += check_progress(link, environ)
-            continue
-        for says in filter(None, [*gateway_warnings(cluster), _memory_shortage(cluster)]):
-            checks.append(Check(name=f"cluster {name}", verdict="warn", says=says))
     return checks
 
 
@@ -321,86 +305,77 @@ def _is_alive(directory: Path, cluster: ClusterFile) -> bool:
     return runs or find_supervisor(directory) is not None
 
 
-def _leftovers(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> Iterator[Check]:
-    directory, name = Path(os.path.realpath(link)), link.name
-    title = f"cluster {name}"
+def _findings(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> Iterator[_Finding]:
+    """Yield what this host's files say about a cluster."""
+    directory = link.resolve()
     owners = {node: find_owner(directory / node) for node in cluster.names}
-    running = {node: owner for node, owner in owners.items() if owner.kind == "ours"}
-    alive = _is_alive(directory, cluster)
+    is_alive = _is_alive(directory, cluster)
+    faults = [*_unusable(link, owners, environ), *_given_up(directory, cluster)]
+    if not is_alive and (files := [*_sockets(cluster), *_interrupted(directory, cluster)]):
+        says = f"left behind: {', '.join(map(str, files[:4]))}{' …' if len(files) > 4 else ''}"
+        faults.append(("warn", says, suggest("cluster up") + " clears them away"))
+    if faults:
+        yield from faults
+    elif not owners:
+        yield "ok", "has no nodes on this machine", ""
+    elif not is_alive:
+        yield "ok", "stopped, nothing left behind", ""
+    else:
+        running = sum(owner.kind == "ours" for owner in owners.values())
+        says = f"{running} of {len(owners)} nodes of this machine run"
+        yield "ok" if running == len(owners) else "warn", says, ""
+    if cluster.members and directory.stat().st_dev != link.parent.stat().st_dev:  # with --dir
+        disk = _sync_latency(directory, _timing([directory]))
+        yield disk.verdict, disk.says, disk.try_
+    if cluster.members and not is_alive:  # otherwise these are among its problems
+        for says in filter(None, [*gateway_warnings(cluster), _memory_shortage(cluster)]):
+            yield "warn", says, ""
+
+
+def _unusable(
+    link: Path, owners: Mapping[str, Owner], environ: Mapping[str, str]
+) -> Iterator[_Finding]:
+    """Yield what keeps nodes from using their directories."""
+    directory = link.resolve()
     refusals = {
         node: _refusal(directory / node, is_unused=owner.kind == "nobody")
         for node, owner in owners.items()
     }
     whole = [node for node, refusal in refusals.items() if refusal is None]
-    reported = False
     for node, owner in owners.items():
         if owner.kind == "foreign":
-            reported = True
             says = f"process {owner.pid}, which is not a node, holds the lock of {node}"
-            yield Check(name=title, verdict="error", says=says, try_=f"look at {owner.pid}")
+            yield "error", says, f"look at {owner.pid}"
         if (refusal := refusals[node]) is not None:
-            reported = True
-            try_ = (
-                refusal_advice(link, environ, node, whole)
-                if refusal.is_loss
-                else f"check the owner and the permissions: ls -lR {quoted(directory / node)}"
-            )
-            yield Check(name=title, verdict="error", says=refusal.says, try_=try_)
+            look = f"check the owner and the permissions: ls -lR {quoted(directory / node)}"
+            advice = refusal_advice(link, environ, node, whole) if refusal.is_loss else look
+            yield "error", refusal.says, advice
     free = free_bytes(directory)  # with --dir, this can be another disk than STATE's
     if owners and free is not None and free < FULL_DISK_BYTES:
-        reported = True
-        says = f"the disk of {directory} is full"
-        yield Check(name=title, verdict="error", says=says, try_="free some space")
-    for check in _given_up(directory, cluster, title):
-        reported = True
-        yield check
-    files = [] if alive else [*_sockets(cluster), *_interrupted(directory, cluster)]
-    if files:
-        reported = True
-        says = f"left behind: {', '.join(map(str, files[:4]))}{' …' if len(files) > 4 else ''}"
-        try_ = suggest("cluster up", cluster=name) + " clears them away"
-        yield Check(name=title, verdict="warn", says=says, try_=try_)
-    if reported:
-        return
-    if not owners:
-        yield Check(name=title, verdict="ok", says="has no nodes on this machine")
-    elif not alive:
-        yield Check(name=title, verdict="ok", says="stopped, nothing left behind")
-    else:
-        says = f"{len(running)} of {len(owners)} nodes of this machine run"
-        yield Check(name=title, verdict="ok" if running == owners else "warn", says=says)
+        yield "error", f"the disk of {directory} is full", "free some space"
 
 
-def _given_up(directory: Path, cluster: ClusterFile, title: str) -> Iterator[Check]:
+def _given_up(directory: Path, cluster: ClusterFile) -> Iterator[_Finding]:
     """Yield the nodes that the supervisor no longer starts, or that a leader has stopped."""
     try:
         state = read_state(directory)
     except ZraftError as error:
-        says = f"not checked whether a node was given up: {error.what}"
-        yield Check(name=title, verdict="warn", says=says)
+        yield "warn", f"not checked whether a node was given up: {error.what}", ""
         return
-    fatal = {} if state is None else {node: record.fatal for node, record in state.nodes.items()}
     for node in cluster.names:
+        record = None if state is None else state.nodes.get(node)
+        fatal = record.fatal if record else ""
         if was_contradicted(directory / node):
-            verdict: Verdict = "error" if fatal.get(node) else "warn"
-            try_: Text = (
-                suggest("doctor", directory, cluster="")
-                + ", with the directories of any other hosts"
-            )
-            yield Check(name=title, verdict=verdict, says=last_copy_text(node), try_=try_)
-        elif state is not None and fatal.get(node) and cannot_replay(state.nodes[node].last_exit):
+            compare = suggest("doctor", directory, cluster="")
+            advice = compare + ", with the directories of any other hosts"
+            yield "error" if fatal else "warn", last_copy_text(node), advice
+        elif record and fatal and cannot_replay(record.last_exit):
             says = f"{node} was given up: the installed code does not fit its log"
-            try_ = suggest("logs tail", node, cluster=cluster.name)
-            yield Check(name=title, verdict="error", says=says, try_=try_)
-        elif fatal.get(node):
-            says = f"{node} was given up: {fatal[node]}"
-            lacks_memory = fatal[node] == OUT_OF_MEMORY
-            try_ = (
-                more_memory_advice(cluster.name)
-                if lacks_memory
-                else suggest("node inspect", node, cluster=cluster.name)
-            )
-            yield Check(name=title, verdict="error", says=says, try_=try_)
+            yield "error", says, suggest("logs tail", node)
+        elif fatal == OUT_OF_MEMORY:
+            yield "error", f"{node} was given up: {fatal}", more_memory_advice()
+        elif fatal:
+            yield "error", f"{node} was given up: {fatal}", suggest("node inspect", node)
 
 
 class _Refusal(NamedTuple):

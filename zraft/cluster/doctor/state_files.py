@@ -45,9 +45,9 @@ def check_state_files(directories: Iterable[Path]) -> Iterator[Check]:
                 " left: "
                 + suggest("doctor", directory, new_cluster="NEW", accept_loss=True, cluster="")
             )
-            yield Check(name=title, verdict="error", says=says, try_=try_)
+            yield Check(title, "error", says, try_)
         except ZraftError as error:
             says = f"{files} were not checked: {error.what}"
-            yield Check(name=title, verdict="warn", says=says, try_=joined("", error.advice[:1]))
+            yield Check(title, "warn", says, joined("", error.advice[:1]))
         else:
-            yield Check(name=title, verdict="ok", says=f"{files} are whole")
+            yield Check(title, "ok", f"{files} are whole")

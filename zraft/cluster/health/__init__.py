@@ -7,7 +7,6 @@ voters      how many voters may fail, in words
 silence     why a node does not answer, in words
 stops       whether stopping nodes would stop the writes
 disks       what the error of a write says about its disk
-diagnosis   a sentence with its advice
 conditions  the conditions of `cluster wait`, evaluated on node statuses
 quorum      every question about a majority: who counts, who is enough, how many may fail
 stuck       whether a member lacks entries and takes none

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 import msgspec
 
 from zraft.advice import suggest
-from zraft.cluster.health.quorum import Electorate, assess_quorum
+from zraft.cluster.health.quorum import Electorate, answering, assess_quorum
 from zraft.cluster.health.quorum import Statuses as Statuses  # noqa: PLC0414
 from zraft.core.model import LEAP
 from zraft.errors import ControlError
@@ -124,7 +124,7 @@ def preparation_text(statuses: Statuses) -> str:
     """Say what the nodes do before a snapshot can be sent; empty if none is being prepared."""
     return "; ".join(
         f"{name} is {status.preparation.what}{written_text(status)}"
-        for name, status in _answering(statuses).items()
+        for name, status in answering(statuses).items()
         if status.preparation is not None
     )
 
@@ -148,7 +148,7 @@ def last_contacts(name: str, statuses: Statuses) -> list[tuple[int, str, bool]]:
     return [
         # Until a node answers a new leader, that leader counts from its election.
         (peer.contact_ms, other, peer.match_index == 0)
-        for other, status in _answering(statuses).items()
+        for other, status in answering(statuses).items()
         for peer in status.peers
         if peer.name == name and peer.contact_ms is not None
     ]
@@ -164,6 +164,9 @@ def last_heard(name: str, statuses: Statuses) -> str:
 
 
 # ------------------------------------------------------------------------------------ conditions
+
+
+_Condition = Callable[[Statuses, str], str]
 
 
 def check_conditions(conditions: Sequence[str], nodes: int) -> None:
@@ -200,21 +203,21 @@ def closed_gateways(rows: Iterable[NodeRow]) -> str:
 
 
 def _up(statuses: Statuses, wanted: str) -> str:
-    answering = len(_answering(statuses))
-    return f"{answering} of {len(statuses)} nodes answer" if answering < int(wanted) else ""
+    count = len(answering(statuses))
+    return f"{count} of {len(statuses)} nodes answer" if count < int(wanted) else ""
 
 
 def _leader(statuses: Statuses, _wanted: str) -> str:
     if leadership(statuses) is not None:
         return ""
-    answering = _answering(statuses)
-    if not answering:
+    answers = answering(statuses)
+    if not answers:
         return "no node answers"
     views = ", ".join(
         f"{name}: {status.leader or 'no leader'} in term {status.term}"
-        for name, status in answering.items()
+        for name, status in answers.items()
     )
-    tally = Electorate.newest(statuses).tally(answering)
+    tally = Electorate.newest(statuses).tally(answers)
     return f"no leader that {tally.need} of {len(tally.voters)} follow ({views})"
 
 
@@ -223,11 +226,18 @@ def _no_leader(statuses: Statuses, _wanted: str) -> str:
     return f"{found.leader} leads term {found.term}" if found is not None else ""
 
 
-def _another_leader(statuses: Statuses, wanted: str) -> str:
-    found = leadership(statuses)
-    if found is None:
-        return _leader(statuses, "")
-    return f"{wanted} leads term {found.term}" if found.leader == wanted else ""
+def _given_leader(condition: Callable[[NodeStatus, Statuses, str], str]) -> _Condition:
+    """Return a condition that also needs a leader."""
+
+    def why_unmet(statuses: Statuses, wanted: str) -> str:
+        leader = leader_status(statuses)
+        return _leader(statuses, "") if leader is None else condition(leader, statuses, wanted)
+
+    return why_unmet
+
+
+def _another_leader(leader: NodeStatus, _statuses: Statuses, wanted: str) -> str:
+    return f"{wanted} leads term {leader.term}" if leader.name == wanted else ""
 
 
 def _quorum(statuses: Statuses, _wanted: str) -> str:
@@ -241,23 +251,17 @@ def lost_quorum(statuses: Statuses, up: Collection[str]) -> str:
 
 
 def _term(statuses: Statuses, wanted: str) -> str:
-    term = max((status.term for status in _answering(statuses).values()), default=0)
+    term = max((status.term for status in answering(statuses).values()), default=0)
     return f"the term is {term}" if term < int(wanted) else ""
 
 
-def _index(statuses: Statuses, wanted: str) -> str:
-    leader = leader_status(statuses)
-    if leader is None:
-        return _leader(statuses, "")
+def _index(leader: NodeStatus, _statuses: Statuses, wanted: str) -> str:
     return f"the commit index is {leader.commit}" if leader.commit < int(wanted) else ""
 
 
-def _converged(statuses: Statuses, _wanted: str) -> str:
-    leader = leader_status(statuses)
-    if leader is None:
-        return _leader(statuses, "")
+def _converged(leader: NodeStatus, statuses: Statuses, _wanted: str) -> str:
     counted = members(leader, statuses)
-    for name, status in _answering(statuses).items():
+    for name, status in answering(statuses).items():
         if name not in counted:
             continue
         if (status.leader, status.term) != (leader.name, leader.term):
@@ -271,10 +275,7 @@ def _converged(statuses: Statuses, _wanted: str) -> str:
     return ""
 
 
-def _voters(statuses: Statuses, wanted: str) -> str:
-    leader = leader_status(statuses)
-    if leader is None:
-        return _leader(statuses, "")
+def _voters(leader: NodeStatus, _statuses: Statuses, wanted: str) -> str:
     if not has_stable_members(leader):
         return "a change of membership is under way"
     if len(leader.voters) != int(wanted):
@@ -282,10 +283,7 @@ def _voters(statuses: Statuses, wanted: str) -> str:
     return ""
 
 
-def _learner_caught_up(statuses: Statuses, wanted: str) -> str:
-    leader = leader_status(statuses)
-    if leader is None:
-        return _leader(statuses, "")
+def _learner_caught_up(leader: NodeStatus, statuses: Statuses, wanted: str) -> str:
     if wanted not in members(leader, statuses):
         return f"{wanted} is not a member"
     peer = next((peer for peer in leader.peers if peer.name == wanted), None)
@@ -296,10 +294,9 @@ def _learner_caught_up(statuses: Statuses, wanted: str) -> str:
 
 
 def _faults(statuses: Statuses, wanted: str) -> str:
-    answering = _answering(statuses)
     found = {
         fault.id if fault.rule is not None else f"{name}-{fault.id}"
-        for name, status in answering.items()
+        for name, status in answering(statuses).items()
         for fault in status.all_faults
     }
     if len(found) == int(wanted):
@@ -313,22 +310,18 @@ def may_hold_data(statuses: Statuses) -> bool:
     return leader is None or leader.applied < leader.last_index or leader.revision != 1
 
 
-def _answering(statuses: Statuses) -> dict[str, NodeStatus]:
-    return {name: status for name, status in statuses.items() if status is not None}
-
-
 _UP = re.compile(r"up=(\d{1,3})")
-_CONDITIONS: tuple[tuple[re.Pattern[str], Callable[[Statuses, str], str]], ...] = (
+_CONDITIONS: tuple[tuple[re.Pattern[str], _Condition], ...] = (
     (_UP, _up),
     (re.compile("leader"), _leader),
     (re.compile("no-leader"), _no_leader),
-    (re.compile(r"leader!=(\S+)"), _another_leader),
+    (re.compile(r"leader!=(\S+)"), _given_leader(_another_leader)),
     (re.compile("quorum"), _quorum),
     (re.compile(r"term>=(\d{1,18})"), _term),
-    (re.compile(r"index>=(\d{1,18})"), _index),
-    (re.compile("converged"), _converged),
-    (re.compile(r"voters=(\d{1,3})"), _voters),
-    (re.compile(r"learner-caught-up=(\S+)"), _learner_caught_up),
+    (re.compile(r"index>=(\d{1,18})"), _given_leader(_index)),
+    (re.compile("converged"), _given_leader(_converged)),
+    (re.compile(r"voters=(\d{1,3})"), _given_leader(_voters)),
+    (re.compile(r"learner-caught-up=(\S+)"), _given_leader(_learner_caught_up)),
     (re.compile(r"faults=(\d{1,5})"), _faults),
 )
 WORDS = (

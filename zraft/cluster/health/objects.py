@@ -6,8 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from zraft.advice import Advisor, joined, suggest
-from zraft.cluster.health.diagnosis import Diagnosis
+from zraft.advice import Advisor, Text, joined, suggest
 from zraft.protocol.node import NodeStatus
 
 LONG_ENTRY_MS = 1_000
@@ -76,23 +75,16 @@ def held_ms(answers: Sequence[NodeStatus]) -> int | None:
     return max(hold.elapsed_ms for hold in holds)  # a node that has restarted knows only a part
 
 
-def awaited_text(status: NodeStatus) -> Diagnosis:
+def awaited_text(status: NodeStatus) -> tuple[str, Text]:
     """Return why a node with `awaited_voters` answers nothing, and what ends that."""
     names = ",".join(status.awaited_voters)
-    return Diagnosis(
-        f"{status.name} {status.dispute or 'has edited code'}, so requests wait for {names}",
-        (
-            "Run `"
-            + suggest("node start", names)
-            + "`. If that is not possible, or stops the nodes, undo the edit or the setting"
-            " that differs, and restart each node that had it. If the voter is lost"
-            " permanently: `"
-            + suggest("node remove", names)
-            + "`. If the old code is lost too: "
-            + suggest("cluster down")
-            + " && "
-            + suggest("cluster up --accept-replay")
-        ),
+    text = f"{status.name} {status.dispute or 'has edited code'}, so requests wait for {names}"
+    start, remove = suggest("node start", names), suggest("node remove", names)
+    replay = suggest("cluster down") + " && " + suggest("cluster up --accept-replay")
+    return text, (
+        "Run `" + start + "`. If that is not possible, or stops the nodes, undo the edit or the"
+        " setting that differs, and restart each node that had it. If the voter is lost"
+        " permanently: `" + remove + "`. If the old code is lost too: " + replay
     )
 
 

@@ -122,6 +122,11 @@ class Quorum(NamedTuple):
         return f"{answer}, but no leader is in contact with {self.need} of them"
 
 
+def answering(statuses: Statuses) -> dict[str, NodeStatus]:
+    """Return the statuses of the nodes that have answered."""
+    return {name: status for name, status in statuses.items() if status is not None}
+
+
 def majority(voters: Collection[object]) -> int:
     """Return how many voters a decision needs."""
     return len(voters) // 2 + 1
@@ -139,8 +144,7 @@ def count_text(have: int, voters: int, nodes: int) -> str:
 
 def quorum_answers(statuses: Statuses) -> bool:
     """Return whether the nodes that answer are a quorum, whether or not they reach each other."""
-    answering = [name for name, status in statuses.items() if status is not None]
-    return Electorate.newest(statuses).is_quorum(answering)
+    return Electorate.newest(statuses).is_quorum(answering(statuses))
 
 
 def has_lost_state(status: NodeStatus) -> bool:
@@ -162,7 +166,7 @@ def can_start_again(status: NodeStatus) -> bool:
 
 def assess_quorum(statuses: Statuses, leader: NodeStatus | None) -> Quorum:
     """Return the verdict. `leader` is the one that a majority names, which may be out of date."""
-    answers = {name: status for name, status in statuses.items() if status is not None}
+    answers = answering(statuses)
     electorate = Electorate.of(leader, statuses) if leader else Electorate.newest(statuses)
     broken = {frozenset(link) for status in answers.values() for link in _broken_links(status)}
 
@@ -234,7 +238,7 @@ def failed_voters(leader: NodeStatus) -> list[str]:
 
 def in_contact(leader: NodeStatus, statuses: Statuses) -> set[str]:
     """Return the leader, and the members that answer, reach it, and take its entries."""
-    answers = {name: status for name, status in statuses.items() if status is not None}
+    answers = answering(statuses)
     broken = {frozenset(link) for status in answers.values() for link in _broken_links(status)}
     following = (_followers(leader, answers) & answers.keys()) - stuck_peers(leader)
     return {name for name in following if {leader.name, name} not in broken}

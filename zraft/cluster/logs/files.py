@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, Protocol
 import msgspec.json
 
 from zraft import clock
-from zraft.cluster.logs.merge import Line
+from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line
 from zraft.cluster.logs.streams import STDERR, TRACE, Span, Stream, end_of_lines
 
 STREAMS = ("log.jsonl", TRACE, STDERR)
@@ -184,7 +184,7 @@ def _since_boot_ns(ts: str, boot: str) -> int:
 def _shifted(ts: str, by_ns: int) -> str:
     """Return a line's time on the local wall clock, so that merged timestamps do not jump."""
     try:
-        moment = datetime.fromisoformat(ts.replace("Z", "+00:00"))
+        moment = datetime.fromisoformat(ts)
     except ValueError:
         return ts
     return f"{moment + timedelta(microseconds=by_ns // 1000):%Y-%m-%dT%H:%M:%S.%f}Z"
@@ -391,6 +391,7 @@ class LogFiles:
         `boot` is the wall time of the last boot, if the files may come from another machine.
         """
         self.elsewhere = elsewhere
+        self.window_ns = WINDOW_ELSEWHERE_NS if elsewhere else WINDOW_NS  # how late a line may come
         self._directory = directory
         self._nodes = nodes
         self._boot = boot or boot_time()

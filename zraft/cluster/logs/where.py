@@ -90,6 +90,12 @@ def parse_where(text: str, known: Collection[str] | None = None) -> Condition:
     return lambda fields: bool(value(fields))
 
 
+def nearest(word: str, known: Collection[str], kind: str) -> str:
+    """Return the advice for a word that is none of the `known` fields or events."""
+    meant = did_you_mean(word, sorted(known))
+    return f"did you mean {meant}?" if meant else f"see docs/reference/events.md for all {kind}"
+
+
 def _syntax_fault(text: str, error: Exception) -> str:
     if re.search(r"&&|\|\||!(?!=)", text):
         return "the operators are written and, or, not"
@@ -115,13 +121,10 @@ def _check_words(tree: ast.expr, text: str, known: Collection[str]) -> None:
     unquoted = [word for word in unknown if word in operands]
     if typos := [word for word in unknown if word not in operands]:
         name = _source(typos[0], text)
-        meant = did_you_mean(name, sorted(known))
         raise ControlError(
             f'--where: no field "{name}"',
             why=f'a word without quotes names a field; text is written "{name}"',
-            try_=f"did you mean {meant}?"
-            if meant
-            else "see docs/reference/events.md for all fields",
+            try_=nearest(name, known, "fields"),
         )
     if not unquoted and not ambiguous:
         return

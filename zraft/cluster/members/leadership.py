@@ -6,8 +6,6 @@ either a majority follows a leader of a higher term, or the old leader continues
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 import msgspec
 
 from zraft import clock
@@ -15,13 +13,7 @@ from zraft.advice import suggest
 from zraft.cluster.connect.view import ClusterView, NotYet
 from zraft.cluster.health.conditions import Statuses, leader_status, unmet
 from zraft.errors import Unavailable
-from zraft.protocol.node import (
-    Campaign,
-    ControlFailure,
-    NodeStatus,
-    StepDown,
-    TransferLeadership,
-)
+from zraft.protocol.node import Campaign, ControlFailure, NodeStatus, StepDown, TransferLeadership
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline
 
@@ -41,15 +33,6 @@ class LeadershipChange(msgspec.Struct, frozen=True, kw_only=True):
     message: str = ""  # the reply of the node that was asked
 
 
-class _StartedTransfer(NamedTuple):
-    """A leader that was asked to transfer leadership. `is_accepted`: it has answered."""
-
-    leader: NodeStatus
-    started_ns: int
-    message: str
-    is_accepted: bool = False
-
-
 def transfer(cluster: ClusterView, to: str, timeout_ms: int, *, wait: bool) -> LeadershipChange:
     """Transfer leadership to `to`; if that is empty, to the voter with the longest log.
 
@@ -60,28 +43,26 @@ def transfer(cluster: ClusterView, to: str, timeout_ms: int, *, wait: bool) -> L
     if to:
         cluster.file.member_id(to)  # raises for an unknown name
     deadline = Deadline(timeout_ms)
+    started_ns, message, is_accepted = 0, f"{to} leads already", False
 
-    def begin(statuses: Statuses) -> _StartedTransfer | NotYet:
-        leader = leader_status(statuses)
-        if leader is None:
+    def begin(statuses: Statuses) -> NodeStatus | NotYet:
+        nonlocal started_ns, message, is_accepted
+        if (leader := leader_status(statuses)) is None:
             return NotYet(unmet("leader", statuses))
         started_ns = clock.monotonic_ns()
         if leader.name == to:
-            return _StartedTransfer(leader, started_ns, f"{to} leads already")
+            return leader
         if wait and (behind := _only_targets_behind(leader, to)):
             return NotYet(f"a snapshot is on its way to {', '.join(behind)}")
-        request = TransferLeadership(to=to)
-        reply = cluster.ask_all([leader.name], request)[leader.name]
+        reply = cluster.ask_all([leader.name], TransferLeadership(to=to))[leader.name]
         if isinstance(reply, ControlFailure):
             if reply.code == NOT_LEADER or reply.passes:
                 return NotYet(reply.message)
             raise error_of(reply)
-        message = getattr(reply, "message", "") or "begun"
-        return _StartedTransfer(leader, started_ns, message, reply is not None)
+        message, is_accepted = getattr(reply, "message", "") or "begun", reply is not None
+        return leader
 
-    leader, started_ns, message, is_accepted = cluster.watch(
-        begin, deadline, "leadership was not transferred"
-    )
+    leader = cluster.watch(begin, deadline, "leadership was not transferred")
     if leader.name == to or not wait:
         return _outcome(leader, leader, started_ns, message)
     return _next_leader(cluster, leader, started_ns, deadline, may_give_up=is_accepted)
@@ -99,12 +80,7 @@ def _only_targets_behind(leader: NodeStatus, to: str) -> list[str]:
 
 
 def force_election(
-    cluster: ClusterView,
-    name: str,
-    request: StepDown | Campaign,
-    timeout_ms: int,
-    *,
-    wait: bool,
+    cluster: ClusterView, name: str, request: StepDown | Campaign, timeout_ms: int, *, wait: bool
 ) -> LeadershipChange:
     """Make a node step down or campaign; with `wait`, return the leader of a later term.
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import fnmatch
 import json
 import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -11,13 +13,14 @@ from typing import Any
 import pytest
 
 from zraft import clock
-from zraft.cli.commands.logs.verbs import wait_for_line
 from zraft.cli.main import main
 from zraft.cluster.logs.files import LogFile, LogFiles, boot_time
+from zraft.cluster.logs.follow import wait_for_line
 from zraft.cluster.logs.heartbeats import HeartbeatClassifier
 from zraft.cluster.logs.merge import Line
 from zraft.cluster.logs.search import Filters
 from zraft.cluster.logs.where import parse_where
+from zraft.events.catalog import EVENTS
 from zraft.events.writer import Telemetry
 
 BASE_NS = 1_000_000_000_000
@@ -374,3 +377,10 @@ def test_lines_of_the_program_itself_are_understood(
 def test_a_field_that_no_line_has_is_refused(capsys, verb):
     assert main(["logs", *verb, "--field", "trem"]) == 2
     assert "did you mean term?" in capsys.readouterr().err
+
+
+def test_the_examples_of_wait_name_events_that_exist(capsys):
+    assert main(["logs", "wait", "--help"]) == 0
+    named = re.findall(r"zraft logs wait '?([a-z_.*]+)", capsys.readouterr().out)
+    assert len(named) >= 3
+    assert [glob for glob in named if "." in glob and not fnmatch.filter(EVENTS, glob)] == []

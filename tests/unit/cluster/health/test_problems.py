@@ -14,7 +14,6 @@ from tests.support.statuses import HOSTS, NAMES, Document, answer, facts_of, pro
 from zraft.advice import Advisor
 from zraft.cli.commands.explain import all_topics
 from zraft.cluster.doctor.checkup import cluster_checks
-from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.problems.codes import CODES
 from zraft.cluster.health.problems.evaluate import evaluate
 from zraft.protocol.node import (
@@ -108,7 +107,7 @@ SITUATIONS = {  # most with effects, which must not be named
     "link-broken": {"cut": [("n5", "n1")], "n1": {"leader": None}},
     "name-unresolved": {"cut": [("n1", "n2")], "row1": {"unresolved": ["n2"]}},
     "remote-ports-closed": {"closed_ports": NAMES[1:], "own": ["n1"]},
-    "access-outdated": silent("unknown") | {"refusal": Diagnosis("other keys", "renew")},
+    "access-outdated": silent("unknown") | {"refusal": ("other keys", "renew")},
     "disk-unwritable": silent("backoff", disk_error="EROFS", recent_crashes=3),
     "disk-stalled": silent("running", disk_wait_ms=15_000),
     "handshakes-failing": gateway(handshake_error="unknown ca"),

@@ -8,15 +8,14 @@ and what cannot be determined. It changes nothing; only `--new-cluster` creates 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
+from collections.abc import Iterator, Sequence
+from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
-import msgspec
 import typer
 
-from zraft.advice import suggest
+from zraft.advice import Text, suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, join_and
@@ -24,7 +23,8 @@ from zraft.errors import ControlError
 
 if TYPE_CHECKING:
     from zraft.cluster.doctor.checkup import Check
-    from zraft.storage.survivors import Survivor, SurvivorComparison
+    from zraft.cluster.doctor.reports import CheckRow, LostCluster
+    from zraft.storage.survivors import SurvivorComparison
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -117,76 +117,26 @@ def doctor(
         from zraft.cli.commands.doctor.replay import report_replay
 
         return report_replay(run, _compare_given(run, directories), directories)
+    from zraft.cluster.doctor.reports import Checkup, check_installation, examine
+
     if directories:
-        return _examine(run, directories)
-    return _check_installation(run)
-
-
-def _check_installation(run: CommandContext) -> int:
-    """Check this machine and every cluster of this user."""
-    from zraft.cluster.doctor.environment import check_clusters, check_environment
-    from zraft.cluster.doctor.state_files import check_state_files, lacks_files, local_members
-
-    with run.out.working("measuring the disk"):
-        checks = [*check_environment(run.environ), *check_clusters(run.environ)]
-    with run.out.working("reading the state's files"):
-        for directory in local_members(run.environ):
-            for check in check_state_files([directory]):
-                # Deleted tables open as empty ones, which pass the scan.
-                if check.verdict != "ok" or not lacks_files(directory, checks):
-                    checks.append(check)
-    wrong = any(check.verdict == "error" for check in checks)
-    document = {
-        "schema": "zraft.doctor/1",
-        "ok": not wrong,
-        "checks": [_check_document(one, run.out) for one in checks],
-        "problems": [
-            {"cluster": one.name.removeprefix("cluster "), **msgspec.to_builtins(one.problem)}
-            for one in checks
-            if one.problem is not None
-        ],
-    }
-    run.out.result(document, lambda: _print_checks(checks, run.out))
-    return EXIT_CHECK_FAILED if wrong else EXIT_OK
-
-
-def _check_document(one: Check, out: Output) -> dict[str, Any]:
-    return {
-        "name": one.name,
-        "verdict": one.verdict,
-        "says": one.says,
-        "try": out.render(one.try_) or None,
-    }
-
-
-def _print_checks(checks: Sequence[Check], out: Output) -> None:
-    for check in checks:
-        mark, style = MARKS[check.verdict]
-        title = f"{check.name}: " if check.name.startswith("cluster") else ""
-        code = "" if check.problem is None else f" [{check.problem.code}]"
-        advice = " → " + check.try_ if check.try_ else ""
-        out.line(f"{out.paint(mark, style)} {title}{check.says}{code}" + advice)
-
-
-# --------------------------------------------------------------------------- a cluster that is lost
-
-
-def _examine(run: CommandContext, given: Sequence[str]) -> int:
-    from zraft.cluster.doctor.state_files import check_state_files
-
-    comparison = _compare_given(run, given)
-    document = finding_document(comparison)
-    checks = [*check_state_files(one.member.directory for one in comparison.survivors)]
-    document["state_files"] = [_check_document(one, run.out) for one in checks]
-    has_whole_files = all(check.verdict != "error" for check in checks)
-    document["ok"] &= has_whole_files
+        lost = examine(found := _compare_given(run, directories))
+        run.out.result(lost, lambda: _print_lost(lost, found, run.out))
+        return EXIT_OK if lost.ok else EXIT_CHECK_FAILED
+    checks = check_installation(run.environ, run.out)
 
     def human() -> None:
-        _print_finding(comparison, run.out, has_whole_files=has_whole_files)
-        _print_checks(checks, run.out)
+        for one in checks:
+            run.out.line(_check_text(one, run.out, f" [{one.problem.code}]" if one.problem else ""))
 
-    run.out.result(document, human)
-    return EXIT_OK if document["ok"] else EXIT_CHECK_FAILED
+    run.out.result(checkup := Checkup.of(checks), human)
+    return EXIT_OK if checkup.ok else EXIT_CHECK_FAILED
+
+
+def _check_text(check: Check | CheckRow, out: Output, code: str = "") -> Text:
+    title = f"{check.name}: " if check.name.startswith("cluster") else ""
+    advice = " → " + check.try_ if check.try_ else ""
+    return f"{out.paint(*MARKS[check.verdict])} {title}{check.says}{code}" + advice
 
 
 def _compare_given(run: CommandContext, given: Sequence[str]) -> SurvivorComparison:
@@ -198,142 +148,72 @@ def _compare_given(run: CommandContext, given: Sequence[str]) -> SurvivorCompari
     return comparison
 
 
-def finding_document(comparison: SurvivorComparison) -> dict[str, Any]:
-    """Return what is known about a lost cluster, for programs."""
-    best, names = comparison.best, _names(comparison)
-    return {
-        "schema": "zraft.doctor.survivors/1",
-        "ok": not comparison.may_be_lost,
-        "cluster": best.member.cluster,
-        "cluster_id": f"{best.member.cluster_id:016x}",
-        "best": best.member.name,
-        "last_index": best.last_id.index,
-        "last_term": best.last_id.term,
-        "members": [_survivor_document(one) for one in comparison.survivors],
-        "voters": [names[member] for member in comparison.configuration.voters],
-        "missing": sorted(names[member] for member in comparison.missing),
-        "has_quorum": comparison.has_quorum,
-        "may_be_lost": comparison.may_be_lost,
-        "certain_index": comparison.certain_index,
-        "shared_index": comparison.shared_index,
-        "known_index": comparison.known_index,
-        "rivals": [one.member.name for one in comparison.rivals],
-        "contradictions": [
-            {"name": name, "from_index": index} for name, index in comparison.contradictions
-        ],
-    }
-
-
-def _survivor_document(one: Survivor) -> dict[str, Any]:
-    log = one.log
-    return {
-        "name": one.member.name,
-        "member_id": f"{one.member.member_id:016x}",
-        "directory": str(one.member.directory),
-        "term": log.hard_state.term,
-        "first_index": log.entries.first_index,
-        "last_index": one.last_id.index,
-        "last_term": one.last_id.term,
-        "snapshot_index": 0 if one.snapshot is None else one.snapshot.index,
-        "last_written": _last_written(one).isoformat(),
-        "torn": None if log.torn is None else log.torn._asdict(),
-        "damage": None if log.damage is None else log.damage._asdict(),
-    }
-
-
-def _names(comparison: SurvivorComparison) -> Mapping[int, str]:
-    known = {member_id: name for name, member_id in comparison.best.member.members}
-    known |= {one.member.member_id: one.member.name for one in comparison.survivors}
-    known |= {member.member_id: member.name for member in comparison.configuration.members}
-    members = [*comparison.configuration.electorate, *comparison.missing]
-    return {member: known.get(member, f"{member:016x}") for member in members} | known
-
-
-def _last_written(one: Survivor) -> datetime:
-    """Return when the log was last written, by the wall clock of the machine that wrote it."""
-    times = [path.stat().st_mtime for path in one.member.wal_directory.glob("*.wal")]
-    return datetime.fromtimestamp(max(times, default=0), UTC)
-
-
-def _print_finding(comparison: SurvivorComparison, out: Output, *, has_whole_files: bool) -> None:
+def _print_lost(lost: LostCluster, found: SurvivorComparison, out: Output) -> None:
     rows = []
-    for one in comparison.survivors:
-        log = one.log
-        note = "best" if one is comparison.best else ""
-        if log.damage is not None:
-            kind = "" if one.is_rolled_back else "damaged: "
-            note = f"{note} {kind}{log.damage.what}".strip()
-        elif log.torn is not None:
-            note = f"{note} torn end, never acknowledged".strip()
-        last = f"{one.last_id.index} (term {one.last_id.term})"
-        cells = [one.member.name, str(log.hard_state.term), last]
-        rows.append([*cells, f"{_last_written(one):%Y-%m-%d %H:%M:%S}Z", note])
+    for one, survivor in zip(lost.members, found.survivors, strict=True):
+        note = "best" if survivor is found.best else ""
+        if one.damage is not None:
+            note += f" {'' if survivor.is_rolled_back else 'damaged: '}{one.damage.what}"
+        elif one.torn is not None:
+            note += " torn end, never acknowledged"
+        last = f"{one.last_index} (term {one.last_term})"
+        written = f"{datetime.fromisoformat(one.last_written):%Y-%m-%d %H:%M:%S}Z"
+        rows.append([one.name, str(one.term), last, written, note.strip()])
     out.table(["NODE", "TERM", "LAST", "WRITTEN", "NOTE"], rows)
-    for mark, text in findings_in_words(comparison, has_whole_files=has_whole_files):
+    for mark, text in (_verdict(lost, found), *_remarks(lost)):
         out.line(f"{out.paint(*MARKS[mark])} {text}")
+    for check in lost.state_files:
+        out.line(_check_text(check, out))
 
 
-def findings_in_words(
-    comparison: SurvivorComparison, *, has_whole_files: bool = True
-) -> list[tuple[str, str]]:
-    """Return what the comparison means, as lines with a verdict each."""
+def _verdict(lost: LostCluster, found: SurvivorComparison) -> tuple[str, str]:
+    """Return a mark, and whether acknowledged writes are lost."""
     from zraft.cluster.backup.recovery.survivors import has_diverged, rivals_text
 
-    best, names = comparison.best, _names(comparison)
-    last = best.last_id.index
-    electorate = comparison.configuration.electorate
-    lines = []
-    missing = sorted(names[member] for member in comparison.missing)
-    gone = f"{len(missing)} of {len(electorate)} voters are missing ({join_and(missing)})"
-    if unfit := sorted(
-        one.member.name
-        for one in comparison.survivors
-        if one.log.damage is not None and one.member.member_id in electorate
-    ):
+    if lost.has_quorum:
+        if any(check.verdict == "error" for check in lost.state_files):
+            return "warn", "a majority of the voters has its log, but see the state's files"
+        if diverged := sorted(one.member.name for one in found.survivors if has_diverged(one)):
+            return "warn", (
+                f"a majority of the voters has its log, but {join_and(diverged)} stopped with"
+                " another state; if the others are no majority, add: --new-cluster rescued -n 1"
+                " --accept-loss"
+            )
+        return "ok", "a majority of the voters is here: start the cluster; nothing is lost"
+    if lost.rivals:
+        return "error", f"there are two histories: {rivals_text(found)}"
+    last, electorate = lost.last_index, found.configuration.electorate
+    if lost.known_index > last:
+        text = f"entries up to {lost.known_index} were committed; those after {last} are lost"
+        return "error", f"{text}, and perhaps later ones"
+    gone = f"{len(lost.missing)} of {len(electorate)} voters are missing ({join_and(lost.missing)})"
+    voters = (one for one in found.survivors if one.member.member_id in electorate)
+    if unfit := sorted(one.member.name for one in voters if one.log.damage is not None):
         damaged = f"{join_and(unfit)} {'has' if len(unfit) == 1 else 'have'} lost data"
-        gone = f"{gone}, {damaged}" if missing else damaged
-    diverged = sorted(one.member.name for one in comparison.survivors if has_diverged(one))
-    if comparison.has_quorum and not has_whole_files:
-        lines.append(("warn", "a majority of the voters has its log, but see the state's files"))
-    elif comparison.has_quorum and diverged:
-        text = (
-            f"a majority of the voters has its log, but {join_and(diverged)} stopped with another"
-            " state; if the others are no majority, add: --new-cluster rescued -n 1 --accept-loss"
-        )
-        lines.append(("warn", text))
-    elif comparison.has_quorum:
-        lines.append(("ok", "a majority of the voters is here: start the cluster; nothing is lost"))
-    elif comparison.rivals:
-        lines.append(("error", f"there are two histories: {rivals_text(comparison)}"))
-    elif comparison.known_index > last:
-        text = f"entries up to {comparison.known_index} were committed; those after {last} are lost"
-        lines.append(("error", f"{text}, and perhaps later ones"))
-    elif comparison.may_be_lost and len(electorate) == 1:
-        text = f"{gone}: writes after index {last} may be lost; their number is unknown"
-        lines.append(("error", text))
-    elif comparison.may_be_lost:
-        of = " of the old or the new voters" if comparison.configuration.outgoing else ""
-        text = (
-            f"{gone}, and they are a majority{of}: writes after index"
-            f" {last} that only they acknowledged are lost; their number is unknown"
-        )
-        lines.append(("error", text))
-    else:
-        text = f"{gone}, too few to commit anything alone: no acknowledged write is lost"
-        lines.append(("ok", text))
-    certain = max(comparison.certain_index, comparison.shared_index if comparison.has_quorum else 0)
-    if certain and not comparison.rivals:
-        lines.append(("ok", f"certainly committed: everything up to index {certain}"))
-    if last > comparison.shared_index and not comparison.rivals:
-        first = max(comparison.shared_index, comparison.certain_index) + 1
+        gone = f"{gone}, {damaged}" if lost.missing else damaged
+    if not lost.may_be_lost:
+        return "ok", f"{gone}, too few to commit anything alone: no acknowledged write is lost"
+    if len(electorate) == 1:
+        return "error", f"{gone}: writes after index {last} may be lost; their number is unknown"
+    of = " of the old or the new voters" if found.configuration.outgoing else ""
+    text = f"writes after index {last} that only they acknowledged are lost"
+    return "error", f"{gone}, and they are a majority{of}: {text}; their number is unknown"
+
+
+def _remarks(lost: LostCluster) -> Iterator[tuple[str, str]]:
+    if not lost.rivals:
+        if certain := max(lost.certain_index, lost.shared_index if lost.has_quorum else 0):
+            yield "ok", f"certainly committed: everything up to index {certain}"
+        first, last = max(lost.shared_index, lost.certain_index) + 1, lost.last_index
         if first <= last:
             which = f"entry {last}" if first == last else f"entries {first} to {last}"
-            text = f"{which} may never have been committed; recovery would keep what is there"
-            lines.append(("warn", text))
-    for name, index in comparison.contradictions:
-        never = "" if comparison.rivals else "; those entries were never committed"
-        lines.append(("warn", f"{name} differs from index {index} on{never}"))
-    for one in comparison.survivors:
-        if (damage := one.log.damage) is not None:
-            lines.append(("warn", f"{one.member.name} will not start: {damage.what}: {damage.why}"))
-    return lines
+            yield (
+                "warn",
+                f"{which} may never have been committed; recovery would keep what is there",
+            )
+    for other in lost.contradictions:
+        never = "" if lost.rivals else "; those entries were never committed"
+        yield "warn", f"{other.name} differs from index {other.from_index} on{never}"
+    for one in lost.members:
+        if one.damage is not None:
+            yield "warn", f"{one.name} will not start: {one.damage.what}: {one.damage.why}"

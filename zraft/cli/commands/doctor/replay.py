@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
@@ -12,9 +14,27 @@ from zraft.cluster.backup.recovery.plan import lost_origin
 from zraft.cluster.backup.recovery.replay import ENTRY_TIMEOUT_MS, ReplayOptions, find_fatal_entries
 from zraft.cluster.doctor.entries import describe_entry
 from zraft.errors import ChangedResultError
+from zraft.protocol.results import Result
 
 if TYPE_CHECKING:
     from zraft.storage.survivors import SurvivorComparison
+
+
+class FatalRow(msgspec.Struct):
+    """An entry that stops the state machine, and how."""
+
+    index: int
+    command: str
+    effect: str
+
+
+class Replay(Result, tag="zraft.doctor.replay/1", kw_only=True):
+    """What stops the best log. `changed`: the code computes another result than it once did."""
+
+    node: str
+    last_index: int
+    fatal: list[FatalRow]
+    changed: str | None
 
 
 def replay_options(run: CommandContext) -> ReplayOptions:
@@ -36,16 +56,13 @@ def report_replay(
         fatal, changed = [], error
     skips = [word for one in fatal for word in ("--skip-entry", str(one.log_index))]
     repair = suggest("doctor", *directories, new_cluster="rescued", cluster="").with_flags(*skips)
-    document = {
-        "schema": "zraft.doctor.replay/1",
-        "ok": not (fatal or changed),
-        "node": best.member.name,
-        "last_index": best.last_id.index,
-        "fatal": [
-            {"index": one.log_index, "command": one.command, "effect": one.effect} for one in fatal
-        ],
-        "changed": None if changed is None else changed.what,
-    }
+    result = Replay(
+        ok=not (fatal or changed),
+        node=best.member.name,
+        last_index=best.last_id.index,
+        fatal=[FatalRow(one.log_index, one.command, one.effect) for one in fatal],
+        changed=None if changed is None else changed.what,
+    )
 
     def human() -> None:
         out = run.out
@@ -64,5 +81,5 @@ def report_replay(
         elif fatal:
             out.hint("correct the state machine and start the cluster again, or: " + repair)
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     return EXIT_CHECK_FAILED if fatal or changed else EXIT_OK

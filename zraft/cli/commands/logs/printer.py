@@ -77,29 +77,35 @@ class LogPrinter:
         lines = matches.blocks.lines() if merger is None else until_now(matches, merger)
         wanted = islice(self.select(lines), surplus, None)
         is_few = count is not None and count <= HELD_LINES
-        self.show(deque(wanted, count) if is_few else wanted, fold=False)
+        self.show(deque(wanted, count) if is_few else wanted)
         return matches
 
-    def show(self, lines: Iterable[Line], *, fold: bool) -> None:
-        """Print lines; with `fold`, periodically print the count of hidden heartbeats too."""
+    def show(self, lines: Iterable[Line]) -> None:
+        """Print lines."""
         for line in lines:
-            if fold and clock.monotonic_ns() - self._folded_ns > FOLD_EVERY_NS:
-                self.fold()
-                self._folded_ns = clock.monotonic_ns()
-            self._show_line(line)
+            if self._out.machine:
+                print_for_program(self._out, line)
+            else:
+                self._rows.write(line, *event_and_text(line.fields))
         self._out.stdout.flush()
+
+    def follow(self, lines: Iterable[Line]) -> None:
+        """Print the wanted ones of new lines, and now and then the count of hidden heartbeats."""
+
+        def with_counts() -> Iterator[Line]:
+            for line in self.select(lines):
+                if clock.monotonic_ns() - self._folded_ns > FOLD_EVERY_NS:
+                    self.fold()
+                    self._folded_ns = clock.monotonic_ns()
+                yield line
+
+        self.show(with_counts())
 
     def fold(self) -> None:
         """Print the count of hidden heartbeats, unless a program reads the output."""
         if self._hidden and not self._out.machine and self._out.mode != "plain":
             aside(self._out, f"{self._hidden} heartbeats hidden (show: --heartbeats)")
         self._hidden = 0
-
-    def _show_line(self, line: Line) -> None:
-        if self._out.machine:
-            print_for_program(self._out, line)
-        else:
-            self._rows.write(line, *event_and_text(line.fields))
 
 
 def print_for_program(out: Output, line: Line) -> None:
@@ -170,7 +176,7 @@ def until_now(matches: Matches, merger: Merger) -> Iterator[Line]:
 def local_time(ts: str) -> str:
     """Return the local time of day of a timestamp, in milliseconds."""
     try:
-        moment = datetime.fromisoformat(ts.replace("Z", "+00:00")).astimezone()
+        moment = datetime.fromisoformat(ts).astimezone()
     except (ValueError, OverflowError):
         return f"{ts[:12]:<12}"
     return f"{moment:%H:%M:%S}.{moment.microsecond // 1000:03d}"

@@ -7,10 +7,9 @@ It reads files, and contacts the nodes only to resolve a role or to have heartbe
 from __future__ import annotations
 
 import fnmatch
-import random
 import select
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from typing import Annotated
 
@@ -28,10 +27,11 @@ from zraft.cli.output import Output
 from zraft.cli.words import items
 from zraft.cluster.logs.blocks import read_new
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles
-from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
-from zraft.cluster.logs.search import Filters, search
+from zraft.cluster.logs.follow import TraceRequests, wait_for_line
+from zraft.cluster.logs.merge import Line, Merger
+from zraft.cluster.logs.search import Filters
 from zraft.cluster.logs.story import PIPED_STORY, STORY
-from zraft.cluster.logs.where import LEVELS, LOG_FIELDS, parse_where
+from zraft.cluster.logs.where import LEVELS, LOG_FIELDS, nearest, parse_where
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.events.catalog import EVENTS
 from zraft.inputs.text import printable
@@ -141,39 +141,6 @@ class NotSeen(ZraftError):
     exit_code = 6
 
 
-class TraceRequests:
-    """Has the nodes trace a steady load while a command runs, and on request every heartbeat."""
-
-    FOR_MS = 3_000
-    RENEW_MS = 1_000
-    ASK_MS = 200
-    WRITTEN_MS = 300  # some rounds of heartbeats, and the time until they are in the files
-
-    def __init__(self, run: CommandContext, *, wanted: bool, folds: bool = False) -> None:
-        """Send requests only if `wanted` and `logging.trace` is auto; other modes are fixed."""
-        mode = run.cluster_file().settings.get("logging", {}).get("trace", "auto")
-        self._run = run
-        self._folds = folds
-        self._next_ms = 0 if wanted and mode == "auto" else None
-
-    def renew(self) -> bool:
-        """Repeat the trace request if it is due; return whether a node accepted it now."""
-        if self._next_ms is None or clock.monotonic_ms() < self._next_ms:
-            return False
-        from zraft.cluster.connect.view import ClusterView
-        from zraft.protocol.node import ControlDone, Trace
-
-        self._next_ms = clock.monotonic_ms() + self.RENEW_MS
-        with (
-            suppress(ZraftError),  # the files can be read all the same
-            closing(ClusterView.open(self._run.cluster, self._run.environ)) as view,
-        ):
-            request = Trace("auto", self.FOR_MS, self._folds)
-            replies = view.ask_all(view.file.names, request, timeout_ms=self.ASK_MS)
-            return any(isinstance(reply, ControlDone) for reply in replies.values())
-        return False
-
-
 @command(
     app,
     "logs tail",
@@ -237,7 +204,6 @@ def tail(
     names = run.cluster_file().names
     nodes = _chosen(run, targets or [], names)
     files = open_files(run, nodes)
-    window_ns = WINDOW_ELSEWHERE_NS if files.elsewhere else WINDOW_NS
     if story or (not is_chosen and not run.out.machine and run.out.mode != "plain"):
         is_piped = not (story or run.out.is_terminal)
         teller = StoryPrinter(
@@ -248,15 +214,15 @@ def tail(
             with_info=is_piped and (lines is not None or follow),
         )
         with closing(files):
-            _tell_story(run, files, lines, teller, window_ns if follow else None, since_ns)
+            _tell_story(run, files, lines, teller, since_ns, follow=follow)
         return EXIT_OK
     printer = LogPrinter(run.out, filters, heartbeats=heartbeats, width=name_width(names))
     count = DEFAULT_LINES if lines is None and since is None else lines
     is_plain = lines is None and filters == Filters(level)
-    merger = Merger(window_ns) if follow else None
+    merger = Merger(files.window_ns) if follow else None
     with closing(files):
         wants_routine = follow and _wants_any(filters, SAMPLED)
-        traces = TraceRequests(run, wanted=heartbeats or wants_routine, folds=not heartbeats)
+        traces = _traces(run, wanted=heartbeats or wants_routine, folds=not heartbeats)
         if traces.renew() and not follow:
             clock.pause(traces.WRITTEN_MS)
         limit_bytes = PLAIN_TRACE_BYTES if is_plain else None
@@ -264,14 +230,13 @@ def tail(
         if merger is None:
             printer.fold()
         if matches.searched_from is not None:
-            _warn_of_search_limit(run, matches.searched_from)
+            run.out.warning(
+                f"traces before {time_of(matches.searched_from)} were not searched and may hold"
+                f" more lines; to search them all, add -n {DEFAULT_LINES}"
+            )
         report_gaps(run, files)
         if merger is not None:
-            for _ in _polls(run.out, files, discover=nodes is None):
-                traces.renew()
-                printer.show(printer.select(read_new(files, merger)), fold=True)
-                printer.show(printer.select(merger.ready(clock.monotonic_ns())), fold=True)
-                report_gaps(run, files)
+            _follow(run, files, merger, traces, printer.follow)
     return EXIT_OK
 
 
@@ -280,32 +245,40 @@ def _tell_story(
     files: LogFiles,
     lines: int | None,
     printer: StoryPrinter,
-    window_ns: int | None,
     since_ns: int | None,
+    *,
+    follow: bool,
 ) -> None:
-    """Print the last rows of the story. With the window of a merger, go on to follow it."""
     most = DEFAULT_LINES if since_ns is None else MAX_STORY_ROWS
-    rows = most if lines is None else lines
-    traces = TraceRequests(run, wanted=window_ns is not None, folds=True)
+    rows, window_ns = most if lines is None else lines, files.window_ns if follow else None
+    traces = _traces(run, wanted=follow, folds=True)
     traces.renew()
     merger = printer.show_last(
         files, rows, window_ns=window_ns, trace_limit_bytes=PLAIN_TRACE_BYTES, since_ns=since_ns
     )
     report_gaps(run, files)
     if merger is not None:
-        for _ in _polls(run.out, files, discover=True):
-            traces.renew()
-            printer.follow(read_new(files, merger))
-            printer.follow(merger.ready(clock.monotonic_ns()))
-            report_gaps(run, files)
+        _follow(run, files, merger, traces, printer.follow)
 
 
-def _warn_of_search_limit(run: CommandContext, oldest: Line) -> None:
-    since = time_of(oldest)
-    run.out.warning(
-        f"traces before {since} were not searched and may hold more lines; "
-        f"to search them all, add -n {DEFAULT_LINES}"
-    )
+def _follow(
+    run: CommandContext,
+    files: LogFiles,
+    merger: Merger,
+    traces: TraceRequests,
+    show: Callable[[Iterable[Line]], None],
+) -> None:
+    for _ in _polls(run.out, files):
+        traces.renew()
+        show(read_new(files, merger))
+        show(merger.ready(clock.monotonic_ns()))
+        report_gaps(run, files)
+
+
+def _traces(run: CommandContext, *, wanted: bool, folds: bool) -> TraceRequests:
+    mode = run.cluster_file().settings.get("logging", {}).get("trace", "auto")
+    wanted &= mode == "auto"  # the other modes are fixed
+    return TraceRequests(run.cluster, run.environ, wanted=wanted, folds=folds)
 
 
 def report_gaps(run: CommandContext, files: LogFiles) -> None:
@@ -332,13 +305,13 @@ def open_files(run: CommandContext, nodes: list[str] | None) -> LogFiles:
     return open_logs(Cluster.open(run.cluster, run.environ), nodes, report)
 
 
-def _polls(out: Output, files: LogFiles, *, discover: bool) -> Iterator[None]:
+def _polls(out: Output, files: LogFiles) -> Iterator[None]:
     """Yield whenever it is time to poll for new lines, until stdout is closed."""
     reader_gone = _reader_gone(out)
     polls = 0
     while not reader_gone.poll(POLL_MS):
         polls += 1
-        if discover and polls % DISCOVER_EVERY == 0:
+        if polls % DISCOVER_EVERY == 0:
             files.discover()
         yield
 
@@ -349,7 +322,7 @@ def _polls(out: Output, files: LogFiles, *, discover: bool) -> Iterator[None]:
     examples=[
         "zraft logs wait election.won --where 'not pre_vote' --timeout 5s",
         "zraft logs wait 'role.*' leader --where 'role == \"leader\" and term > 3'",
-        "zraft logs wait process.crashed supervisor --since 1m --json",
+        "zraft logs wait process.exited supervisor --since 1m --json",
     ],
 )
 def wait(
@@ -384,7 +357,7 @@ def wait(
     reader_gone = _reader_gone(run.out)
 
     folds = not _wants_any(filters, FOLDED)
-    traces = TraceRequests(run, wanted=_wants_any(filters, SAMPLED) or not folds, folds=folds)
+    traces = _traces(run, wanted=_wants_any(filters, SAMPLED) or not folds, folds=folds)
     traces.renew()
 
     def pause() -> None:
@@ -392,53 +365,22 @@ def wait(
         if reader_gone.poll(POLL_MS):
             raise BrokenPipeError
 
-    try:
-        with run.out.working(f"waiting for {event}"):
-            line = wait_for_line(files, filters, timeout_ms, pause)
-        report_gaps(run, files)
-    finally:
-        files.close()
+    with closing(files), run.out.working(f"waiting for {event}"):
+        line = wait_for_line(files, filters, timeout_ms, pause)
+    report_gaps(run, files)
     if line is None:
+        start = "this command started" if since is None else f"{since} before it started"
         raise NotSeen(
             f"{event} did not happen within {timeout_ms / 1000:g}s",
-            why=f"no line of {', '.join(targets or ['any process'])} matches since {_start(since)}",
+            why=f"no line of {', '.join(targets or ['any process'])} matches since {start}",
             try_=suggest("logs tail -l info") + ", or --since 1m if the event was earlier",
         )
-    LogPrinter(run.out, filters, heartbeats=True, width=name_width(names)).show([line], fold=False)
+    LogPrinter(run.out, filters, heartbeats=True, width=name_width(names)).show([line])
     return EXIT_OK
 
 
 def _wants_any(filters: Filters, events: Sequence[str]) -> bool:
     return any(filters.wants_event(event, "debug") for event in events)
-
-
-def _start(since: str | None) -> str:
-    return "this command started" if since is None else f"{since} before it started"
-
-
-def wait_for_line(
-    files: LogFiles, filters: Filters, timeout_ms: int, pause: Callable[[], object]
-) -> Line | None:
-    """Return the first line that passes the filters, or None if there is none in time.
-
-    Lines of different processes that are read together are compared by their time. `pause` is
-    called between two polls.
-    """
-    deadline_ms = clock.monotonic_ms() + timeout_ms
-    earlier = search(files.streams(), filters, count=None, heartbeats=True).blocks
-    found = next(filter(filters.wants, earlier.lines()), None)
-    while found is None and clock.monotonic_ms() < deadline_ms:
-        pause()
-        files.discover()
-        wanted = filter(filters.wants, _new_lines(files))
-        found = min(wanted, key=lambda line: line.when, default=None)
-    return found
-
-
-def _new_lines(files: LogFiles) -> Iterator[Line]:
-    merger = Merger()
-    yield from read_new(files, merger)
-    yield from merger.drain()
 
 
 def _ago_ns(text: str) -> int:
@@ -457,23 +399,20 @@ def _chosen(run: CommandContext, targets: list[str], names: Sequence[str]) -> li
     """Return the names of the directories to read; None for all. Only roles need a query."""
     if not targets or targets == ["all"]:
         return None
-    from zraft.cluster.connect.targets import NodeView, needs_roles, resolve, views
+    from zraft.cluster.connect.targets import needs_roles
+    from zraft.cluster.connect.targets import select as select_nodes
 
     parts = [part for word in targets for part in word.split(",") if part]
     extra = [part for part in parts if part == SUPERVISOR]
     words = [part for part in parts if part != SUPERVISOR]
     if not words:
         return extra
-    if needs_roles(words, names):
-        from zraft.cluster.control import Cluster
+    if not needs_roles(words, names):
+        return [name for name in names if name in {word.strip() for word in words}] + extra
+    from zraft.cluster.control import Cluster
 
-        cluster = Cluster.open(run.cluster, run.environ)
-        seen = views(cluster.statuses(), cluster.table())
-    else:
-        seen = [NodeView(name, False, False) for name in names]
-    chosen = resolve(words, seen, random.Random())
-    if needs_roles(words, names):
-        run.out.message(f"{', '.join(words)}: {', '.join(chosen) or 'no node'}")
+    chosen = select_nodes(Cluster.open(run.cluster, run.environ), words, seed=None).names
+    run.out.message(f"{', '.join(words)}: {', '.join(chosen) or 'no node'}")
     return chosen + extra
 
 
@@ -481,13 +420,8 @@ def _check_field(run: CommandContext) -> None:
     """Refuse a `--field` that no line has: it would print only empty lines."""
     name = run.out.field
     if name is not None and name not in LOG_FIELDS:
-        meant = did_you_mean(name, sorted(LOG_FIELDS))
-        raise ControlError(
-            f'--field: no line has a field "{printable(name)}"',
-            try_=f"did you mean {meant}?"
-            if meant
-            else "see docs/reference/events.md for all fields",
-        )
+        what = f'--field: no line has a field "{printable(name)}"'
+        raise ControlError(what, try_=nearest(name, LOG_FIELDS, "fields"))
 
 
 def _globs(given: Sequence[str] | None, flag: str) -> tuple[str, ...]:
@@ -496,11 +430,6 @@ def _globs(given: Sequence[str] | None, flag: str) -> tuple[str, ...]:
     known: list[str] = [*EVENTS, "stderr"]
     for glob in globs:
         if not any(fnmatch.fnmatchcase(name, glob) for name in known):
-            meant = did_you_mean(glob, known)
-            raise ControlError(
-                f'{flag}: no event matches "{printable(glob)}"',
-                try_=f"did you mean {meant}?"
-                if meant
-                else "see docs/reference/events.md for all events",
-            )
+            what = f'{flag}: no event matches "{printable(glob)}"'
+            raise ControlError(what, try_=nearest(glob, known, "events"))
     return globs

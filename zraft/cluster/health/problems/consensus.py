@@ -33,23 +33,6 @@ _EFFECTS_OF_FAULTS: dict[str, str] = {
 }
 
 
-def check(facts: Facts) -> Iterator[Finding]:
-    """Yield all findings of this file."""
-    for one in (
-        _quorum,
-        _contact,
-        _names,
-        _links,
-        _ports,
-        _elections,
-        _load,
-        _progress,
-        _members,
-        _faults,
-    ):
-        yield from one(facts)
-
-
 def is_alone(facts: Facts) -> bool:
     """Return whether hosts are silent, and at most one is not."""
     silent = {facts.hosts.get(name) for name in facts.silent if facts.rows[name].state == "unknown"}
@@ -62,9 +45,8 @@ def _quorum(facts: Facts) -> Iterator[Finding]:
     if not (facts.answers or may_run):
         yield Finding("cluster-stopped", [], "none of the cluster's nodes is running")
         if any(row.desired == "up" for row in facts.rows.values()):
-            yield Finding(
-                "no-quorum", [], "no node runs, although no operator has stopped them all"
-            )
+            text = "no node runs, although no operator has stopped them all"
+            yield Finding("no-quorum", [], text)
     elif quorum.verdict == "unconfirmed" and quorum.stuck and facts.leader is not None:
         yield Finding("writes-stalled", quorum.stuck, quorum.why, "cluster")
     elif quorum.verdict != "ok":
@@ -72,9 +54,8 @@ def _quorum(facts: Facts) -> Iterator[Finding]:
         yield Finding("no-quorum", _excused(facts), text, "cluster", _way_back(facts))
     if facts.refusal is not None:
         others = [name for name in facts.silent if name not in facts.own]
-        yield Finding(
-            "access-outdated", others, facts.refusal.text, "cluster", facts.refusal.advice
-        )
+        why, advice = facts.refusal
+        yield Finding("access-outdated", others, why, "cluster", advice)
     voters = facts.newest.voters if facts.newest else []
     if text := weak_spot(voters, facts.hosts):
         yield Finding("no-spare", [], text)
@@ -318,3 +299,17 @@ def _faults(facts: Facts) -> Iterator[Finding]:
         text = f"the fault {fault_id} ({kind}) is in force"
         explains = _EFFECTS_OF_FAULTS.get(kind, f"{_DELAYS} link-broken")
         yield Finding("fault-injected", [*nodes], text, explains=explains)
+
+
+CHECKS = (
+    _quorum,
+    _contact,
+    _names,
+    _links,
+    _ports,
+    _elections,
+    _load,
+    _progress,
+    _members,
+    _faults,
+)

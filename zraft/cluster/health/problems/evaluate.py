@@ -41,7 +41,8 @@ class Health(NamedTuple):
 
 def evaluate(facts: Facts) -> Health:
     """Return the health of a cluster."""
-    found = [*consensus.check(facts), *hosts.check(facts), *state.check(facts)]
+    checks = (*consensus.CHECKS, *hosts.CHECKS, *state.CHECKS)
+    found = [one for check in checks for one in check(facts)]
     found.sort(key=lambda one: get_args(Severity).index(CODES[one.code].severity))
     effects = [one for one in found if any(_explains(cause, one) for cause in found)]
     return Health(

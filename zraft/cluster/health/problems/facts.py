@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from zraft.advice import Text
 from zraft.cluster.health.conditions import leader_status
-from zraft.cluster.health.diagnosis import Diagnosis
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.health.silence import Silence, why_silent
 from zraft.protocol.node import NodeStatus
@@ -48,7 +47,7 @@ class Facts:
     shared_addresses: Sequence[str] = ()
     own: Sequence[str] = ()  # this host's nodes
     silences: Mapping[str, Silence] = field(default_factory=dict)  # of the silent nodes
-    refusal: Diagnosis | None = None  # why the other hosts refuse this machine, if that is known
+    refusal: tuple[str, Text] | None = None  # why other hosts refuse this machine, and advice
 
     @cached_property
     def answers(self) -> list[NodeStatus]:

@@ -42,23 +42,6 @@ MAX_CLOCK_OFFSET_US = 1_000_000
 MAX_RENEWAL_S = 30 * 86_400
 
 
-def check(facts: Facts) -> Iterator[Finding]:
-    """Yield all findings of this file."""
-    for one in (
-        _silent_nodes,
-        _supervisors,
-        _crashes,
-        _space,
-        _writes,
-        _files,
-        _memory,
-        _clocks,
-        _gateways,
-        _tls,
-    ):
-        yield from one(facts)
-
-
 def _silent_nodes(facts: Facts) -> Iterator[Finding]:
     dead = [name for name in facts.silent if not is_alive(name, facts)]
     hung = [name for name in dead if _diagnose(facts.rows[name], facts) == ("node-hung", "")]
@@ -337,3 +320,17 @@ def _tls(facts: Facts) -> Iterator[Finding]:
         for text in row.etcd.tls_warnings:
             if text not in expired:  # any other fault may be why a renewal has no effect
                 yield Finding("tls-files", names, text)
+
+
+CHECKS = (
+    _silent_nodes,
+    _supervisors,
+    _crashes,
+    _space,
+    _writes,
+    _files,
+    _memory,
+    _clocks,
+    _gateways,
+    _tls,
+)

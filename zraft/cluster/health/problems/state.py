@@ -17,12 +17,6 @@ from zraft.protocol.node import DIVERGENCE_CAUSES
 MAX_BACKUP_AGE_MS = 26 * 3_600_000  # for daily backups
 
 
-def check(facts: Facts) -> Iterator[Finding]:
-    """Yield all findings of this file."""
-    for one in (_data, _divergence, _long_entries, _deploys, _results, _versions):
-        yield from one(facts)
-
-
 def _data(facts: Facts) -> Iterator[Finding]:
     store = replicas.store_usage(facts.answers)
     if store.nearly_full:
@@ -122,3 +116,6 @@ def _versions(facts: Facts) -> Iterator[Finding]:
     for one in replicas.compare_settings(answers).differ:
         groups = (f"{value_text(g.value)} on {' '.join(g.nodes)}" for g in one.values)
         yield Finding("settings-differ", [], f"{one.key} differs: {' · '.join(groups)}")
+
+
+CHECKS = (_data, _divergence, _long_entries, _deploys, _results, _versions)

@@ -165,6 +165,16 @@ def test_a_run_directory_that_is_too_long_or_open_to_others(state: Path) -> None
     assert "chmod 700" in found.try_
 
 
+def test_the_run_directory_of_another_user_is_avoided(state, monkeypatch):
+    (state.parent / "run/zraft").mkdir(mode=0o700)
+    monkeypatch.setattr(os, "getuid", lambda uid=os.getuid(): uid + 1)  # noqa: B008
+    found = named(check_environment(os.environ), "sockets")
+    assert (found.verdict, found.try_) == (
+        "error",
+        "set XDG_RUNTIME_DIR to a directory of your own",
+    )
+
+
 def test_a_home_where_nothing_can_be_written(state: Path) -> None:
     """Said before the disk is measured."""
     checks = check_environment({**os.environ, "ZRAFT_HOME": "/proc/zraft"})

@@ -1,0 +1,154 @@
+"""The results of `zraft doctor`: about this machine, and about what is left of a lost cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+
+from msgspec import Struct, field
+from msgspec.structs import asdict
+
+from zraft.advice import Text
+from zraft.cluster.backup.reporter import Reporter
+from zraft.cluster.doctor.checkup import Check, Verdict
+from zraft.cluster.doctor.environment import check_clusters, check_environment
+from zraft.cluster.doctor.state_files import check_state_files, lacks_files, local_members
+from zraft.cluster.health.problems.codes import Problem
+from zraft.protocol.results import Result
+from zraft.storage.inspection import LogDamage, TornEnd
+from zraft.storage.survivors import Survivor, SurvivorComparison
+
+
+class CheckRow(Struct):
+    """A `Check` without its problem."""
+
+    name: str
+    verdict: Verdict
+    says: str
+    try_: Text | None = field(name="try")
+
+
+class ClusterProblem(Problem[str], frozen=True, kw_only=True):
+    """A problem, and the cluster that has it."""
+
+    cluster: str
+
+
+class Checkup(Result, tag="zraft.doctor/1", kw_only=True):
+    """The checks of this machine and its clusters. It is `ok` if none is an error."""
+
+    checks: list[CheckRow]
+    problems: list[ClusterProblem]
+
+    @classmethod
+    def of(cls, checks: Sequence[Check]) -> Checkup:
+        """Sum up some checks."""
+        problems = [
+            ClusterProblem(cluster=one.name.removeprefix("cluster "), **asdict(one.problem))
+            for one in checks
+            if one.problem is not None
+        ]
+        rows = [CheckRow(one.name, one.verdict, one.says, one.try_ or None) for one in checks]
+        return cls(ok=all(one.verdict != "error" for one in rows), checks=rows, problems=problems)
+
+
+def check_installation(environ: Mapping[str, str], report: Reporter) -> list[Check]:
+    """Check this machine and every cluster of this user."""
+    with report.working("measuring the disk"):
+        checks = [*check_environment(environ), *check_clusters(environ)]
+    with report.working("reading the state's files"):
+        for directory in local_members(environ):
+            for check in check_state_files([directory]):
+                # Deleted tables open as empty ones, which pass the scan.
+                if check.verdict != "ok" or not lacks_files(directory, checks):
+                    checks.append(check)
+    return checks
+
+
+class SurvivorRow(Struct, kw_only=True):
+    """The log of one member."""
+
+    name: str
+    member_id: str
+    directory: str
+    term: int
+    first_index: int
+    last_index: int
+    last_term: int
+    snapshot_index: int
+    last_written: str  # by the wall clock of the machine that wrote it
+    torn: TornEnd | None
+    damage: LogDamage | None
+
+
+class Contradiction(Struct):
+    """A log that differs from the best one."""
+
+    name: str
+    from_index: int
+
+
+class LostCluster(Result, tag="zraft.doctor.survivors/1", kw_only=True):
+    """A `SurvivorComparison`, with names. It is `ok` if no acknowledged write can be lost."""
+
+    cluster: str
+    cluster_id: str
+    best: str
+    last_index: int
+    last_term: int
+    members: list[SurvivorRow]
+    voters: list[str]
+    missing: list[str]
+    has_quorum: bool
+    may_be_lost: bool
+    certain_index: int
+    shared_index: int
+    known_index: int
+    rivals: list[str]
+    contradictions: list[Contradiction]
+    state_files: list[CheckRow]
+
+
+def examine(found: SurvivorComparison) -> LostCluster:
+    """Check the files of the survivors' states, and return what is known about their cluster."""
+    best = found.best
+    names = {member_id: name for name, member_id in best.member.members}
+    names |= {one.member.member_id: one.member.name for one in found.survivors}
+    names |= {one.member_id: one.name for one in found.configuration.members}
+    files = Checkup.of([*check_state_files(one.member.directory for one in found.survivors)])
+    return LostCluster(
+        ok=files.ok and not found.may_be_lost,
+        cluster=best.member.cluster,
+        cluster_id=f"{best.member.cluster_id:016x}",
+        best=best.member.name,
+        last_index=best.last_id.index,
+        last_term=best.last_id.term,
+        members=[*map(_row, found.survivors)],
+        voters=[names.get(one, f"{one:016x}") for one in found.configuration.voters],
+        missing=sorted(names.get(one, f"{one:016x}") for one in found.missing),
+        has_quorum=found.has_quorum,
+        may_be_lost=found.may_be_lost,
+        certain_index=found.certain_index,
+        shared_index=found.shared_index,
+        known_index=found.known_index,
+        rivals=[one.member.name for one in found.rivals],
+        contradictions=[Contradiction(*one) for one in found.contradictions],
+        state_files=files.checks,
+    )
+
+
+def _row(one: Survivor) -> SurvivorRow:
+    times_s = [path.stat().st_mtime for path in one.member.wal_directory.glob("*.wal")]
+    return SurvivorRow(
+        name=one.member.name,
+        member_id=f"{one.member.member_id:016x}",
+        directory=str(one.member.directory),
+        term=one.log.hard_state.term,
+        first_index=one.log.entries.first_index,
+        last_index=one.last_id.index,
+        last_term=one.last_id.term,
+        snapshot_index=0 if one.snapshot is None else one.snapshot.index,
+        last_written=datetime.fromtimestamp(max(times_s, default=0), UTC).isoformat(),
+        torn=one.log.torn,
+        damage=one.log.damage,
+    )
