@@ -267,12 +267,12 @@ class StateFilesError(StorageError):
     """The files of a durable machine failed. This stops the node, and is never a result."""
 
     code = "storage.state"
-    remedy: ClassVar[Text] = "check the disk and its free space; the log has all writes"
+    _remedy: ClassVar[Text] = "check the disk and its free space; the log has all writes"
 
     @classmethod
     def of(cls, directory: object, why: str) -> StateFilesError:
         """Return the error for a machine's directory."""
-        return cls(f"the state's files in {directory} cannot be used", why=why, try_=cls.remedy)
+        return cls(f"the state's files in {directory} cannot be used", why=why, try_=cls._remedy)
 
 
 class UnusableStateError(StateFilesError):
@@ -280,7 +280,7 @@ class UnusableStateError(StateFilesError):
 
     code = "storage.state_unusable"
     exit_code = EXIT_DATA
-    remedy = suggest("node replace NODE", note="takes the state from the other nodes")
+    _remedy = suggest("node replace NODE", note="takes the state from the other nodes")
 
     @classmethod
     def of(cls, directory: object, why: str) -> StateFilesError:
