@@ -24,7 +24,7 @@ for now_ms in range(0, 1000, 10):
         while ready := core.ready():
             network += ready.messages
             # Here a real node writes ready.hard_state and ready.entries, and syncs.
-            network += ready.messages_after_persist + ready.news
+            network += ready.messages_after_persist + ready.messages_after_replies
             core.advance(ready)
             if ready.committed:
                 bodies = [decode_entry(payload).body for payload in ready.committed.payloads]

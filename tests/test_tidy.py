@@ -123,7 +123,7 @@ CATCH_ALL = {
     "zraft/lab/exercises/worker.py": "what a learner's code raises is reported as theirs",
     "zraft/machine/load.py": "a user's module may raise anything; it becomes a ConfigError",
     "zraft/machine/apply.py": "a machine's exception is a replicated result, never a crash",
-    "zraft/machine/inner_turns.py": "sqlite3 would drop it; the node raises it after the call",
+    "zraft/machine/inner_iterations.py": "sqlite3 would drop it; the node raises it after the call",
     "zraft/machine/objects/machine.py": "what a method raises is its result",
     "zraft/machine/objects/calls.py": "a failure to explain a result must not change the result",
 }

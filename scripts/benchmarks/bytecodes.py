@@ -24,7 +24,7 @@ from tests.cluster.bare_nodes import bare_nodes
 from tests.cluster.harness import wait_until
 
 STEP_MS = 300_000
-TURN = "node/loop.py:Loop.turn:"
+TURN = "node/loop.py:Loop.iterate:"
 
 
 class Load(NamedTuple):

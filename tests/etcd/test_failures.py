@@ -7,8 +7,8 @@ import pytest
 from tests.cluster.harness import STEADY, wait_until
 from tests.etcd.gateways import borrowed_etcd_cluster, etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
+from zraft.client.engine.confirmer_choice import SURVEY_ROUNDS
 from zraft.client.engine.nodes import Member
-from zraft.client.engine.witness_choice import SURVEY_ROUNDS
 from zraft.client.net.discovery import DiscoveredCluster, Discovery
 from zraft.etcd.rpc.messages import pb
 

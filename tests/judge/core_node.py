@@ -111,7 +111,7 @@ class CoreNode:
                 self.confirmed.remove(read)
                 request = self.reads.pop(read.read_id)
                 self.reply(request, **self.execute(request))
-            self.send_all(ready.news)
+            self.send_all(ready.messages_after_replies)
         sys.stdout.flush()
 
     def apply(self, entries):

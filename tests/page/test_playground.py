@@ -17,7 +17,7 @@ from tests.page.browser import new_page, open_browser
 from tests.page.layout import FRAME, layout_faults
 from tests.unit.lab.answers import RIGHT
 from zraft.lab.exercises.catalog import EXERCISES
-from zraft.lab.exercises.grader import judge
+from zraft.lab.exercises.grader import grade
 from zraft.lab.lesson import names
 
 SCRIPTS = Path(__file__).parents[2] / "scripts"
@@ -196,7 +196,7 @@ def test_a_learner_solves_an_exercise_after_a_wrong_and_an_endless_answer(browse
         page.reload()
         expect(editor).to_have_value(wrong)
         check("your rule does harm")
-        expect(result).to_contain_text(judge(EXERCISES["vote"], wrong, "vote.py").reason.en)
+        expect(result).to_contain_text(grade(EXERCISES["vote"], wrong, "vote.py").reason.en)
         expect(page.locator("#logs .entry:has(.marked)")).to_have_text(["2/1", "2/1"])
         page.click("text=1. n1 runs for election.")
         expect(page.locator("#logs .entry")).to_have_text(["1/1"] * 3)

@@ -57,7 +57,11 @@ class World:
         for core in self.cores.values():
             core.on_timer(now_ms=self.now_ms, inbox_empty=True)
             while (ready := core.ready()) is not None:
-                for message in (*ready.messages, *ready.messages_after_persist, *ready.news):
+                for message in (
+                    *ready.messages,
+                    *ready.messages_after_persist,
+                    *ready.messages_after_replies,
+                ):
                     arrives_ms = self.now_ms + self.travel_ms()
                     heapq.heappush(self._on_its_way, (arrives_ms, next(self._count), message))
                 core.advance(ready)

@@ -62,7 +62,8 @@ def check_and_go_on(name, steps):
 
 
 def tidy_only_what_others_have_left(self, tidy=Writer.tidy):
-    if self.snapshot is self._turn.snapshot:
+    lock = getattr(self, "_write_lock", None) or self._turn  # its name in 0.14.0
+    if self.snapshot is lock.snapshot:
         tidy(self)
 
 

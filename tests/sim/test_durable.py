@@ -57,7 +57,7 @@ class Worlds:
         patch.setattr(Simulation, "_rest", lambda *_: None)  # it is about elections
         for owner, name, around in (
             (SimNode, "start", self._start),
-            (SimNode, "turn", self._turn),
+            (SimNode, "iterate", self._turn),
             (SimNode, "_on_disk_step", self._disk_step),
             (SimNode, "_answer", self._answer),
             (Ledger, "apply", self._apply),

@@ -13,7 +13,7 @@ from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.planted_bugs.edit_bugs import vote_in_memory
 from zraft.testing.sim.checks.edits import LimitReached
 from zraft.testing.sim.env.code import BROKEN_DISK
-from zraft.testing.sim.faults.edits import settler_of
+from zraft.testing.sim.faults.edits import verifier_of
 from zraft.testing.sim.features import TILL
 from zraft.testing.sim.marks import WITH_EDITS, WITH_WORKER
 from zraft.testing.sim.world import World
@@ -78,7 +78,7 @@ class Shop:
         leader = self.world.nodes.leader()
         builds = [code.build.fingerprint for code in codes]
         leader.server.holds.hold(builds, now_ms=leader.now_ms())
-        leader.maybe_turn()
+        leader.maybe_iteration()
 
     def hold_until_ready(self, *codes):
         self.hold(*codes)
@@ -86,7 +86,7 @@ class Shop:
         self.wait("the snapshots", lambda: all(node.server.holds.is_ready for node in nodes))
 
     def is_repaired(self, node):
-        return node.server is not None and bool(settler_of(node).repairs.last_cause)
+        return node.server is not None and bool(verifier_of(node).repairs.last_cause)
 
     def charge_until_a_node_stops(self):
         self.client.is_charging = True

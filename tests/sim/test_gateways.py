@@ -5,11 +5,11 @@ from functools import partial
 import pytest
 
 from tests.support.sim_worlds import MS, make_plan, make_world, reach, roles, run
+from zraft.client.engine.confirmer_choice import ConfirmerChoice
 from zraft.client.engine.core import ClientCore
-from zraft.client.engine.home import HomeCore, _HomeChoice, _HomeTable, _HomeWitnesses
+from zraft.client.engine.home import HomeCore, _HomeChoice, _HomeConfirmation, _HomeTable
 from zraft.client.engine.nodes import NodeTable
-from zraft.client.engine.read_confirmation import Witnesses
-from zraft.client.engine.witness_choice import WitnessChoice
+from zraft.client.engine.read_confirmation import ReadConfirmation
 from zraft.node.server.ports import Limits
 from zraft.node.server.reads.client_confirmed import ClientConfirmedReads
 from zraft.protocol.client import Code
@@ -38,7 +38,7 @@ def pause(world, node):
 
 def pause_in_surveys(world, node):
     for client in world.clients:
-        choice = client._core.witnesses.choice
+        choice = client._core.confirmation.choice
         choice.survey_rounds = choice._pause_ms = choice._due_ms = 0
     pause(world, node)
 
@@ -84,8 +84,8 @@ def recalling_none_with(code):
     return Patch(HomeCore, "on_replies", on_replies)
 
 
-ANY_MAJORITY = Patch(_HomeWitnesses, "decide", Witnesses.decide)
-ANY_WITNESSES = Patch(_HomeChoice, "_choose", WitnessChoice._choose)
+ANY_MAJORITY = Patch(_HomeConfirmation, "decide", ReadConfirmation.decide)
+ANY_WITNESSES = Patch(_HomeChoice, "_choose", ConfirmerChoice._choose)
 RULES = {
     "requests go home": (
         [Patch(_HomeTable, "route", NodeTable.route)],
@@ -143,7 +143,7 @@ def read_while_home_applies_its_log_again():
     run(world, 200)
     home = roles(world)[1]
     home.crash(power=True)
-    home._turn_us = 2 * MS
+    home._iteration_us = 2 * MS
     while home.server is None or not home.raft.leader_id:
         run(world, 1)
     client = gateways[home.member_id - 1]

@@ -117,7 +117,7 @@ def test_a_leader_is_not_blamed_for_a_transfer_to_a_member_that_has_just_lost_it
     leader, target, _ = roles(world)
     target.lose_disk()
     assert leader.server.transfer(target.member_id, now_ms=leader.now_ms()) is None
-    leader.maybe_turn()
+    leader.maybe_iteration()
     run(world, 20)
     assert leader.raft.state.leadership.sent_timeout_now
 
@@ -145,13 +145,13 @@ def quiet_world() -> World:
 
 def test_a_turn_takes_its_time_and_the_next_one_finds_what_came_meanwhile() -> None:
     """What comes while a node works on a turn waits, and is taken in as soon as it is through."""
-    world = World(make_plan(turn_us=1_000), steps=10)
+    world = World(make_plan(iteration_us=1_000), steps=10)
     world.start()
     world.scheduler.run_until(500_000)
     node = world.nodes[world.members.newest.voters[0]]
     while node.free_us > world.scheduler.now_us:
         world.scheduler.run_until(node.free_us)
-    node.turn()
+    node.iterate()
     through_us = node.free_us
     assert through_us >= world.scheduler.now_us + 1_000
     frames: list[tuple[bytes, list[Request]]] = [(b"one", []), (b"two", [])]
@@ -176,7 +176,7 @@ def test_no_second_disk_is_lost_before_the_first_member_is_replaced() -> None:
 
 
 def lose_every_disk(world: World) -> None:
-    """Strike all voters, though nobody may."""
+    """Injection all voters, though nobody may."""
     for voter in world.members.newest.voters:
         world.wipes.inject(world.nodes[voter])
 
@@ -237,7 +237,7 @@ def test_a_snapshot_whose_chunks_overtake_each_other_gets_the_time_for_its_retri
         fifo=False,
         latency_us=50,
         jitter_us=50,
-        turn_us=100,
+        iteration_us=100,
         padding_bytes=3000,
         keys=12,
     )

@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from tests.support.sim_worlds import MS, hand_over, make_plan, make_world, roles, run
-from zraft.client.engine.read_confirmation import Witnesses
+from zraft.client.engine.read_confirmation import ReadConfirmation
 from zraft.core import election, replication
 from zraft.core.model import Settings
 from zraft.machine.replica import Replica
@@ -110,7 +110,7 @@ def campaign_twice_behind_a_backlog():
     world.network.links[voter.member_id][candidate.member_id].backlog.delay_us = 50 * MS
     for _ in range(2):
         assert candidate.server.campaign(now_ms=candidate.now_ms())
-        candidate.maybe_turn()
+        candidate.maybe_iteration()
         run(world, 30)
 
 
@@ -153,13 +153,13 @@ def test_a_forwarded_id_that_is_used_again_is_found(monkeypatch):
 
 
 def test_a_read_index_that_has_the_id_of_an_earlier_one_is_found(monkeypatch):
-    sound = Witnesses.begin
+    sound = ReadConfirmation.begin
 
     def ask_with_one_id(self, node, now_ms):
         self._new_id = lambda: 1
         return sound(self, node, now_ms)
 
-    monkeypatch.setattr(Witnesses, "begin", ask_with_one_id)
+    monkeypatch.setattr(ReadConfirmation, "begin", ask_with_one_id)
     with pytest.raises(Violation, match="a client sends two requests"):
         make_world()
 
@@ -186,7 +186,7 @@ def test_a_witness_of_an_earlier_read_is_found_without_a_stale_value():
 @pytest.mark.slow
 def test_a_client_adopts_the_new_process_of_a_restarted_witness():
     world = make_world()
-    known = world.clients[0]._core.witnesses._nodes.processes
+    known = world.clients[0]._core.confirmation._nodes.processes
     witness = world.nodes[next(iter(known))]
     assert incarnation_of(known[witness.member_id]) == 1
     for follower in roles(world)[1:]:

@@ -62,7 +62,7 @@ def test_a_slow_disk_is_read_once_in_a_turn(monkeypatch):
     turns, read = [], leader.storage.read_entries
     view = leader.checks._views[leader.member_id]
     monkeypatch.setattr(
-        leader.storage, "read_entries", lambda *span: turns.append(view.turns) or read(*span)
+        leader.storage, "read_entries", lambda *span: turns.append(view.iterations) or read(*span)
     )
     monkeypatch.setattr(leader.server, "_clock_ns", lambda: len(turns) * 5_000_000)
     assert bring_back(world, follower)
@@ -79,7 +79,7 @@ def test_a_replay_uses_its_whole_time_slice(monkeypatch):
     turns, read = [], follower.storage.read_entries
     view = follower.checks._views[follower.member_id]
     monkeypatch.setattr(
-        follower.storage, "read_entries", lambda *span: turns.append(view.turns) or read(*span)
+        follower.storage, "read_entries", lambda *span: turns.append(view.iterations) or read(*span)
     )
     monkeypatch.setattr(follower.server, "_clock_ns", lambda: 0)
     monkeypatch.setattr(follower.server._applier, "_clock_ns", lambda: 0)

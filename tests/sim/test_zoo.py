@@ -41,7 +41,7 @@ from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encod
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Code, Flag, Request
 from zraft.protocol.entries import EntryCodec
-from zraft.testing.planted_bugs.catalog import ZOO, planted
+from zraft.testing.planted_bugs.catalog import PLANTED_BUGS, planted
 from zraft.testing.rafttest.interaction import rewritten
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
@@ -381,7 +381,7 @@ def send_to_a_busy_node(commands):
         slow_sync=0.0,
         sync_us=100,
         apply_us=0,
-        turn_us=50,
+        iteration_us=50,
         latency_us=50,
         jitter_us=50,
         far_us=0,
@@ -394,7 +394,7 @@ def send_to_a_busy_node(commands):
     (leader,) = (node for node in world.nodes.values() if node.raft.state.leadership)
     answered = []
     leader.clients._answer = lambda _client, replies: answered.extend(replies)
-    leader.turn()  # a full one, so that the next is quick
+    leader.iterate()  # a full one, so that the next is quick
     leader.on_requests(b"c", [Request(1, 0, 0, 0, 1000, 0, 0, body) for body in commands])
     world.scheduler.run_until(2_020_000)
     assert len(answered) == len(commands)
@@ -501,12 +501,12 @@ def test_the_last_phase_finds_the_planted_bug(bug):
 
 def test_zoo_names_a_real_system_for_each_bug() -> None:
     """A bug that nobody ever had proves less."""
-    assert len(ZOO) >= 10
-    assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
+    assert len(PLANTED_BUGS) >= 10
+    assert [name for name, bug in PLANTED_BUGS.items() if not (bug.what and bug.known_from)] == []
     found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *DROPPED, *STORE, *RECOVERY]
     found += [*WITNESSED, *FRAMES, *HINTS, *STALLS, *OVERWRITTEN, *ANCHORS]
     found += RESTORED | RETRIES | test_rights.BUGS.keys() | test_edits.BUGS.keys()
     found += test_long_entries.BUGS
     found += ["query-before-its-migration"]  # in tests/unit/node/server/test_rollouts.py
-    assert sorted(found) == sorted(ZOO)
+    assert sorted(found) == sorted(PLANTED_BUGS)
     assert {*DIRECTED} - {*SEARCHED} == RARE

@@ -6,7 +6,7 @@ from collections import defaultdict
 import pytest
 
 from tests.stories import search, shuffle
-from zraft.testing.planted_bugs.catalog import ZOO
+from zraft.testing.planted_bugs.catalog import PLANTED_BUGS
 from zraft.testing.planted_bugs.patches import patched
 
 SEED = 1
@@ -40,9 +40,9 @@ def test_a_new_wait_is_noticed_and_so_is_one_that_has_gone():
 
 
 WITHOUT_A_RULE = {
-    "restarts:B:BB- class n1 killed AA": ZOO["vote-not-recorded"].patches,
-    "restarts:B:AAA class n2 killed BB": ZOO["follower-counts-votes"].patches,
-    "restarts:D:DAA class n1 killed ==": ZOO["answered-before-settled"].patches,
+    "restarts:B:BB- class n1 killed AA": PLANTED_BUGS["vote-not-recorded"].patches,
+    "restarts:B:AAA class n2 killed BB": PLANTED_BUGS["follower-counts-votes"].patches,
+    "restarts:D:DAA class n1 killed ==": PLANTED_BUGS["answered-before-settled"].patches,
 }
 
 
@@ -72,5 +72,5 @@ def test_no_random_story_changes_a_result(mode, seeds):
 
 @pytest.mark.slow
 def test_random_stories_find_a_vote_that_is_not_recorded():
-    with patched(ZOO["vote-not-recorded"].patches):
+    with patched(PLANTED_BUGS["vote-not-recorded"].patches):
         assert any(shuffle.Shuffle("aimed", seed).play() == "changed" for seed in range(20))

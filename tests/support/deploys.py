@@ -176,8 +176,8 @@ class Nodes(Tills):
         self.hides_edits = False
         super().__init__(form, nodes, level)
 
-    def settling(self, me):
-        code = super().settling(me)
+    def verification(self, me):
+        code = super().verification(me)
         self._first_build = getattr(self, "_first_build", code.build)
         return code._replace(build=self._first_build) if self.hides_edits else code
 
@@ -186,7 +186,7 @@ class Nodes(Tills):
         flush, on_message = server.flush, server.on_message
         self.exits.pop(me, None)
         self.gave_way.pop(me, None)
-        repairs = server.user_code.settler.repairs
+        repairs = server.user_code.verifier.repairs
         begin_repair = repairs.begin
 
         def give_way(error, *arguments, **options):
@@ -231,8 +231,8 @@ class Nodes(Tills):
             self.run_for(100)
         assert self.leader() == node
 
-    def settler(self, node):
-        return self.servers[node].user_code.settler
+    def verifier(self, node):
+        return self.servers[node].user_code.verifier
 
     def pay_unannounced(self):
         """Return the result of a payment, before the leader tells anybody that it is settled."""

@@ -13,8 +13,8 @@ from zraft.core.messages import InstallSnapshot, Message, RequestVote
 from zraft.core.model import MemberId
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.loop import Loop
+from zraft.node.server.iteration import Iteration
 from zraft.node.server.ports import ForwardBatch, RequestBatch
-from zraft.node.server.turn import Turn
 from zraft.protocol.client import Reply, Request
 from zraft.transport.base import PeerDown
 
@@ -242,7 +242,7 @@ class Server(Part):
         self.world.clock.advance(self.world.flush_takes_ms)
         return self.world.more
 
-    def allow_quick_turns(self) -> bool:
+    def allow_quick_iterations(self) -> bool:
         """As the world says."""
         return self.world.is_steady
 
@@ -251,7 +251,7 @@ class Server(Part):
         self.note("quick flush", now_ms)
         self.world.clock.advance(self.world.flush_takes_ms)
 
-    def full_turn_due_ms(self, now_ms: int) -> int:
+    def full_iteration_due_ms(self, now_ms: int) -> int:
         """As the world says."""
         return now_ms if self.world.more else self.world.deadline_ms
 
@@ -429,7 +429,7 @@ class Chores(Part):
         """Note it."""
         self.note("collect", now_ms)
 
-    def on_turn(self, now_ms: int) -> None:
+    def on_iteration(self, now_ms: int) -> None:
         """Nothing is due."""
 
     def on_timer(self, now_ms: int) -> None:
@@ -445,7 +445,7 @@ def make_loop(world: World) -> Loop:
         "clients": Clients(world),
     }
     server, now_ms = cast("Any", Server(world)), world.clock.now_ms
-    turn = Turn(server, **parts, now_ms=now_ms, heartbeat_ms=HEARTBEAT_MS)
+    turn = Iteration(server, **parts, now_ms=now_ms, heartbeat_ms=HEARTBEAT_MS)
     chores = cast("Any", Chores(world))
     housekeeping = Housekeeping(
         turn,

@@ -26,7 +26,7 @@ from zraft.node.server.environment import Environment
 from zraft.node.server.ports import Limits
 from zraft.node.server.server import Server
 from zraft.node.server.user_code.ports import UserCodePorts, WorkerPort
-from zraft.node.server.user_code.verification.verifier import SettlingPorts
+from zraft.node.server.user_code.verification.verifier import VerificationPorts
 from zraft.protocol.client import Consistency, Flag, Reply, Request
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.wire import decode_header, decode_message, encode_message
@@ -222,7 +222,7 @@ class ServerBench:
     def ports(self, me: MemberId) -> UserCodePorts:
         """Return what a node that starts gets for the user's code."""
         return UserCodePorts(
-            settling=self.settling(me),
+            verification=self.verification(me),
             directories=self._directories.get(me),
             worker=self.worker(me),
         )
@@ -231,10 +231,10 @@ class ServerBench:
         """Return the worker of a node that starts, if it is to have one."""
         return None
 
-    def settling(self, me: MemberId) -> SettlingPorts:
+    def verification(self, me: MemberId) -> VerificationPorts:
         """Return what a node that starts needs in order to settle."""
         boot_id = str(self.boots[me])
-        return SettlingPorts(self.build, self._record_file(me), self._starts[me], str, boot_id)
+        return VerificationPorts(self.build, self._record_file(me), self._starts[me], str, boot_id)
 
     def _record_file(self, me: MemberId) -> VerifiedDigestFile:
         return VerifiedDigestFile(Path(f"/n{me}"), Identity(1, me), files=self.disks[me])

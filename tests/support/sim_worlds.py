@@ -61,7 +61,7 @@ THREE_NODES = Plan(
     stale_reads=0.3,
     bounded=0.3,
     bound_ms=500,
-    turn_us=300,
+    iteration_us=300,
     watchers=2,
 )
 """Written out, so that no change to what the seeds draw moves the tests that begin with it."""
@@ -93,7 +93,7 @@ def make_plan(**changes):
         jitter_us=100,
         sync_us=100,
         slow_sync=0.0,
-        turn_us=50,
+        iteration_us=50,
         inbox_frames=512,
         down_us=20 * MS,
         fault_us=500 * MS,
@@ -123,7 +123,7 @@ def roles(world):
 
 def hand_over(world, old, new):
     assert old.server.transfer(new.member_id, now_ms=old.now_ms()) is None
-    old.maybe_turn()
+    old.maybe_iteration()
     run(world, 20)
     assert world.nodes.leader() is new
 

@@ -15,7 +15,7 @@ import pytest
 from zraft import clock
 from zraft.client.aio.factories import AsyncFactories
 from zraft.client.net.threads import make_event
-from zraft.client.recipes.job_keys import HOLD, QueueKeys, new_slot, timed
+from zraft.client.recipes.job_keys import DELAY_CLAIM, QueueKeys, new_slot, timed
 from zraft.client.sync.factories import Factories
 from zraft.client.values.job_values import encode_job
 from zraft.client.values.results import CallResult
@@ -194,4 +194,4 @@ def put_with_hold(bench, value, delay, *, skew_ms=0, is_timed=False):
     due_ms = EPOCH_MS + bench.now_ms + skew_ms + 1000 * delay
     slot = new_slot(0, bench.store.revision, timed(due_ms) if is_timed else due_ms)
     done(kv.put(keys.jobs + slot, encode_job(value, Any)))
-    done(kv.put(keys.claims + slot, HOLD, ttl=delay))
+    done(kv.put(keys.claims + slot, DELAY_CLAIM, ttl=delay))

@@ -23,17 +23,17 @@ if "zraft.node" in sys.orig_argv:
                 print(took_ms, file=file)
         began_ns = time.thread_time_ns()
 
-    def turn(loop, usual=Loop.turn):
+    def turn(loop, usual=Loop.iterate):
         global began_ns
         began_ns = time.thread_time_ns()
         usual(loop)
         note()
 
-    def run_inner_turn(loop, usual=Loop.run_inner_turn):
+    def run_inner_iteration(loop, usual=Loop.run_inner_iteration):
         usual(loop)
         note()
 
-    Loop.turn, Loop.run_inner_turn = turn, run_inner_turn
+    Loop.iterate, Loop.run_inner_iteration = turn, run_inner_iteration
 """
 NOTED_MS = 2
 

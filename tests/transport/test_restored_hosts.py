@@ -32,7 +32,7 @@ def start(net, me, incarnation=1, *, leader=1):
     where = SimpleNamespace(members={member: info(net, member) for member in (1, 2)})
     exchange = TokenExchange(node.ledger, raft, where, node.sockets)
     node.sockets.on_token = exchange.on_token
-    net.turns.append(lambda: node in net.nodes and exchange.on_turn(clock.now_ms()))
+    net.turns.append(lambda: node in net.nodes and exchange.on_iteration(clock.now_ms()))
     return node
 
 

@@ -9,11 +9,11 @@ from pathlib import Path
 from zraft import clock
 from zraft.call_faults.call import LeasedKey, ProgramCall
 from zraft.call_faults.counters import Counters
-from zraft.call_faults.injection_points import RECIPES, Place, counts_places, note_place
+from zraft.call_faults.injection_points import RECIPES, InjectionPoint, counts_places, note_place
 from zraft.call_faults.injections import (
     RUN_OWNER,
-    Strike,
-    note_strike,
+    Injection,
+    note_injection,
     read_restriction,
     subject_of,
 )
@@ -46,11 +46,11 @@ class CallFault:
         """Return whether the fault has ended, as it may while a call waits."""
         return all(rule.id != self.rule.id for rule in self._in_force())
 
-    def claim(self, strike: Strike) -> bool:
+    def claim(self, strike: Injection) -> bool:
         """Count a hit; return False if the fault is healed or used up."""
         is_claimed = not self.is_healed() and self.counters.claim()
         if is_claimed and self._is_of_run:
-            note_strike(self._directory, strike)
+            note_injection(self._directory, strike)
         return is_claimed
 
     def status(self) -> FaultStatus:
@@ -74,14 +74,16 @@ class CallFault:
             return True
         return call.is_write and call.name != "keepalive"
 
-    def due_at(self, series: Series, key: bytes, count: int = 1, call: str = "") -> Strike | None:
+    def due_at(
+        self, series: Series, key: bytes, count: int = 1, call: str = ""
+    ) -> Injection | None:
         """Count calls or events, which are about `key`; return the strike that is due."""
         kind = self.rule.kind
         if not count or self.counters.is_spent or self.is_healed():
             return None
         if self.seed is None:
             number = self.counters.add("calls", count)
-            return Strike(kind, number) if number >= self.calls.nth else None
+            return Injection(kind, number) if number >= self.calls.nth else None
         subject = nth = 0
         if self._is_of_run:
             subject = subject_of(key, call)
@@ -94,7 +96,7 @@ class CallFault:
         chosen = strikes(self.seed, kind, series, is_alone=self.calls.is_alone)
         if not chosen.any_between(number - count, number):
             return None
-        return Strike(kind, number, series, self.counters.add(f"{series}.turns"), subject, nth)
+        return Injection(kind, number, series, self.counters.add(f"{series}.turns"), subject, nth)
 
     def due_at_place(
         self,
@@ -103,17 +105,19 @@ class CallFault:
         call: ProgramCall,
         keys: Sequence[bytes],
         holder: LeasedKey | None = None,
-    ) -> Strike | None:
+    ) -> Injection | None:
         """Count a place of a search; return its strike if that is due, and list it if none is."""
         nth = self.counters.add(f"{series}.{subject}")
-        strike = Strike(self.rule.kind, nth, series, turn=1, subject=subject, nth=nth)
+        strike = Injection(self.rule.kind, nth, series, turn=1, subject=subject, nth=nth)
         if only := read_restriction(self._directory):
             return strike if strike in only else None
         key, lease = holder or (b"", call.lease)
-        note_place(self._directory, Place(strike, call.name, [*keys], call.method, key, lease))
+        note_place(
+            self._directory, InjectionPoint(strike, call.name, [*keys], call.method, key, lease)
+        )
         return None
 
-    def due_at_events(self, call: ProgramCall, *, has_puts: bool) -> Strike | None:
+    def due_at_events(self, call: ProgramCall, *, has_puts: bool) -> Injection | None:
         """Count the events of a delivery; return the strike that is due.
 
         A seed spares deliveries without a put: those wake the waiters for a lock. A search spares

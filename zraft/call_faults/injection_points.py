@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from zraft.call_faults.counters import append
-from zraft.call_faults.injections import Strike, read_lines
+from zraft.call_faults.injections import Injection, read_lines
 
 RECIPES = b"zraft/"
 """The prefix of the keys of zraft's locks, elections and queues."""
@@ -25,10 +25,10 @@ RECIPES = b"zraft/"
 _PLACES = "calls.places"
 
 
-class Place(msgspec.Struct, frozen=True):
+class InjectionPoint(msgspec.Struct, frozen=True):
     """A call or an event, and the strike that would hit it."""
 
-    strike: Strike
+    strike: Injection
     call: str
     keys: list[bytes]  # first the one that it is about
     method: str = ""
@@ -46,11 +46,11 @@ def counts_places(directory: Path) -> bool:
     return (directory / _PLACES).exists()
 
 
-def note_place(directory: Path, place: Place) -> None:
+def note_place(directory: Path, place: InjectionPoint) -> None:
     """List a place that the program has passed."""
     append(directory / _PLACES, msgspec.json.encode(place) + b"\n")
 
 
-def read_places(directory: Path) -> list[Place]:
+def read_places(directory: Path) -> list[InjectionPoint]:
     """Return the places that the program has passed, in their order."""
-    return read_lines(directory / _PLACES, Place) or []
+    return read_lines(directory / _PLACES, InjectionPoint) or []

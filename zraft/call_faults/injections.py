@@ -31,7 +31,7 @@ _ID = re.compile(rb"\d|^[a-f]{4,}$")
 T = TypeVar("T")
 
 
-class Strike(msgspec.Struct, frozen=True, omit_defaults=True):
+class Injection(msgspec.Struct, frozen=True, omit_defaults=True):
     """One strike of a fault. `number` and `turn` are those of the seed, and decide its details."""
 
     kind: str
@@ -53,24 +53,24 @@ def subject_of(key: bytes, call: str = "") -> int:
     return zlib.crc32(b"%s %s" % (call.encode(), pattern.rpartition(b"/")[0] or pattern)) % SUBJECTS
 
 
-def note_strike(directory: Path, strike: Strike) -> None:
+def note_injection(directory: Path, strike: Injection) -> None:
     """List a strike that has happened."""
     append(directory / _STRUCK, msgspec.json.encode(strike) + b"\n")
 
 
-def read_strikes(directory: Path) -> list[Strike]:
+def read_injections(directory: Path) -> list[Injection]:
     """Return the strikes that have happened, in their order."""
-    return read_lines(directory / _STRUCK, Strike) or []
+    return read_lines(directory / _STRUCK, Injection) or []
 
 
-def restrict(directory: Path, only: Iterable[Strike]) -> None:
+def restrict(directory: Path, only: Iterable[Injection]) -> None:
     """Let the faults of the run strike only there."""
     (directory / _ONLY).write_bytes(msgspec.json.Encoder().encode_lines(only))
 
 
-def read_restriction(directory: Path) -> list[Strike] | None:
+def read_restriction(directory: Path) -> list[Injection] | None:
     """Return the only strikes of the run; None if its seed chooses them."""
-    return read_lines(directory / _ONLY, Strike)
+    return read_lines(directory / _ONLY, Injection)
 
 
 def read_lines(path: Path, kind: type[T]) -> list[T] | None:

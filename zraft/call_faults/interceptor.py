@@ -19,7 +19,7 @@ from zraft.call_faults.call import Api, FellBehind, Lost, ProgramCall
 from zraft.call_faults.counters import Counters
 from zraft.call_faults.fault import CallFault
 from zraft.call_faults.host import Host, wait_until
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injections import Injection
 from zraft.call_faults.leases import EarlyExpiry
 from zraft.call_faults.plan import draw_ms
 from zraft.call_faults.records import RecordWriter
@@ -163,7 +163,7 @@ class Interceptor:
         finally:  # also if its client leaves meanwhile
             call.touch_reply(rule, f"delayed by {clock.host_now_ms() - began_ms} ms")
 
-    async def _compact(self, fault: CallFault, strike: Strike, first_revision: int) -> int:
+    async def _compact(self, fault: CallFault, strike: Injection, first_revision: int) -> int:
         """Compact past a revision; return the oldest one that is left, or 0 if that failed.
 
         A compaction keeps the newest revision. So if no later write has come, the store skips one,

@@ -22,7 +22,7 @@ from zraft.call_faults.call import LeasedKey, ProgramCall
 from zraft.call_faults.fault import CallFault
 from zraft.call_faults.host import ASK_MS, Host, wait_until
 from zraft.call_faults.injection_points import RECIPES
-from zraft.call_faults.injections import Strike, subject_of
+from zraft.call_faults.injections import Injection, subject_of
 from zraft.call_faults.plan import draw_ms
 from zraft.call_faults.store import Store, lock_prefixes, queue_prefix
 from zraft.errors import ZraftError
@@ -50,7 +50,7 @@ class EarlyExpiry:
         self._finish = finish
 
     async def before(self, fault: CallFault, call: ProgramCall) -> None:
-        """Strike at a write that a holder is likely to have sent."""
+        """Injection at a write that a holder is likely to have sent."""
         written = fault.counters.value("written")
         with suppress(ZraftError):
             if (due := await self._due_at_write(fault, call)) is None:
@@ -62,7 +62,7 @@ class EarlyExpiry:
 
     async def _due_at_write(
         self, fault: CallFault, call: ProgramCall
-    ) -> tuple[Strike, LeasedKey] | None:
+    ) -> tuple[Injection, LeasedKey] | None:
         """Count a write under a lock; return the strike that is due, and the lock's holder."""
         if fault.is_of_search:
             for last in _last_holders(fault):
@@ -77,7 +77,7 @@ class EarlyExpiry:
         return None
 
     async def after(self, fault: CallFault, call: ProgramCall) -> None:
-        """Strike at a call that has made its client a holder."""
+        """Injection at a call that has made its client a holder."""
         if call.applied and _holder_if_protected(fault, call) is not None:
             fault.counters.add("written")
         with suppress(ZraftError):
@@ -112,7 +112,12 @@ class EarlyExpiry:
         return holder if await self._store.current_holder(holder) == holder else None
 
     async def _end_later(
-        self, fault: CallFault, strike: Strike, call: ProgramCall, holder: LeasedKey, delay_ms: int
+        self,
+        fault: CallFault,
+        strike: Injection,
+        call: ProgramCall,
+        holder: LeasedKey,
+        delay_ms: int,
     ) -> None:
         began_ms = clock.host_now_ms()
         await self._host.sleep(delay_ms)
@@ -168,7 +173,7 @@ def _sparing(fault: CallFault) -> Iterator[None]:
         fault.counters.write_note("spares", b"")
 
 
-def _claim(fault: CallFault, strike: Strike) -> bool:
+def _claim(fault: CallFault, strike: Injection) -> bool:
     is_spared = clock.host_now_ms() < int(fault.counters.read_note("spares") or 0)
     return not is_spared and fault.claim(strike)
 

@@ -49,7 +49,7 @@ OUTAGE_ALONE = Spacing((3, 12), (50, 200))
 """For a plan in which an outage takes no time from other faults."""
 
 
-class Strikes:
+class Injections:
     """The numbers at which a fault strikes in one series."""
 
     def __init__(self, seed: str, spacing: Spacing) -> None:
@@ -68,10 +68,10 @@ class Strikes:
 
 
 @lru_cache(maxsize=64)
-def strikes(seed: int, kind: FaultKind, series: Series, *, is_alone: bool = False) -> Strikes:
+def strikes(seed: int, kind: FaultKind, series: Series, *, is_alone: bool = False) -> Injections:
     """Return the strikes of a seeded fault. `is_alone`: its plan has no other kind."""
     spacing = OUTAGE_ALONE if kind == "outage" and is_alone else SPACINGS[kind, series]
-    return Strikes(f"{seed}:{kind}:{series}", spacing)
+    return Injections(f"{seed}:{kind}:{series}", spacing)
 
 
 def draw_ms(seed: int, number: int, least_ms: int, most_ms: int) -> int:

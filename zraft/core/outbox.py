@@ -1,7 +1,7 @@
 """Collects the core's pending output into a `Ready` (see `zraft.core.ready` for the contract).
 
 Appends, rounds and ReadIndex requests are created here, not when their cause occurs, so the output
-of one turn of the loop is sent as one batch.
+of one iteration of the loop is sent as one batch.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def take(st: RaftState) -> Ready | None:
         entries,
         restore if restore and restore.last_id == log.compacted else None,
         st.messages_after_persist,
-        st.news,
+        st.messages_after_replies,
         restore,
         committed,
         st.aborted_term,
@@ -55,7 +55,7 @@ def take(st: RaftState) -> Ready | None:
         # Messages carry a term that is not durable yet, so they wait for the sync too.
         ready.messages_after_persist = ready.messages + ready.messages_after_persist
         ready.messages = []
-    st.messages, st.messages_after_persist, st.news = [], [], []
+    st.messages, st.messages_after_persist, st.messages_after_replies = [], [], []
     st.reads, st.aborted_reads, st.notices = [], [], []
     st.chunks, st.send_snapshots = [], []
     if st.fetches:
@@ -69,7 +69,7 @@ def _is_outbox_empty(st: RaftState) -> bool:
     return not (
         st.messages
         or st.messages_after_persist
-        or st.news
+        or st.messages_after_replies
         or st.notices
         or st.reads
         or st.aborted_reads

@@ -16,14 +16,16 @@ order (in a node, `Server._process` takes the first eight, and `Server.send_comm
    `ready()` and `advance()`; the core asserts this. The next steps call the core, so they follow.
 6. Load `restore` into the state machine before applying anything else, and drop the unapplied rest
    of an earlier batch, which the snapshot covers. Apply `committed` in order, now or in later
-   turns. Report both with `raft.on_applied(index)`. The core hands out the next batch only after
-   that, so a node with much to restore or apply still answers votes and heartbeats in between.
+   iterations. Report both with `raft.on_applied(index)`. The core hands out the next batch only
+   after that, so a node with much to restore or apply still answers votes and heartbeats in
+   between.
 7. Store the `chunks` that peers sent, and start sending a snapshot to each of `send_snapshots`.
-   Read the entries of `fetches` from the disk, now or in later turns, for `raft.on_fetched`.
+   Read the entries of `fetches` from the disk, now or in later iterations, for `raft.on_fetched`.
 8. Answer `reads` once the applied index has reached theirs. Retry or fail `aborted_reads`.
    Proposals of term `aborted_term` are undecided until an entry with their index is committed: with
    the same term they succeeded, with another term they failed.
-9. Send `news`, the commit notifications, after the replies to clients: no client waits for them.
+9. Send `messages_after_replies`, the commit notifications, after the replies to clients: no client
+waits for them.
 """
 
 from collections.abc import Sequence
@@ -53,7 +55,7 @@ class Ready:
     snapshot: SnapshotMeta | None = None
     """To persist: the log starts after it; entries that follow it in this log are kept."""
     messages_after_persist: list[Message] = field(default_factory=list)
-    news: list[Message] = field(default_factory=list)
+    messages_after_replies: list[Message] = field(default_factory=list)
     """To send last: commit notifications and TimeoutNow."""
     restore: SnapshotMeta | None = None
     """To load into the state machine before `committed`: the snapshot that was received."""

@@ -1,8 +1,8 @@
 """Log replication: sending appends, accepting them, and committing entries (Raft §5.3).
 
 Appends are created with a Ready, not when a command is proposed. So everything that arrived during
-one turn of the loop leaves in one message per peer. A heartbeat is an append without entries. It
-still checks that the logs match, so a lost append is found without another layer of retries.
+one iteration of the loop leaves in one message per peer. A heartbeat is an append without entries.
+It still checks that the logs match, so a lost append is found without another layer of retries.
 """
 
 from __future__ import annotations

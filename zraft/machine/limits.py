@@ -107,7 +107,7 @@ class QueryTimer:
         self.has_expired = False
         """Whether the running query has exceeded the limit."""
         self.is_running = False
-        """Whether the timer may raise now. An inner turn suspends that."""
+        """Whether the timer may raise now. An inner iteration suspends that."""
         self.on_tick: Callable[[FrameType | None], None] = lambda _frame: None
         """Called every `TICK_S` during a query, and during `tick`."""
         self._limit_s = 0.0

@@ -129,7 +129,7 @@ class Replica(ReplicaState):
         self.wall_time_ns = wall_time_ns
         """This node's wall clock. No entry's result depends on it."""
         self.is_mid_call = False
-        """Whether the user's code is on the stack, and waits for an inner turn to end."""
+        """Whether the user's code is on the stack, and waits for an inner iteration to end."""
         self._batcher = _batcher_of(self._machine)
         self._cluster_time_ms = cluster_time_ms
         self._on_error = on_error
@@ -238,7 +238,7 @@ class Replica(ReplicaState):
         return None
 
     def batch_so_far(self, first_index: int) -> BatchOutcome | None:
-        """During an inner turn, return the finished part of the batch from `first_index` on."""
+        """In an inner iteration, return the finished part of the batch from `first_index` on."""
         index, term, _ = self.applied
         if index < first_index:
             return None
@@ -282,7 +282,7 @@ class Replica(ReplicaState):
                     ok, result = apply_safely(
                         machine, ctx, body, self._on_error, guarded=needs_guard, stack=stack
                     )
-                    self._machine_index = index  # an inner turn of the next entry asks for it
+                    self._machine_index = index  # an inner iteration of the next entry asks for it
                     if not ok and is_guarded and self.level.number >= WITH_HIDDEN_ADDRESSES:
                         result = hide_addresses(result)
                 ran_at, code = index, _OK if ok else _INVALID

@@ -15,7 +15,7 @@ This package connects `server/`, which has no I/O of its own, to real sockets, f
     call_facts      describes a call for that
     admin/          the control socket and its requests
     discovery/      members' addresses and keys
-    housekeeping    background work between turns
+    housekeeping    background work between iterations
     contacts        logs silent members and a lost quorum
     replays         marks the events of old entries
     debugging       what a node with a user's code does to help debug it

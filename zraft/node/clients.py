@@ -2,10 +2,10 @@
 
 This module owns these sockets and their monitors. It turns frames into requests and replies into
 frames. It never waits, never raises because of what arrives, and keeps only the replies of one
-turn:
+iteration:
 
     client ──DEALER──▶ ROUTER  receive()  → Server.on_frames
-                       ROUTER ◀── flush_replies() ◀── reply()          one frame per client and turn
+                       ROUTER ◀── flush_replies() ◀── reply()     one frame per client and iteration
     leader's ROUTER ◀── forward() ── DEALER  receive_forwarded() → Server.on_forward_replies / _lost
 
 In a cluster over tcp, a second ROUTER serves the node's own etcd gateway over a Unix socket. Only
@@ -90,10 +90,10 @@ from zraft.transport.reports import InvalidFrameCounter
 from zraft.transport.tcp import connect, is_tcp, receive
 
 ANY_CLUSTER = bytes(8)  # sent by a client that does not know the cluster's id yet
-MAX_FRAMES = 512  # from clients, per turn; the rest waits in the socket
-MAX_REQUESTS = 1024  # per turn; the frame that exceeds it is still taken completely
-MAX_BYTES = 4 << 20  # per turn
-MAX_FORWARDED_FRAMES = 256  # from one leader, per turn
+MAX_FRAMES = 512  # from clients, per iteration; the rest waits in the socket
+MAX_REQUESTS = 1024  # per iteration; the frame that exceeds it is still taken completely
+MAX_BYTES = 4 << 20  # per iteration
+MAX_FORWARDED_FRAMES = 256  # from one leader, per iteration
 MAX_FORMER = 4  # replaced connections that are still read
 RECONNECT_MS = 25  # between two attempts to reach the same leader
 REFUSED_DELAY_MS = 2 * REFUSED_MS  # so that no request is in flight when the connection is closed
@@ -171,8 +171,10 @@ class ClientSockets:
         self._me = me
         self._listener: Listener | None = None
         self._ready: Polled = {}
-        self._is_full_turn = False  # a quick one reads only the sockets that the poller reports
-        self._is_full = False  # of connections, which are counted only in full turns
+        self._is_full_iteration = (
+            False  # a quick one reads only the sockets that the poller reports
+        )
+        self._is_full = False  # of connections, which are counted only in full iterations
         self._connections: dict[MemberId, _Connection] = {}
         self._former: dict[_Connection, int] = {}  # and until when each is read
         self._broken: list[ForwardBatch] = []
@@ -219,14 +221,14 @@ class ClientSockets:
         return router
 
     def on_ready(self, ready: Polled) -> None:
-        """Store the result of a full turn's poll, after the listeners have seen it."""
-        self._ready, self._is_full_turn = ready, True
+        """Store the result of a full iteration's poll, after the listeners have seen it."""
+        self._ready, self._is_full_iteration = ready, True
         self._is_full = self._listener is not None and self._listener.is_full
 
     def receive(self) -> list[RequestBatch]:
         """Return a limited number of client requests, in order; count what is not a request."""
         batches: list[RequestBatch] = []
-        reads_all, self._is_full_turn = self._is_full_turn, False
+        reads_all, self._is_full_iteration = self._is_full_iteration, False
         for router in (self.local_router, self.router):
             if router is not None and (reads_all or router in self._poller.ready):
                 self._receive_from(router, batches)
@@ -345,7 +347,7 @@ class ClientSockets:
     # Replies
 
     def reply(self, client: bytes, reply: Reply) -> None:
-        """Add a reply to this turn's frame for `client`."""
+        """Add a reply to this iteration's frame for `client`."""
         waiting = self._replies.get(client)
         if waiting is None:
             self._replies[client] = [reply]
@@ -353,16 +355,16 @@ class ClientSockets:
             waiting.append(reply)
 
     def reply_all(self, client: bytes, replies: list[Reply]) -> None:
-        """Add several replies to this turn's frame for `client`."""
+        """Add several replies to this iteration's frame for `client`."""
         self._replies.setdefault(client, []).extend(replies)
 
     def take_replies(self) -> dict[bytes, list[Reply]]:
-        """Take this turn's replies back, so that they are not sent."""
+        """Take this iteration's replies back, so that they are not sent."""
         replies, self._replies = self._replies, {}
         return replies
 
     def flush_replies(self) -> None:
-        """Send this turn's replies, one frame per client; drop and count what cannot be sent."""
+        """Send this iteration's replies, a frame per client; drop and count what cannot be sent."""
         if not self._replies:
             return
         replies, self._replies = self._replies, {}

@@ -57,7 +57,7 @@ class Contacts:
         members = state.configurations.newest.everybody
         self._peers = {member: _Absence(now_ms, since_start=True) for member in members}
 
-    def on_turn(self, now_ms: int) -> None:
+    def on_iteration(self, now_ms: int) -> None:
         """Report what has begun or ended."""
         step_ms = min(now_ms - self._looked_ms, MAX_STEP_MS)
         if step_ms < LOOK_EVERY_MS:

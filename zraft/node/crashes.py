@@ -22,7 +22,7 @@ _KEEPERS_OF_STATE = ("zraft.core.", "zraft.storage.", "zraft.machine.")
 
 def may_restart_after(error: BaseException) -> bool:
     """Return whether this is a bug in the running loop that casts no doubt on the log or state."""
-    frames = _frames_since_turn(error)
+    frames = _frames_since_iteration(error)
     if isinstance(error, ZraftError) or _LOOP not in map(_module_of, frames):
         return False  # outside the loop, the node was starting, or saving its last snapshot
     # A bug in a clean-up must not hide why that ran, so earlier exceptions count too.
@@ -31,9 +31,9 @@ def may_restart_after(error: BaseException) -> bool:
         if earlier is None:
             return True
         if earlier.__traceback__ is not None and earlier.__traceback__.tb_frame not in frames:
-            return True  # the call that an inner turn has interrupted was handling it
+            return True  # the call that an inner iteration has interrupted was handling it
         error = earlier
-        frames += _frames_since_turn(error)
+        frames += _frames_since_iteration(error)
     return False
 
 
@@ -43,12 +43,12 @@ def _casts_doubt(error: BaseException) -> bool:
     if isinstance(error, ZraftError):
         return error.exit_code in HOPELESS_EXITS
     # Any other exception in those packages is an invariant without an assert.
-    modules = map(_module_of, _frames_since_turn(error))
+    modules = map(_module_of, _frames_since_iteration(error))
     return any(module.startswith(_KEEPERS_OF_STATE) for module in modules)
 
 
-def _frames_since_turn(error: BaseException) -> list[FrameType]:
-    """Leave out the frames before the nearest turn, because inner turns run beneath `machine`."""
+def _frames_since_iteration(error: BaseException) -> list[FrameType]:
+    """Leave out the frames before the nearest iteration: inner ones run beneath `machine`."""
     frames: list[FrameType] = []
     for frame, _ in traceback.walk_tb(error.__traceback__):
         if _module_of(frame) == _LOOP:

@@ -30,7 +30,7 @@ class DebuggingAids:
         if PrintedLines.current is not None:
             PrintedLines.current.replays = replays
 
-    def on_turn(self) -> None:
+    def on_iteration(self) -> None:
         """Write what is due."""
         now_ms = clock.now_ms()
         if PrintedLines.current is not None:

@@ -1,7 +1,7 @@
 """Keeps a node's end mark (`zraft.storage.mark`) up to date, off the path of writes.
 
-The mark is written between turns, which makes it survive the process, and synced every few seconds,
-which makes it survive the machine. A start and a clean stop make it exact.
+The mark is written between iterations, which makes it survive the process, and synced every few
+seconds, which makes it survive the machine. A start and a clean stop make it exact.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class EndMarker:
         self._has_failed = False
         self._write_and_sync()  # recovery may have added a batch
 
-    def on_turn(self) -> None:
+    def on_iteration(self) -> None:
         """Write the mark if the log has grown, and sync it if that is due."""
         now_ms = self._now_ms()
         is_due = now_ms >= self._sync_ms

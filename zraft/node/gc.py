@@ -38,7 +38,7 @@ from operator import itemgetter
 from zraft import clock
 
 HAS_GENERATIONS = "t" not in sys.abiflags
-YOUNG_THRESHOLD = 5000  # container objects created and not freed within one turn
+YOUNG_THRESHOLD = 5000  # container objects created and not freed within one iteration
 NEVER = 1 << 30
 BUDGET_MS = 15.0
 ROUTINE_MS = 5.0  # a shorter full collection that frees nothing is not logged
@@ -51,7 +51,7 @@ LEAST_COST_US = 0.01  # however fast the last ones were
 
 
 class Collector:
-    """Schedules garbage collections between turns. It is process-wide, so create only one."""
+    """Schedules garbage collections between iterations. It is process-wide, so create only one."""
 
     def __init__(self, emit: Callable[..., None]) -> None:
         """Stop automatic collection of the older generations; `emit` writes one event."""
@@ -72,8 +72,8 @@ class Collector:
         self._made = 0
         self._counted_collections = _collections()
 
-    def on_turn(self, now_ms: int) -> None:
-        """Visit the objects of the last few milliseconds; call this between turns."""
+    def on_iteration(self, now_ms: int) -> None:
+        """Visit the objects of the last few milliseconds; call this between iterations."""
         if now_ms < self._next_young_ms or not HAS_GENERATIONS:
             return
         self._next_young_ms = now_ms + YOUNG_EVERY_MS

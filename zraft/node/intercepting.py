@@ -1,7 +1,7 @@
 """The one point of a node at which its clients' calls meet the faults and the record.
 
-While it has work to do, `InterceptedClients` stands between the turn and the client sockets.
-Otherwise the turn uses the sockets directly, so it costs nothing.
+While it has work to do, `InterceptedClients` stands between the iteration and the client sockets.
+Otherwise the iteration uses the sockets directly, so it costs nothing.
 
     sockets ──▶ receive ──▶ before ──▶ server ──▶ flush_replies ──▶ after ──▶ sockets
 
@@ -69,7 +69,7 @@ def _wait(expected: _Expected) -> Generator[_Expected, Reply | None, Reply | Non
 
 
 class InterceptedClients:
-    """Implements `ClientPort` for the turn, and `Host` for the faults."""
+    """Implements `ClientPort` for the iteration, and `Host` for the faults."""
 
     def __init__(
         self, sockets: ClientSockets, supervisor_dir: Path, name: str, me: MemberId, *, is_kv: bool
@@ -120,14 +120,14 @@ class InterceptedClients:
             self.on_switch(self if is_needed else None)
 
     def next_deadline_ms(self) -> int | None:
-        """Return when a turn is due, on the loop's clock."""
+        """Return when an iteration is due, on the loop's clock."""
         if self._released:
             return clock.now_ms()
         if self._sleeping:
             return clock.now_ms() + max(0, self._sleeping[0][0] - clock.host_now_ms())
         return None
 
-    # The turn's side
+    # The iteration's side
 
     def receive(self) -> list[RequestBatch]:
         """Return the requests that the faults have let pass, now or after a delay."""

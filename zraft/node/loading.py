@@ -19,8 +19,8 @@ from zraft import clock
 from zraft.core.messages import DigestReport, MarksAndStarts, Watermark, Watermarks
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, OutdatedDataError
+from zraft.node.server.iteration import INBOX_FRAMES
 from zraft.node.server.members.rollbacks import ASK_MS
-from zraft.node.server.turn import INBOX_FRAMES
 from zraft.protocol.wire import Here
 from zraft.transport.gate import ZapHandler
 from zraft.transport.peers import PeerSockets

@@ -1,18 +1,20 @@
 """A node's event loop: it polls and runs turns. No Python threads, no locks, exact deadlines.
 
     wait          until something arrives, or exactly until the next deadline
-    stall guard   measure the lateness of the wake-up and the length of the last turn
+    stall guard   measure the lateness of the wake-up and the length of the last iteration
     listeners     opened and closed connections; deleted socket files
     operators     signals, then the control socket, then the authorization of tcp connections
-    turn          peers, clients, timers and flush: see `zraft.node.server.turn`
+    iteration     peers, clients, timers and flush: see `zraft.node.server.iteration`
     housekeeping  background work and telemetry
 
-That is a full turn. While a steady node gets nothing but messages and requests, it runs quick turns
-in between, which consist of the wait, the stall guard, `Turn.run_quickly` and the telemetry. During
-a long call of a database, it runs inner turns, which are full turns without the wait.
+That is a full iteration. While a steady node gets nothing but messages and requests, it runs quick
+iterations in between, which consist of the wait, the stall guard, `Iteration.run_quickly` and the
+telemetry. During a long call of a database, it runs inner iterations, which are full iterations
+without the wait.
 
 An idle leader batches heartbeat responses. It leaves its inbox unread for a few milliseconds after
-its heartbeats, and then handles all responses in one turn. Any other input ends that wait at once.
+its heartbeats, and then handles all responses in one iteration. Any other input ends that wait at
+once.
 
 The loop owns no Raft state. It ends by returning the reason, or with an exception that its caller
 turns into an exit code.
@@ -34,8 +36,8 @@ from zraft.events.writer import Telemetry
 from zraft.node.admin.control import Control
 from zraft.node.clients import ClientSockets
 from zraft.node.housekeeping import Housekeeping
+from zraft.node.server.iteration import CallAbandoned, Iteration
 from zraft.node.server.server import Server
-from zraft.node.server.turn import CallAbandoned, Turn
 from zraft.system.signals import REOPEN_SIGNAL, STOP_SIGNALS, Signals
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import ZapHandler
@@ -47,10 +49,10 @@ if TYPE_CHECKING:
     from zraft.node.intercepting import InterceptedClients
 
 GATHER_MS = 4
-LINES_SLACK_MS = 100  # diagnostics wait this long for a turn that runs anyway
+LINES_SLACK_MS = 100  # diagnostics wait this long for an iteration that runs anyway
 MAX_WAIT_MS = 1000
 STALL_REPORT_MS = 1000
-_NOTABLE_NS = LIMITS_MS[0] * 1_000_000  # a shorter delay is neither a long turn nor a stall
+_NOTABLE_NS = LIMITS_MS[0] * 1_000_000  # a shorter delay is neither a long iteration nor a stall
 
 
 class Loop:
@@ -58,7 +60,7 @@ class Loop:
 
     def __init__(
         self,
-        turn: Turn,
+        iteration: Iteration,
         *,
         poller: Poller,
         server: Server,
@@ -76,10 +78,10 @@ class Loop:
 
         `zap` is None with ipc.
         """
-        self.turns = 0
+        self.iterations = 0
         self.stalls = 0
         self.worst_late_ms = 0
-        self._turn = turn
+        self._iteration = iteration
         self._poller = poller
         self._server = server
         self._peers = peers
@@ -92,19 +94,19 @@ class Loop:
         self._housekeeping = housekeeping
         self._zap = zap
         self._listeners = listeners
-        self._turn_lengths = DurationHistogram("loop.turns")
+        self._iteration_lengths = DurationHistogram("loop.turns")
         self._silences = DurationHistogram("leader.silences")
-        self._full_turns = 0
+        self._full_iterations = 0
         self._leader_changes = 0
         self._unplanned_changes = 0
         self._extra_timeout_ms = 0
         self._led_term = 0  # the last one in which this node knew a leader
         self._contact_ms: int | None = None  # when the current leader was last heard
         self._woke_ns = clock.now_ns()
-        self._is_busy = False  # the last turn left work to do
-        self._was_quick = False  # the last turn
-        self._was_timer = False  # the last turn was a quick one without input
-        self._sockets_ms = FAR_MS  # the deadline that the frames of a quick turn may move
+        self._is_busy = False  # the last iteration left work to do
+        self._was_quick = False  # the last iteration
+        self._was_timer = False  # the last iteration was a quick one without input
+        self._sockets_ms = FAR_MS  # the deadline that the frames of a quick iteration may move
         self._stop_reason = ""
         self._stall_report_ms = 0
         poller.register(signals, zmq.POLLIN)
@@ -112,11 +114,11 @@ class Loop:
     def counters(self) -> dict[str, int]:
         """Return the counters for `status`."""
         return {
-            "loop.turns": self.turns,
-            "loop.full_turns": self._full_turns,
+            "loop.turns": self.iterations,
+            "loop.full_turns": self._full_iterations,
             "loop.stalls": self.stalls,
             "loop.worst_late_ms": self.worst_late_ms,
-            **self._turn_lengths.counters(),
+            **self._iteration_lengths.counters(),
             **self._silences.counters(),
             "leader.changes": self._leader_changes,
             "leader.unplanned_changes": self._unplanned_changes,
@@ -124,33 +126,33 @@ class Loop:
 
     def intercept(self, clients: InterceptedClients | None) -> None:
         """Let the clients' calls pass the faults and the record; with None, no longer."""
-        self._turn.use_clients(clients or self._clients)
+        self._iteration.use_clients(clients or self._clients)
         self._intercepted = clients
 
     def run(self) -> str:
         """Run turns until a requested stop is complete; return the reason for the stop."""
         with suppress(CallAbandoned):
-            while not self._turn.has_stopped:
-                self.turn()
+            while not self._iteration.has_stopped:
+                self.iterate()
         return self._stop_reason
 
-    def turn(self) -> None:
-        """Wait, and run one turn: a quick one if that will do."""
+    def iterate(self) -> None:
+        """Wait, and run one iteration: a quick one if that will do."""
         ready = self._wait()
-        self.turns += 1
+        self.iterations += 1
         now_ms = self._woke_ns // 1_000_000
         client_sockets = (self._clients.router in ready) + (self._clients.local_router in ready)
         has_messages, has_requests = self._peers.inbox in ready, client_sockets > 0
         self._was_quick = (
-            now_ms < self._turn.quick_until_ms
+            now_ms < self._iteration.quick_until_ms
             and now_ms < self._sockets_ms
             and len(ready) == has_messages + client_sockets
         )
-        self._was_timer = self._was_quick and not ready  # a full turn may time a round trip
+        self._was_timer = self._was_quick and not ready  # a full iteration may time a round trip
         if not self._was_quick:
-            self._run_full_turn(ready)
+            self._run_full_iteration(ready)
             return
-        self._turn.run_quickly(now_ms, has_messages=has_messages, has_requests=has_requests)
+        self._iteration.run_quickly(now_ms, has_messages=has_messages, has_requests=has_requests)
         if has_messages:
             self._after_messages()
         if has_requests and self._clients.has_lost:
@@ -160,17 +162,17 @@ class Loop:
         if not (ready and self._telemetry.is_muted):  # a muted trace adds no lines
             self._telemetry.flush(now_ms)
 
-    def run_inner_turn(self) -> None:
-        """Run one turn in the middle of a long call of the user's code, without waiting."""
-        self.turns += 1
+    def run_inner_iteration(self) -> None:
+        """Run one iteration in the middle of a long call of the user's code, without waiting."""
+        self.iterations += 1
         ready = self._poller.poll(0)
         last_ns, self._woke_ns = self._woke_ns, clock.now_ns()
-        late_ns = self._woke_ns - last_ns - self._turn.inner_turn_ms * 1_000_000
+        late_ns = self._woke_ns - last_ns - self._iteration.inner_iteration_ms * 1_000_000
         if late_ns > _NOTABLE_NS:
             self._note_delay(late_ns, 0)
-        self._run_full_turn(ready, is_inner=True)
+        self._run_full_iteration(ready, is_inner=True)
 
-    def _run_full_turn(self, ready: dict[Pollable, int], *, is_inner: bool = False) -> None:
+    def _run_full_iteration(self, ready: dict[Pollable, int], *, is_inner: bool = False) -> None:
         self._telemetry.mute_if_over_limit()
         if self._listeners is not None:
             self._listeners.run(ready, self._woke_ns // 1_000_000)
@@ -181,16 +183,16 @@ class Loop:
             self._peers.on_ready(pollable)
             self._bulk.on_ready(pollable)
         self._clients.on_ready(ready)
-        self._is_busy = self._turn.run()
-        if self._turn.has_stopped:
+        self._is_busy = self._iteration.run()
+        if self._iteration.has_stopped:
             return
         self._after_messages()
-        self._full_turns += 1
+        self._full_iterations += 1
         self._note_leader()
         self._pass_on_grown_timeout()
         now_ms = clock.now_ms()
         self._clients.expect_leader(self._server.raft.leader_id, now_ms)
-        self._housekeeping.on_turn(now_ms, is_busy=self._is_busy, is_inner=is_inner)
+        self._housekeeping.on_iteration(now_ms, is_busy=self._is_busy, is_inner=is_inner)
         self._telemetry.flush(now_ms)
 
     def _after_messages(self) -> None:
@@ -226,7 +228,7 @@ class Loop:
     def _wait(self) -> dict[Pollable, int]:
         start_ns = clock.now_ns()
         now_ms = start_ns // 1_000_000
-        wake_ms = self._turn.next_deadline_ms() if self._was_quick else self._plan(now_ms)
+        wake_ms = self._iteration.next_deadline_ms() if self._was_quick else self._plan(now_ms)
         lines_ms = self._telemetry.next_deadline_ms()
         if lines_ms is not None and lines_ms + LINES_SLACK_MS < wake_ms:
             wake_ms = lines_ms + LINES_SLACK_MS
@@ -238,32 +240,32 @@ class Loop:
         ready = self._poller.wait(left_ms) if self._was_quick else self._poller.poll(left_ms)
         last_ns, self._woke_ns = self._woke_ns, clock.now_ns()
         if self._woke_ns - last_ns > _NOTABLE_NS:
-            self._telemetry.is_muted = False  # the next full turn may be far away
+            self._telemetry.is_muted = False  # the next full iteration may be far away
             overshoot_ms = (self._woke_ns - start_ns) // 1_000_000 - timeout_ms
             if overshoot_ms > LIMITS_MS[0] or start_ns - last_ns > _NOTABLE_NS:
                 self._note_delay(start_ns - last_ns, max(0, overshoot_ms))
         return ready
 
-    def _note_delay(self, turn_ns: int, overshoot_ms: int) -> None:
-        """Count the last turn if it was long, and run the stall guard."""
-        self._turn_lengths.add(turn_ns / 1e6)
-        turn_ms = turn_ns // 1_000_000
-        if self._turn.notice_stall(overshoot_ms + turn_ms):
-            self._report_stall(overshoot_ms + turn_ms, turn_ms)
+    def _note_delay(self, iteration_ns: int, overshoot_ms: int) -> None:
+        """Count the last iteration if it was long, and run the stall guard."""
+        self._iteration_lengths.add(iteration_ns / 1e6)
+        iteration_ms = iteration_ns // 1_000_000
+        if self._iteration.notice_stall(overshoot_ms + iteration_ms):
+            self._report_stall(overshoot_ms + iteration_ms, iteration_ms)
 
     def _is_idle_leader(self) -> bool:
         """Return whether this steady leader has no request or entry that waits for its peers."""
         st = self._server.raft.state
         return (
             st.leadership is not None
-            and self._turn.quick_until_ms > 0
+            and self._iteration.quick_until_ms > 0
             and self._housekeeping.idle
             and st.commit_index == st.log.last_index
             and not self._server.routing.waiting
         )
 
     def _plan(self, now_ms: int) -> int:
-        """After a full turn, allow quick ones if possible; return when to wake without input."""
+        """After a full iteration, allow quick ones if possible; return when to wake by itself."""
         if self._is_busy or self._clients.has_lost:
             return now_ms
         deadline_ms = now_ms + MAX_WAIT_MS
@@ -271,20 +273,20 @@ class Loop:
             part_ms = None if part is None else part.next_deadline_ms()
             if part_ms is not None and part_ms < deadline_ms:
                 deadline_ms = part_ms
-        # Faults delay frames and calls by any time, and only full turns deliver those.
+        # Faults delay frames and calls by any time, and only full iterations deliver those.
         has_faults = self._peers.links.active or self._intercepted is not None
         if not has_faults and not self._housekeeping.is_behind:
-            self._turn.allow_quick_turns(now_ms, until_ms=deadline_ms)
-        return min(deadline_ms, self._turn.next_deadline_ms())
+            self._iteration.allow_quick_iterations(now_ms, until_ms=deadline_ms)
+        return min(deadline_ms, self._iteration.next_deadline_ms())
 
-    def _report_stall(self, late_ms: int, turn_ms: int) -> None:
+    def _report_stall(self, late_ms: int, iteration_ms: int) -> None:
         """Count a stall; write a line about it at most once per second."""
         now_ms = self._woke_ns // 1_000_000
         self.stalls += 1
         self.worst_late_ms = max(self.worst_late_ms, late_ms)
         if now_ms >= self._stall_report_ms:
             self._stall_report_ms = now_ms + STALL_REPORT_MS
-            self._telemetry.emit("loop.stalled", late_ms=late_ms, turn_ms=turn_ms)
+            self._telemetry.emit("loop.stalled", late_ms=late_ms, turn_ms=iteration_ms)
 
     # Operators
 
@@ -308,4 +310,4 @@ class Loop:
         if not self._stop_reason:
             self._stop_reason = reason
             self._telemetry.emit("node.stopping", reason=reason)
-        self._turn.stop()
+        self._iteration.stop()

@@ -126,10 +126,10 @@ class LostFiles:
         self._verification, self._verified_ms = None, clock.now_ms()
 
     def next_deadline_ms(self) -> int | None:
-        """Return when `on_turn` has work that should not wait."""
+        """Return when `on_iteration` has work that should not wait."""
         return 0 if self.is_verifying() else None
 
-    def on_turn(self) -> None:
+    def on_iteration(self) -> None:
         """Go on verifying, and call `repair` now and then."""
         if self._verification is not None:
             self._verify_slice(self._verification)

@@ -1,8 +1,8 @@
 """Turn what a user's code prints into events of the node's log, `machine.printed`.
 
 A `print` must do the same on every node. So it does not fail on a full disk, and it only queues its
-text: the events are written between two turns. stderr is left alone. It goes to the file `err` at
-once, which `zraft logs` shows too.
+text: the events are written between two iterations. stderr is left alone. It goes to the file `err`
+at once, which `zraft logs` shows too.
 """
 
 from __future__ import annotations

@@ -73,7 +73,7 @@ class NodePlan(NamedTuple):
         return any(hasattr(kind, "_zraft_durable") for kind in kinds)
 
     @property
-    def takes_inner_turns(self) -> bool:
+    def takes_inner_iterations(self) -> bool:
         """Whether the node runs a class, or a state machine that keeps its state on disk."""
         machine = self.machine
         return bool(self.objects) or hasattr(machine, "kind") or hasattr(machine, "_zraft_durable")

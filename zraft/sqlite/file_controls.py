@@ -15,7 +15,7 @@ MAY_WRITE = 0x7A02
 """The statement that starts now may write, to any database of its connection.
 
 If it does, and its snapshot is stale, SQLite starts it again. Then it counts as announced. All its
-waits for the turn share one timeout.
+waits for the write lock share one timeout.
 """
 
 

@@ -11,7 +11,7 @@ from zraft.sqlite import connecting
 from zraft.sqlite.dbapi.connection import Connection
 
 TIMEOUT_S = 20.0
-"""The wait for the turn. It outlasts a killed writer's lease, and ends before gunicorn's 30 s."""
+"""This wait for the lock outlasts a killed writer's lease, and ends before gunicorn's 30 s."""
 
 PING = "PRAGMA schema_version"
 """A statement that needs the cluster. `SELECT 1` does not."""

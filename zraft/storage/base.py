@@ -6,7 +6,7 @@ the node stops. It never retries, because a second fsync may report success for 
 kernel has dropped.
 
 Everything in one `sync` is one batch: after a crash, either the whole batch is there or none of it.
-So a crash cannot separate the term, the vote and the entries of one turn of the loop.
+So a crash cannot separate the term, the vote and the entries of one iteration of the loop.
 
 `load` is called once, before the first `save`. It returns exactly what was synced, plus at most one
 batch that was written but not known to be synced.
@@ -110,9 +110,9 @@ class Storage(Protocol):
         """Do one small piece of work ahead of time; return whether there is more to do.
 
         This deletes one segment that is no longer needed, fills at most `budget_bytes` of the next
-        one with zeros, or syncs zeros written some calls ago. Call it once per turn when the loop
-        has nothing urgent to do. Filling a whole segment at once would cause an election: 16 MiB
-        take longer than a heartbeat.
+        one with zeros, or syncs zeros written some calls ago. Call it once per iteration when the
+        loop has nothing urgent to do. Filling a whole segment at once would cause an election: 16
+        MiB take longer than a heartbeat.
         """
         ...
 

@@ -7,10 +7,10 @@ what to write.
 One `sync` is one batch, one write and one fdatasync, into space that was filled with zeros before.
 The file's size and blocks do not change, so the disk has no metadata to write, which makes this two
 to four times faster than appending. `prepare` fills that space in slices and syncs each slice some
-turns later, when the disk has already started on it, so that no turn of the loop waits for long. If
-writes are faster than `prepare`, batches are appended to the end of the file: that is slower, but
-as safe. While batches are large, `prepare` fills nothing: writing each byte twice would cost more
-than the metadata. They also leave the page cache once they are synced.
+turns later, when the disk has already started on it, so that no iteration of the loop waits for
+long. If writes are faster than `prepare`, batches are appended to the end of the file: that is
+slower, but as safe. While batches are large, `prepare` fills nothing: writing each byte twice would
+cost more than the metadata. They also leave the page cache once they are synced.
 
 A new file is created under a temporary name, synced and renamed; then the directory is synced. So a
 segment with its final name is complete up to its first batch. When a segment is full: seal it and
@@ -478,7 +478,7 @@ class Wal:
         if self.free_piece():
             return True
         self._filled_bytes = max(self._filled_bytes, self._tail_offset)
-        # In whole slices: syncing a few bytes in each turn would double the cost of a write.
+        # In whole slices: syncing a few bytes in each iteration would double the cost of a write.
         target = (self._tail_offset + AHEAD_BYTES) // SLICE_BYTES * SLICE_BYTES
         own_missing = max(0, min(target, self._segment_bytes) - self._filled_bytes)
         next_target = min(target - self._segment_bytes, self._segment_bytes)

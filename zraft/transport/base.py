@@ -63,7 +63,7 @@ class Peers(Protocol):
         ...
 
     def on_timer(self, now_ms: int) -> None:
-        """Reconnect failed lanes; called once a turn, after the inbox was read."""
+        """Reconnect failed lanes; called once an iteration, after the inbox was read."""
         ...
 
 
@@ -96,5 +96,5 @@ class Bulk(Protocol):
         ...
 
     def on_timer(self, now_ms: int) -> None:
-        """Reconnect failed lanes; called once a turn, after `receive`."""
+        """Reconnect failed lanes; called once an iteration, after `receive`."""
         ...

@@ -6,7 +6,7 @@ and traces every frame. It never blocks, never starts a thread, and never queues
 own; bytes from the network cannot make it raise. Two classes build on it: `PeerSockets` for Raft's
 messages, `BulkSockets` for chunks of snapshots.
 
-Each turn, the loop
+Each iteration, the loop
 
 - waits in the poller, which has the inbox and the monitors, no longer than `next_deadline_ms()`;
 - calls `on_ready(pollable)` for each one that is ready;

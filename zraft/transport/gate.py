@@ -29,7 +29,7 @@ from zraft.topology.keys import KeyPair, Role
 from zraft.transport.tcp import PEER_DOMAIN
 
 ENDPOINT = "inproc://zeromq.zap.01"  # fixed by the ZAP specification
-MAX_ANSWERS = 16  # per turn: a flood of connections must not starve the loop
+MAX_ANSWERS = 16  # per iteration: a flood of connections must not starve the loop
 UNKNOWN_KEY = "unknown_key"
 REVOKED_KEY = "revoked_key"
 INSISTS_MS = 5000  # over two retries: a member that has just joined may be unknown for a moment

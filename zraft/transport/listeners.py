@@ -39,10 +39,10 @@ from zraft.transport.poller import PlainPoller, Poller, has_message
 MAX_OPEN_FILES = 1 << 20 if IS_LINUX else 10_240
 """Some container runtimes allow a billion. macOS reports no limit, but has one: OPEN_MAX."""
 FREE_DESCRIPTORS = 8192
-"""With fewer free descriptors than this, libzmq accepts only one connection per turn."""
+"""With fewer free descriptors than this, libzmq accepts only one connection per iteration."""
 EXCESS_MS = HANDSHAKE_MS + 500  # by then, earlier connections without a handshake are gone
 REFUSED_MS = 100  # time to send the refusal
-CHECK_FILES_MS = 900  # so that every second full turn of an idle node checks
+CHECK_FILES_MS = 900  # so that every second full iteration of an idle node checks
 REPORT_EVERY_MS = 60_000
 
 _EVENTS = (

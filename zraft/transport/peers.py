@@ -5,8 +5,8 @@ and sends rejections to old incarnations and removed members. It raises in one c
 meant to end the process: a peer proves that this data directory was rolled back or copied
 (`OutdatedDataError`).
 
-The loop drives it like any `FrameSocket`. It also calls `downs()` each turn, and `send(messages)`
-while it flushes, and wakes by `inbox_deadline_ms()`.
+The loop drives it like any `FrameSocket`. It also calls `downs()` each iteration, and
+`send(messages)` while it flushes, and wakes by `inbox_deadline_ms()`.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ class PeerSockets(FrameSocket[Message]):
         )
         self._label = label
         self._has_taken_part = False
-        self._has_news = False  # for `strangers`, which acts on it after a full turn
+        self._has_news = False  # for `strangers`, which acts on it after a full iteration
         self._first_seq -= PROVISIONAL_SEQS
         self._filter.on_process = self._on_process
         self.distances = PeerLatencies(self._now_ms())

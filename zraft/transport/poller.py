@@ -16,8 +16,8 @@ The busy sockets have readers that query before every message anyway. These are 
 `register_drained`, and the poller passes their signals on without a query of its own.
 
 **A registered socket belongs to the poller, and only `close` ends it.** There is no way to
-unregister one, so no turn can leave a closed socket in the poll set. The poller takes objects and
-never numbers, because the next socket may get the number of a closed one.
+unregister one, so no iteration can leave a closed socket in the poll set. The poller takes objects
+and never numbers, because the next socket may get the number of a closed one.
 """
 
 from __future__ import annotations

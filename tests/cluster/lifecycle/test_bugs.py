@@ -30,7 +30,7 @@ if "zraft.node" in sys.orig_argv:
     def on_timer(self, now_ms, real=PeerSockets.on_timer):
         for file in Path(__file__).parent.glob("*.bug"):
             callers = [frame.name for frame in traceback.extract_stack()]
-            if file.stem == "inner" and "run_inner_turn" not in callers:
+            if file.stem == "inner" and "run_inner_iteration" not in callers:
                 continue
             statement = file.read_text()
             if file.stem != "always":
@@ -150,7 +150,7 @@ def test_a_bug_in_an_inner_turn_costs_a_restart_and_the_command_counts_once(tmp_
         plant(tmp_path, "{}[1]", "inner")
         assert run(live, "call Ledger.add --timeout 40s").strip() == "2"
         after_crash(live, "running")
-        assert "run_inner_turn" in crash_log.read()
+        assert "run_inner_iteration" in crash_log.read()
 
 
 def test_a_clean_up_in_an_inner_turn_hides_no_doubt(tmp_path):

@@ -315,8 +315,8 @@ def test_a_broken_invariant_ends_the_node_with_70() -> None:
         "from zraft.node import __main__\n"
         "from zraft.node.loop import Loop\n"
         "def turn(self):\n"
-        "    assert self.turns > 0, 'planted'\n"
-        "Loop.turn = turn\n"
+        "    assert self.iterations > 0, 'planted'\n"
+        "Loop.iterate = turn\n"
         "sys.exit(__main__.main())"
     )
     with bare_nodes(1) as nodes:

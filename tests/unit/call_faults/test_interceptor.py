@@ -10,7 +10,7 @@ import pytest
 from zraft.call_faults import leases, records
 from zraft.call_faults.armed import calls_dir, read_armed
 from zraft.call_faults.call import LeasedKey, Lost, ProgramCall
-from zraft.call_faults.injections import RUN_OWNER, read_strikes, restrict, subject_of
+from zraft.call_faults.injections import RUN_OWNER, read_injections, restrict, subject_of
 from zraft.call_faults.interceptor import Interceptor
 from zraft.call_faults.kinds import TIMED_FAULTS
 from zraft.call_faults.plan import strikes
@@ -338,7 +338,7 @@ def test_one_strike_of_a_run_is_repeated_whatever_happens_to_other_keys(tmp_path
         for number in range(20):
             for key in [b"orders/%d" % number, *[b"visits"] * others]:
                 lost += [key] if (await bench.serve(key=key)).fault else []
-        return lost, read_strikes(calls_dir(bench.supervisor_dir))
+        return lost, read_injections(calls_dir(bench.supervisor_dir))
 
     lost, struck = asyncio.run(run("first", 0))
     assert asyncio.run(run("again", 2, struck[1:2])) == ([lost[1]], [struck[1]])

@@ -10,7 +10,7 @@ from zraft.call_faults import interceptor, leases
 from zraft.call_faults.armed import calls_dir
 from zraft.call_faults.call import FellBehind, LeasedKey, Lost, ProgramCall
 from zraft.call_faults.injection_points import count_places, read_places
-from zraft.call_faults.injections import RUN_OWNER, read_strikes, restrict
+from zraft.call_faults.injections import RUN_OWNER, read_injections, restrict
 from zraft.call_faults.interceptor import Interceptor
 from zraft.call_faults.store import Store
 from zraft.testing.live.run.places import KINDS, describe, firsts_first, is_under
@@ -108,11 +108,11 @@ async def shop(program):
 @pytest.mark.slow
 def test_each_listed_place_is_struck_alone_and_exactly_there(run):
     first = run(shop)
-    assert first.touched == read_strikes(first.directory) == []
+    assert first.touched == read_injections(first.directory) == []
     assert len({place.strike for place in first.places}) == 2 * 22 + 1 + 3 + 2 * 2
     for place in first.places:
         again = run(shop, [place.strike])
-        assert read_strikes(again.directory) == [place.strike]
+        assert read_injections(again.directory) == [place.strike]
         assert again.touched == [(place.strike.kind, place.call, place.keys[0])]
 
 

@@ -12,14 +12,14 @@ import pytest
 
 from tests.unit.lab.answers import RIGHT, WRONG
 from zraft.cli.commands.explain import all_topics
-from zraft.cli.commands.lab.grades import JudgementReport
+from zraft.cli.commands.lab.grades import GradeReport
 from zraft.cli.main import main
 from zraft.cli.output import Output
 from zraft.core import election
 from zraft.lab.exercises.answer import Call, running_here
 from zraft.lab.exercises.arguments import Voter, VoteRequest
 from zraft.lab.exercises.catalog import EXERCISES
-from zraft.lab.exercises.grader import Judgement, Verdict, judge
+from zraft.lab.exercises.grader import Grade, Verdict, grade
 from zraft.lab.exercises.scenarios import Trace, play, scenarios
 from zraft.lab.exercises.wording import Text, harm_of, load_texts
 from zraft.lab.exercises.worker import Outcome, Source
@@ -78,7 +78,7 @@ def test_a_wrong_answer_is_shown_what_it_does(name, piece, instead, verdict, wor
 )
 def test_an_answer_that_never_agrees_fails(name, no):
     text = EXERCISES[name].template("zh").replace("return ...", f"return {no}")
-    assert judge(EXERCISES[name], text, "mine.py").verdict == "stuck"
+    assert grade(EXERCISES[name], text, "mine.py").verdict == "stuck"
 
 
 @pytest.mark.slow
@@ -128,7 +128,7 @@ def decisions(exercise, steps):
 @pytest.mark.thorough
 @pytest.mark.parametrize(("name", "piece", "instead"), [wrong[:3] for wrong in WRONG])
 def test_the_run_of_a_wrong_answer_has_a_wrong_decision(name, piece, instead):
-    judgement = judge(EXERCISES[name], RIGHT[name][0].replace(piece, instead), "mine.py")
+    judgement = grade(EXERCISES[name], RIGHT[name][0].replace(piece, instead), "mine.py")
     assert any(decisions(EXERCISES[name], judgement.trace.steps))
 
 
@@ -159,8 +159,8 @@ def test_an_early_mistake_is_shown_before_the_last_decisions():
 
     trace = Trace()
     trace.end_step(Text("A step.", ""), [vote(term, term != 2) for term in range(1, 10)], [])
-    judgement = Judgement(Verdict.STUCK, Text("A reason.", ""), trace)
-    report = JudgementReport(EXERCISES["vote"], "vote.py", "", judgement, None, "en")
+    judgement = Grade(Verdict.STUCK, Text("A reason.", ""), trace)
+    report = GradeReport(EXERCISES["vote"], "vote.py", "", judgement, None, "en")
     out = Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={})
     told = "\n".join(report.lines(out))
     shown = re.findall(r"not shown: \d|(?<=voter: )term=\d|decision is wrong", told)
@@ -173,7 +173,7 @@ def test_an_empty_function_is_called_empty(body):
     """For this exercise, None would be a valid result."""
     exercise = EXERCISES["append"]
     text = exercise.stub("en").replace("return ...", body)
-    judgement = judge(exercise, text, "append.py", running_here)
+    judgement = grade(exercise, text, "append.py", running_here)
     assert (judgement.verdict, judgement.failure.outcome.line) == ("error", 1)
     assert "accept_append is empty" in judgement.reason.en
 
@@ -246,7 +246,7 @@ def test_a_file_from_a_windows_editor_is_read(encoding, capsys):
 def test_a_new_file_is_empty_and_describes_each_argument(name):
     assert main(["lab", "exercise", name]) == 0
     exercise = EXERCISES[name]
-    judgement = judge(exercise, Path(exercise.file).read_text(encoding="utf-8"), exercise.file)
+    judgement = grade(exercise, Path(exercise.file).read_text(encoding="utf-8"), exercise.file)
     assert "write your rule" in judgement.reason.en
     for argument in judgement.failure.call.arguments:
         for field in argument.__struct_fields__:

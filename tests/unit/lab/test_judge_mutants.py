@@ -9,7 +9,7 @@ from tests.unit.lab.answers import RIGHT
 from tests.unit.lab.mutants import mutants
 from zraft.lab.exercises.answer import AnswerFailed, running_here
 from zraft.lab.exercises.catalog import EXERCISES
-from zraft.lab.exercises.grader import judge
+from zraft.lab.exercises.grader import grade
 from zraft.lab.exercises.scenarios import play, scenarios
 from zraft.lab.exercises.worker import Source
 from zraft.testing.planted_bugs.patches import patched
@@ -38,7 +38,7 @@ def test_each_mutant_is_refused_or_known_to_be_safe(answer):
         line
         for line, text in mutants(ANSWERS[answer]).items()
         if passes_scenarios(exercise, text)
-        and judge(exercise, text, "mutant.py", running_here).verdict == "right"
+        and grade(exercise, text, "mutant.py", running_here).verdict == "right"
     }
     assert passed == {line for reason in SAFE.get(answer, []) for line in reason["lines"]}
 

@@ -18,7 +18,7 @@ from zraft.lab.lesson import load, names
 from zraft.lab.runner import LessonRun
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.replica import Replica
-from zraft.testing.planted_bugs.catalog import ZOO
+from zraft.testing.planted_bugs.catalog import PLANTED_BUGS
 from zraft.testing.planted_bugs.patches import Patch, patched
 from zraft.testing.rafttest.core_cluster import CoreCluster
 from zraft.testing.rafttest.safety import Safety, all_entries
@@ -92,7 +92,7 @@ def apply_another_value(replica, index, payload, apply=Replica.apply):
 FIXED_TIMEOUTS = [Patch(RaftState, "draw_ms", lambda st, low_ms, high_ms: low_ms)]
 NEVER_STEP_DOWN = [Patch(Raft, "step", lead_despite_higher_terms)]
 WAIT_FOR_ALL = [Patch(quorum, "reached_by_majority", min)]
-WAIT_FOR_NOBODY = ZOO["answered-at-own-sync"].patches
+WAIT_FOR_NOBODY = PLANTED_BUGS["answered-at-own-sync"].patches
 
 WITHOUT_ITS_RULE = {
     "start": [Patch(Raft, "__init__", start_as_candidate)],
@@ -101,7 +101,7 @@ WITHOUT_ITS_RULE = {
     "followers": [Patch(replication, "hear_leader", keep_the_deadline)],
     "timeout": [Patch(election, "start", lambda st, _: roles.reset_election_timer(st))],
     "candidate": [Patch(election, "maybe_finish", count_without_own_vote)],
-    "one-vote": ZOO["double-vote-after-restart"].patches,
+    "one-vote": PLANTED_BUGS["double-vote-after-restart"].patches,
     "split-vote": FIXED_TIMEOUTS,
     "figure-16": FIXED_TIMEOUTS,
     "terms": NEVER_STEP_DOWN,
@@ -110,7 +110,7 @@ WITHOUT_ITS_RULE = {
         Patch(replication, "quorum_contact_ms", lambda st, _: st.now_ms),
     ],
     "append": [Patch(replication, "_send_append", send_whole_log)],
-    "replication": ZOO["quorum-off-by-one"].patches,
+    "replication": PLANTED_BUGS["quorum-off-by-one"].patches,
     "commit": [Patch(replication, "on_append_entries", commit_on_receipt)],
     "retries": WAIT_FOR_ALL,
     "rpc": [Patch(replication, "_append_new", append_again)],
@@ -126,12 +126,12 @@ WITHOUT_ITS_RULE = {
         Patch(election, "on_request_vote_response", ignore_refusals),
     ],
     "install-snapshot": [Patch(CoreCluster, "send_snapshot", nothing)],
-    "figure-7": ZOO["no-up-to-date-check"].patches,
-    "figure-8": ZOO["commit-old-term-by-counting"].patches,
+    "figure-7": PLANTED_BUGS["no-up-to-date-check"].patches,
+    "figure-8": PLANTED_BUGS["commit-old-term-by-counting"].patches,
     "sync": [Patch(Ready, "must_persist", property(nothing))],
     "slow-disk": WAIT_FOR_ALL,
-    "clocks": ZOO["stale-read-without-quorum"].patches,
-    "members": ZOO["joint-by-one-majority"].patches,
+    "clocks": PLANTED_BUGS["stale-read-without-quorum"].patches,
+    "members": PLANTED_BUGS["joint-by-one-majority"].patches,
 }
 NEEDED_FOR_A_LEADER = {"election", "timeout"}
 """These rules go only after the first election, or the lesson could not even begin."""

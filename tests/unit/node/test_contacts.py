@@ -29,7 +29,7 @@ class Node:
         for _ in range(seconds):
             self.now_ms += 1000
             self.frames.update(dict.fromkeys(heard, self.now_ms))
-            self.contacts.on_turn(self.now_ms)
+            self.contacts.on_iteration(self.now_ms)
         return self.told
 
 

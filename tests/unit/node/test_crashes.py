@@ -10,8 +10,8 @@ from zraft.errors import ConfigError, DecodeError, StorageError
 from zraft.node.crashes import may_restart_after
 from zraft.node.loop import Loop
 
-TURN = f"zraft.node.process {Loop.__module__} zraft.node.server.turn"
-INNER_TURN = f"{TURN} zraft.machine.replica shop zraft.machine.inner_turns {Loop.__module__}"
+TURN = f"zraft.node.process {Loop.__module__} zraft.node.server.iteration"
+INNER_TURN = f"{TURN} zraft.machine.replica shop zraft.machine.inner_iterations {Loop.__module__}"
 
 
 def raised(error, modules):

@@ -23,8 +23,8 @@ from zraft.core.model import NOBODY
 from zraft.node import loop as loop_module
 from zraft.node.housekeeping import IDLE_WINDOW_MS
 from zraft.node.loop import LINES_SLACK_MS, MAX_WAIT_MS
+from zraft.node.server.iteration import BULK_FRAMES, INBOX_FRAMES, STOP_QUIET_MS
 from zraft.node.server.ports import ForwardBatch, RequestBatch
-from zraft.node.server.turn import BULK_FRAMES, INBOX_FRAMES, STOP_QUIET_MS
 from zraft.transport.base import PeerDown
 
 STEPS_OF_A_STOP = ["transfer", "prepare stop", "finish stop"]
@@ -47,7 +47,7 @@ def test_a_turn_has_one_order(world: World) -> None:
     world.downs_found = [PeerDown(3, 7)]
     world.batches = [RequestBatch(b"c", [REQUEST, REQUEST])]
     world.forwarded = [ForwardBatch(2, [REPLY], lost=True)]
-    loop.turn()
+    loop.iterate()
     assert world.calls == [
         "signals",
         "reopen",
@@ -78,13 +78,13 @@ def test_it_waits_exactly_until_the_next_deadline(world: World) -> None:
     now_ms = world.clock.now_ms()
     world.deadline_ms = now_ms + 37
     world.clock.advance(0.4)
-    loop.turn()
+    loop.iterate()
     assert world.timeouts.pop() == 37  # not 36: poll would return before the deadline and spin
     world.deadline_ms = world.clock.now_ms() - 5
-    loop.turn()
+    loop.iterate()
     assert world.timeouts.pop() == 0
     world.deadline_ms = 1 << 62
-    loop.turn()
+    loop.iterate()
     assert world.timeouts.pop() == MAX_WAIT_MS
 
 
@@ -93,12 +93,12 @@ def test_the_earliest_deadline_counts(world: World) -> None:
     loop = make_loop(world)
     world.deadline_ms = world.clock.now_ms() + 500
     world.peers_deadline_ms = world.clock.now_ms() + 20
-    loop.turn()
+    loop.iterate()
     assert world.timeouts.pop() == 20
     world.peers_deadline_ms = None
     world.deadline_ms = world.clock.now_ms() + 500
     world.lines_deadline_ms = world.clock.now_ms() + 10
-    loop.turn()
+    loop.iterate()
     assert world.timeouts.pop() == 10 + LINES_SLACK_MS
 
 
@@ -106,14 +106,14 @@ def test_more_to_apply_means_poll_without_waiting(world: World) -> None:
     """While entries wait to be applied the loop only looks whether something came in."""
     loop = make_loop(world)
     world.more = True
-    loop.turn()
-    loop.turn()
+    loop.iterate()
+    loop.iterate()
     assert world.timeouts[-1] == 0
     assert "prepare 1000" not in world.calls
     world.more = False
-    loop.turn()
+    loop.iterate()
     world.has_lost = True
-    loop.turn()
+    loop.iterate()
     assert world.timeouts[-1] == 0
 
 
@@ -124,7 +124,7 @@ def test_the_clock_is_read_again_after_requests_were_taken(world: World) -> None
     world.ready = {CLIENT: 1}
     world.taking_takes_ms = 30
     woke_ms = world.clock.now_ms()
-    loop.turn()
+    loop.iterate()
     assert world.times["requests 1"] == woke_ms + 30
     assert world.times["timer True"] == woke_ms + 30
 
@@ -134,10 +134,10 @@ def test_the_inbox_is_drained_in_bounded_batches(world: World) -> None:
     loop = make_loop(world)
     world.ready = {INBOX: 1}
     world.messages = [MESSAGE] * (INBOX_FRAMES + 5)
-    loop.turn()
+    loop.iterate()
     assert world.calls.count("message") == INBOX_FRAMES
     assert "timer False" in world.calls
-    loop.turn()
+    loop.iterate()
     assert world.messages == []
     assert "timer True" in world.calls
 
@@ -147,7 +147,7 @@ def test_overshoot_of_the_poll_is_a_stall(world: World) -> None:
     loop = make_loop(world)
     world.deadline_ms = world.clock.now_ms() + 100
     world.poll_takes_ms = 100 + 26
-    loop.turn()
+    loop.iterate()
     assert world.stalls == [26]
     assert world.calls[0] == "stall"
     assert world.events == [("loop.stalled", {"late_ms": 26, "turn_ms": 0})]
@@ -158,11 +158,11 @@ def test_waking_in_time_is_no_stall(world: World) -> None:
     loop = make_loop(world)
     world.deadline_ms = world.clock.now_ms() + 100
     world.poll_takes_ms = 100 + 25
-    loop.turn()
+    loop.iterate()
     world.deadline_ms = world.clock.now_ms() + 100
     world.poll_takes_ms = 3
     world.ready = {INBOX: 1}
-    loop.turn()
+    loop.iterate()
     assert world.stalls == []
 
 
@@ -171,10 +171,10 @@ def test_a_long_turn_is_a_stall_of_the_next(world: World) -> None:
     loop = make_loop(world)
     world.flush_takes_ms = 300
     world.deadline_ms = world.clock.now_ms()
-    loop.turn()
+    loop.iterate()
     assert world.stalls == []
     world.flush_takes_ms = 0
-    loop.turn()
+    loop.iterate()
     assert world.stalls == [300]
     assert (loop.stalls, loop.worst_late_ms) == (1, 300)
 
@@ -185,11 +185,11 @@ def test_long_turns_and_silences_of_the_leader_are_counted_by_their_length(world
     for length_ms in (5, 15, 60, 200):
         world.flush_takes_ms = length_ms
         world.deadline_ms = world.clock.now_ms()
-        loop.turn()
+        loop.iterate()
     world.flush_takes_ms = 0
     for contact_ms in (1000, 1040, 1040, 1170, None, 9000):
         world.contact_ms = contact_ms
-        loop.turn()
+        loop.iterate()
     counters = loop.counters()
     limits = (10, 20, 50, 75, 125)
     assert [counters[f"loop.turns_over_{limit}ms"] for limit in limits] == [3, 2, 2, 1, 1]
@@ -201,7 +201,7 @@ def test_new_leaders_are_counted_but_not_the_first(world: World) -> None:
     loop = make_loop(world)
     for term, leader in ((3, NOBODY), (4, 2), (4, 2), (4, NOBODY), (5, NOBODY), (5, 3), (6, 3)):
         world.term, world.leader = term, leader
-        loop.turn()
+        loop.iterate()
     assert loop.counters()["leader.changes"] == 2
     assert loop.counters()["leader.unplanned_changes"] == 1, "term 6 began with a handover"
 
@@ -212,7 +212,7 @@ def test_stalls_are_reported_once_a_second(world: World) -> None:
     world.flush_takes_ms = 100
     for _ in range(5):
         world.deadline_ms = world.clock.now_ms()
-        loop.turn()
+        loop.iterate()
     assert world.stalls == [100] * 4
     assert len(world.events) == 1
 
@@ -221,9 +221,9 @@ def test_a_blocked_loop_blocks_for_as_long_as_it_was_asked(world: World) -> None
     """The verb `block` is a stall on purpose: nothing else runs meanwhile, then all goes on."""
     loop = make_loop(world)
     world.control.block_ms = 400
-    loop.turn()
-    loop.turn()
-    loop.turn()
+    loop.iterate()
+    loop.iterate()
+    loop.iterate()
     assert world.stalls == [400]
 
 
@@ -325,12 +325,12 @@ def test_chunks_come_after_clients_and_a_few_at_a_time(world: World) -> None:
     world.ready = {BULK: 1, 3000: 1}
     world.chunks = [CHUNK] * (BULK_FRAMES + 1)
     world.batches = [RequestBatch(b"c", [REQUEST])]
-    loop.turn()
+    loop.iterate()
     calls = world.calls
     assert calls.count("chunk") == BULK_FRAMES
     assert calls.index("requests 1") < calls.index("chunk") < calls.index("peers timer")
     assert "bulk ready 3000" in calls
-    loop.turn()
+    loop.iterate()
     assert calls.count("chunk") == BULK_FRAMES + 1
 
 
@@ -338,7 +338,7 @@ def test_a_chunk_that_is_held_back_is_due(world: World) -> None:
     """The bulk lanes' deadlines count as the others do."""
     loop = make_loop(world)
     world.bulk_deadline_ms = world.clock.now_ms() + 7
-    loop.turn()
+    loop.iterate()
     assert world.timeouts.pop() == 7
 
 
@@ -352,7 +352,7 @@ def test_garbage_is_collected_only_by_an_idle_loop_with_time_at_hand(world: Worl
             world.calls.clear()
             world.messages = [MESSAGE] * messages
             world.deadline_ms = world.clock.now_ms() + gap_ms
-            loop.turn()
+            loop.iterate()
             world.clock.advance(IDLE_WINDOW_MS / 5)
         return "collect" in world.calls
 

@@ -20,8 +20,15 @@ from tests.support.loop_fakes import (
     make_loop,
 )
 from zraft.node import loop as loop_module
+from zraft.node.server.iteration import (
+    ACTIVE_MS,
+    BUSY_INPUTS,
+    BUSY_MS,
+    IDLE_MS,
+    SETTLE_MS,
+    SLACK_MS,
+)
 from zraft.node.server.ports import RequestBatch
-from zraft.node.server.turn import ACTIVE_MS, BUSY_INPUTS, BUSY_MS, IDLE_MS, SETTLE_MS, SLACK_MS
 from zraft.transport.lanes import ACK_DELAY_MS, ACK_TIMEOUT_MS
 
 
@@ -38,7 +45,7 @@ def turn(world, loop, ready=(INBOX,), after_ms=1):
     world.ready, world.messages = dict.fromkeys(ready, 1), [MESSAGE] * (INBOX in ready)
     world.batches = [RequestBatch(b"c", [REQUEST])] * (CLIENT in ready)
     world.poll_takes_ms = after_ms if ready else None
-    loop.turn()
+    loop.iterate()
     return "quick" if "quick flush" in world.calls else "full"
 
 

@@ -65,7 +65,7 @@ class Node:
         start_term(self.wal, self.wal.end.term + 1)
         for _ in range(count):
             put(self.wal, self.wal.end.last_index + 1, b"x" * 600, term=self.wal.end.term)
-            self.marker.on_turn()
+            self.marker.on_iteration()
         return self
 
     def snapshot(self):
@@ -206,7 +206,7 @@ def test_writes_cost_one_sync_each_and_the_mark_one_for_each_interval(monkeypatc
     assert synced == ["00000001.wal"] * 3
     for _ in range(2):  # the second time, nothing has changed
         now_ms += end_mark.SYNC_EVERY_MS
-        node.marker.on_turn()
+        node.marker.on_iteration()
     assert synced[3:] == ["mark"]
     disk.cut_power(LOSE_ALL)
     assert read_end_mark(HOME, files=disk).end == node.wal.end
@@ -228,7 +228,7 @@ def test_the_mark_takes_no_more_than_a_tenth_of_a_slow_disks_time(monkeypatch):
     for term, at_ms in enumerate((5000, 10_000, 24_000, 25_000), 1):
         start_term(node.wal, term)
         now_ms = at_ms
-        node.marker.on_turn()
+        node.marker.on_iteration()
     assert synced_ms == [5000, 25_000]
 
 
@@ -238,8 +238,8 @@ def test_a_mark_whose_sync_failed_is_reported_and_written_again(monkeypatch):
     node = Node(disk)
     start_term(node.wal, 1)
     disk.syncs_until_failure = 0
-    node.marker.on_turn()
-    node.marker.on_turn()
+    node.marker.on_iteration()
+    node.marker.on_iteration()
     disk.cut_power(LOSE_ALL)
     assert node.events == ["storage.mark_failed"]
     assert read_end_mark(HOME, files=disk).end == node.wal.end

@@ -90,7 +90,7 @@ def grow_old(collector: Collector, objects: int, now_ms: int = 0) -> list[list[i
     """Make so many container objects that survive until they are old."""
     kept: list[list[int]] = [[] for _ in range(objects)]
     for look in range(2 * MIDDLE_EVERY):
-        collector.on_turn(now_ms + look * YOUNG_EVERY_MS)
+        collector.on_iteration(now_ms + look * YOUNG_EVERY_MS)
     return kept
 
 
@@ -124,15 +124,15 @@ def test_generation_2_is_never_collected_on_its_own(collector: Collector) -> Non
 @pytest.mark.slow
 def test_values_that_replace_others_do_not_gather(collector: Collector) -> None:
     """As many are freed as are made, so the interpreter never looks: each turn does, if due."""
-    collector.on_turn(0)
+    collector.on_iteration(0)
     store = {key: [key] for key in range(4_000)}
     collector.freeze()
     for key in store:
         store[key] = [-key]
     assert is_young(store[0]), "the interpreter looked on its own: make more of them"
-    collector.on_turn(YOUNG_EVERY_MS - 1)
+    collector.on_iteration(YOUNG_EVERY_MS - 1)
     assert is_young(store[0])
-    collector.on_turn(YOUNG_EVERY_MS)
+    collector.on_iteration(YOUNG_EVERY_MS)
     assert not any(map(is_young, store.values()))
 
 
@@ -142,7 +142,7 @@ def test_survivors_are_old_within_a_second(collector: Collector) -> None:
     collector.freeze()
     kept: list[list[int]] = [[]]
     for look in range(2 * MIDDLE_EVERY):
-        collector.on_turn(look * YOUNG_EVERY_MS)
+        collector.on_iteration(look * YOUNG_EVERY_MS)
     assert any(found is kept for found in gc.get_objects(generation=2))
 
 
@@ -194,7 +194,7 @@ def test_a_large_store_is_no_short_collection(collector: Collector) -> None:
     for look in range(2 * MIDDLE_EVERY):
         first = look * 4_000
         store.update((number, (number, number)) for number in range(first, first + 4_000))
-        collector.on_turn(look * YOUNG_EVERY_MS)
+        collector.on_iteration(look * YOUNG_EVERY_MS)
     assert len(gc.get_objects(generation=2)) < 10_000, "the items are out of every collection"
     before = full_collections()
     collector.maybe_collect(FULL_EVERY_MS)

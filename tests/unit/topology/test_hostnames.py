@@ -196,6 +196,6 @@ def test_lanes_follow_names(tmp_path: Path) -> None:
     seen = []
     for turn, news in enumerate(({}, {"h2.test": "10.0.0.2"}, {"h2.test": "10.0.0.9"}, {})):
         numbers = news
-        book.on_turn(turn * RESOLVE_MS)
+        book.on_iteration(turn * RESOLVE_MS)
         seen.append(lanes.endpoints.get(2, "").partition(":21003")[0])
     assert seen == ["", "tcp://10.0.0.2", "tcp://10.0.0.9", "tcp://10.0.0.9"]

@@ -11,7 +11,7 @@ subscriptions      the keep-alives that prolong subscriptions
 nodes              connection states and node selection
 transfers          telling a slow transfer from an overdue request
 read_confirmation  client-confirmed reads, which need no ReadIndex
-witness_choice     which voters to ask for that confirmation
+confirmer_choice   which voters to ask for that confirmation
 sessions           request ids, and the results that are still needed
 outcomes           the errors for failed requests
 reasons            why a node has refused a request, as a type

@@ -10,7 +10,7 @@ from __future__ import annotations
 from operator import attrgetter
 
 from zraft.client.engine.pending import Inquiry, Node, Pending
-from zraft.client.engine.read_confirmation import Witnesses
+from zraft.client.engine.read_confirmation import ReadConfirmation
 from zraft.core.records import new_record
 from zraft.protocol.client import FLAG_BITS, Consistency, Request
 from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES
@@ -38,7 +38,7 @@ def retry_cutoff_ms(pending: Pending) -> int:
 
 
 def inquire(
-    witnesses: Witnesses, node: Node, requests: list[Pending], now_ms: int
+    confirmation: ReadConfirmation, node: Node, requests: list[Pending], now_ms: int
 ) -> Inquiry | None:
     """Return the inquiry of the reads among `requests`: it begins after all of them did."""
     if _LINEARIZABLE not in map(_consistency_of, requests):
@@ -50,7 +50,7 @@ def inquire(
         if pending.attempts or pending.flags & FLAG_BITS or pending.target is not None:
             pending.inquiry = None
         else:
-            pending.inquiry = inquiry = inquiry or witnesses.begin(node, now_ms)
+            pending.inquiry = inquiry = inquiry or confirmation.begin(node, now_ms)
     return inquiry
 
 

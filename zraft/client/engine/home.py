@@ -14,12 +14,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from zraft.client.engine.confirmer_choice import ConfirmerChoice
 from zraft.client.engine.core import ClientCore, Frames
 from zraft.client.engine.nodes import Member, NodeTable, Random
 from zraft.client.engine.pending import Node, Pending, State
-from zraft.client.engine.read_confirmation import Verdict, Witnesses
+from zraft.client.engine.read_confirmation import ReadConfirmation, Verdict
 from zraft.client.engine.timers import NEVER_MS
-from zraft.client.engine.witness_choice import WitnessChoice
 from zraft.protocol.client import FLAG_BITS, Code, Consistency, Flag, Reply
 from zraft.protocol.voters import Voters
 
@@ -34,7 +34,7 @@ class HomeCore(ClientCore):
     """The request table of such a client. The first of its members is its home."""
 
     nodes: _HomeTable
-    witnesses: _HomeWitnesses
+    confirmation: _HomeConfirmation
 
     def __init__(self, members: Sequence[Member], *, rng: Random, cluster: bytes) -> None:
         super().__init__(members, rng=rng, cluster=cluster)
@@ -42,16 +42,16 @@ class HomeCore(ClientCore):
         self._home = self.nodes.home
         self._applied_index = 0  # by home's present process, at least
         self._is_quiet = False  # the log did not grow between the last two answers
-        self._replace_witnesses()
+        self._replace_confirmers()
 
     def restart(self, now_ms: int) -> None:
         """See `ClientCore.restart`."""
         super().restart(now_ms)
-        self._replace_witnesses()
+        self._replace_confirmers()
 
-    def _replace_witnesses(self) -> None:
-        self.witnesses = _HomeWitnesses(self.nodes, self._new_id, self.counters)
-        self.witnesses.choice = _HomeChoice(self.nodes)
+    def _replace_confirmers(self) -> None:
+        self.confirmation = _HomeConfirmation(self.nodes, self._new_id, self.counters)
+        self.confirmation.choice = _HomeChoice(self.nodes)
 
     def on_connected(self, key: int, now_ms: int) -> None:
         """See `ClientCore.on_connected`. Home may be a new process, which has applied less."""
@@ -66,7 +66,7 @@ class HomeCore(ClientCore):
             return by_node
         # While the log grows, the leader is ahead of home, and each read would be recalled.
         is_worthwhile = leader is not home and self._is_quiet
-        if is_worthwhile and leader is not None and self.witnesses.can_confirm(leader, now_ms):
+        if is_worthwhile and leader is not None and self.confirmation.can_confirm(leader, now_ms):
             by_node[leader] = reads
             by_node[home] = [one for one in requests if one.flags & FLAG_BITS != _CLIENT_CONFIRMED]
             if not by_node[home]:
@@ -112,7 +112,7 @@ class HomeCore(ClientCore):
                     next_ms = min(next_ms, read.sent_ms + RECALL_MS)
                 else:
                     self._recall(node, read.wire_id)
-                    self.witnesses.choice.drop(node)
+                    self.confirmation.choice.drop(node)
         frames = super()._run_timers(now_ms)
         self._timers.wake_at(next_ms)
         return frames
@@ -141,12 +141,12 @@ class _HomeTable(NodeTable):
         return False
 
 
-class _HomeWitnesses(Witnesses):
+class _HomeConfirmation(ReadConfirmation):
     _nodes: _HomeTable
 
     def can_confirm(self, leader: Node, now_ms: int) -> bool:
         """Return whether reads that leave for the leader now would have confirming voters."""
-        return leader.state is _UP and bool(self.choice.witnesses(leader, self._voters, now_ms))
+        return leader.state is _UP and bool(self.choice.confirmers(leader, self._voters, now_ms))
 
     def decide(self, now_ms: int) -> list[Verdict]:
         for inquiry in self.holding:  # in a survey, others may make a majority before home answers
@@ -155,7 +155,7 @@ class _HomeWitnesses(Witnesses):
         return super().decide(now_ms)
 
 
-class _HomeChoice(WitnessChoice):
+class _HomeChoice(ConfirmerChoice):
     _nodes: _HomeTable
 
     def _choose(self, leader: Node, voters: Voters) -> list[Node] | None:

@@ -295,7 +295,7 @@ class NodeTable:
             if not node.silent and now_ms - sent_ms >= SLOW_CONNECT_MS:
                 self._fall_silent(node, now_ms)
 
-    def on_missing_witness(self, node: Node, now_ms: int) -> None:
+    def on_missing_confirmer(self, node: Node, now_ms: int) -> None:
         """Reconnect to a node that answers no questions, unless other replies are awaited there."""
         if not node.is_awaited:
             node.silent = True

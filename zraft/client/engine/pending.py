@@ -211,11 +211,11 @@ class Pending(msgspec.Struct, eq=False):
 
 
 class Inquiry:
-    """One question to confirming voters, and the reads that left with it; see `witnesses`."""
+    """One question to voters, and the reads that left with it; see `read_confirmation`."""
 
     flags = 0  # of the reads; 0 if they use ReadIndex
     sequence = 0  # of the reads
-    witnesses: Sequence[Node] = ()
+    confirmers: Sequence[Node] = ()
     frames: Sequence[tuple[int, list[Request]]] = ()  # the question, for each node that is asked
     is_survey = False
     proven: tuple[int, int] | None = None  # the leader and term that a majority follows

@@ -5,9 +5,10 @@
 
 An answer is valid once the leader and the confirming voters that agree are a majority. If
 they are not, the read is repeated with ReadIndex. This module holds everything that safety depends
-on, and none of that uses time. `zraft.client.engine.witness_choice` decides whom to ask.
+on, and none of that uses time. `zraft.client.engine.confirmer_choice` decides whom to ask.
 
-The names here call a confirming voter a *witness*. They were released, as parts of `Client.core`.
+The names here call a confirming voter a *confirming voter*. They were released, as parts of
+`Client.core`.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeAlias
 
+from zraft.client.engine.confirmer_choice import ConfirmerChoice
 from zraft.client.engine.nodes import SILENCE_MS, NodeTable
 from zraft.client.engine.pending import Inquiry, Node, Pending
-from zraft.client.engine.witness_choice import WitnessChoice
 from zraft.core.records import new_record
 from zraft.errors import DecodeError
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
@@ -34,11 +35,11 @@ Verdict: TypeAlias = tuple[Pending, Reply | None, str]
 """A read, its confirmed reply or None if it must be repeated, and the node that it was sent to."""
 
 
-class Witnesses:
+class ReadConfirmation:
     """Asks the voters, and keeps the leader's answers until they are confirmed or dropped."""
 
     def __init__(self, nodes: NodeTable, new_id: Callable[[], int], counters: Counter[str]) -> None:
-        self.choice = WitnessChoice(nodes)
+        self.choice = ConfirmerChoice(nodes)
         self.holding: dict[Inquiry, int] = {}
         """The inquiries that answers wait for, and until when. The first is due first."""
         self._nodes = nodes
@@ -51,16 +52,16 @@ class Witnesses:
     def begin(self, node: Node, now_ms: int) -> Inquiry:
         """Start the inquiry for the reads that leave for `node` now. No later read may share it."""
         inquiry = Inquiry(self._voters, now_ms)
-        witnesses = self.choice.witnesses(node, self._voters, now_ms)
-        if witnesses is not None:
+        confirmers = self.choice.confirmers(node, self._voters, now_ms)
+        if confirmers is not None:
             inquiry.flags, inquiry.sequence = _CLIENT_CONFIRMED, self._voters.index
-            inquiry.witnesses = witnesses
+            inquiry.confirmers = confirmers
         asked = self.choice.survey(node, self._voters, now_ms)
         if asked:
             inquiry.is_survey = True
             self._forget_before(now_ms - SILENCE_MS)
         else:
-            asked = witnesses
+            asked = confirmers
         if asked:
             question_id = self._new_id()
             question = new_record(Request, (question_id, 0, 0, 0, SILENCE_MS, _QUESTION, 0, b"", 0))
@@ -136,6 +137,6 @@ class Witnesses:
                     verdicts.append((read, new_record(Reply, fields), via))
                 else:
                     self._counters["reads_unconfirmed"] += 1
-                    self.choice.keep_only(inquiry.witnesses, inquiry.followers.get((leader, term)))
+                    self.choice.keep_only(inquiry.confirmers, inquiry.followers.get((leader, term)))
                     verdicts.append((read, None, via))
         return verdicts

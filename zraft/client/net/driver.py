@@ -36,7 +36,7 @@ from zraft.client.engine.outcomes import watch_closed
 from zraft.client.engine.pending import FinishedRequest, Inbox, Subscription
 from zraft.client.engine.sessions import ClientSession
 from zraft.client.net.discovery import DiscoveredCluster
-from zraft.client.net.poll_leader import Turns
+from zraft.client.net.poll_leader import PollLeader
 from zraft.client.net.polling import Poller
 from zraft.client.net.sockets import FRAMES_PER_TURN, Connection, Sockets, is_refused_argument
 from zraft.client.net.threads import Mutex, Process, green_library, original, start_thread
@@ -91,7 +91,7 @@ class Driver:
         self._unchecked: list[int] = []  # descriptors whose signal may have been consumed
         self._pollers: dict[int, Poller] = {}  # by thread, or FIRST, or SHARED
         self._polling: list[Poller] = []  # one for each call in `_poll`
-        self._turns: Turns | None = None
+        self._poll_leader: PollLeader | None = None
         self._poller_of(FIRST)
         has_hub = green_library() is not None
         self.sockets = Sockets(found, self._watch, self._unwatch, SEND_WAIT_S, shares_loop=has_hub)
@@ -109,7 +109,9 @@ class Driver:
                 caller = Caller(self._pollers[FIRST])
                 self._alone = None if can_be_diverted else caller
             else:
-                self._turns = self._turns or Turns(self.mutex, self._poller_of(SHARED))
+                self._poll_leader = self._poll_leader or PollLeader(
+                    self.mutex, self._poller_of(SHARED)
+                )
                 caller = Caller(self._poller_of(self._get_ident()) if can_be_diverted else None)
                 if self._alone is not None:
                     self._alone.poller, self._alone = None, None
@@ -299,13 +301,13 @@ class Driver:
         if (poller := caller.poller) is not None:
             self._poll(inbox, poller, until_ms)
             return
-        assert self._turns is not None
-        if self.mutex._is_owned() or self._turns.is_inside(caller):
+        assert self._poll_leader is not None
+        if self.mutex._is_owned() or self._poll_leader.is_inside(caller):
             with self.mutex:
                 poller = self._poller_of(self._get_ident())
             self._poll(inbox, poller, until_ms)
         else:
-            self._turns.wait(caller, inbox, until_ms, self._poll)
+            self._poll_leader.wait(caller, inbox, until_ms, self._poll)
 
     def interrupt(self, inbox: Inbox[Any]) -> None:
         """End the wait for an inbox, by an entry that its owner must not take for an outcome."""
@@ -416,8 +418,8 @@ class Driver:
             self.sockets.repair()
             self._needs_repair = False
         self._wake_pollers()
-        if self._turns is not None:
-            self._turns.wake_all()
+        if self._poll_leader is not None:
+            self._poll_leader.wake_all()
 
     def _watch(self, connection: Connection) -> None:
         for descriptor in (connection.socket_descriptor, connection.monitor_descriptor):

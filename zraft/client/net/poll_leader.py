@@ -18,7 +18,7 @@ from zraft.client.net.polling import Poller
 from zraft.client.net.threads import Process, original
 
 
-class Turns:
+class PollLeader:
     """The threads that share one poller. `mutex` is that of their driver."""
 
     def __init__(self, mutex: Any, poller: Poller) -> None:

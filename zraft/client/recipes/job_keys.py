@@ -19,7 +19,7 @@ second form, with revision 0 and a hash of its schedule and period.
 
 A delayed job that an earlier release has stored also has a *hold*: a claim whose lease lasts as
 long as the delay, and is never renewed. Before 0.9.0 the bit was clear: the time is then the
-producer's, and only the hold decides when the job is due.
+producer's, and only the delay claim decides when the job is due.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from zraft.client.recipes.wait_queue import recipe_prefix
 MAX_PRIORITY = (1 << 31) - 1
 DELAYED = b"g"  # sorts behind every priority
 TIMED = b"g8"  # the first slot whose time is the cluster's
-HOLD = b"delayed"  # the value of a hold; `zraft.call_faults.store` knows it too
+DELAY_CLAIM = b"delayed"  # the value of a delay claim; `zraft.call_faults.store` knows it too
 DEFERRED = b"deferred"  # the value of a claim that hides a job, as until the end of a deploy
 DEAD_SUFFIX = ".dead"
 ALL_QUEUES = b"zraft/queue/"

@@ -40,7 +40,7 @@ class StoredJob(NamedTuple):
     changed: int
     attempts: int
     is_held: bool = False
-    """Whether the job is due, but still has its hold."""
+    """Whether the job is due, but still has its delay claim."""
 
     @property
     def keeps_failing(self) -> bool:

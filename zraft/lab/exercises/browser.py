@@ -8,7 +8,7 @@ from typing import Any
 
 from zraft.lab.exercises.answer import Call, running_here
 from zraft.lab.exercises.catalog import EXERCISES
-from zraft.lab.exercises.grader import judge
+from zraft.lab.exercises.grader import grade
 from zraft.lab.exercises.picture import picture_of
 from zraft.lab.exercises.wording import say
 from zraft.testing.log_lines import name_of
@@ -27,8 +27,8 @@ def exercises() -> list[dict[str, Any]]:
 def check(name: str, text: str, language: str, limit: Callable[[int], object]) -> dict[str, Any]:
     """Judge an answer. A browser has no signals, so the page enforces `limit` from outside."""
     exercise = EXERCISES[name]
-    judgement = judge(exercise, text, exercise.file, partial(running_here, limit=limit))
-    trace, failure = judgement.trace, judgement.failure
+    graded = grade(exercise, text, exercise.file, partial(running_here, limit=limit))
+    trace, failure = graded.trace, graded.failure
 
     def words(key: str, **values: object) -> str:
         return say(key, **values).pick(language)
@@ -38,9 +38,9 @@ def check(name: str, text: str, language: str, limit: Callable[[int], object]) -
         return "\n  ".join([head, *exercise.describe(call, language)])
 
     told: dict[str, Any] = {
-        "verdict": judgement.verdict,
-        "title": words(judgement.verdict),
-        "reason": judgement.reason.pick(language),
+        "verdict": graded.verdict,
+        "title": words(graded.verdict),
+        "reason": graded.reason.pick(language),
     }
     if failure is not None:
         told["line"] = failure.outcome.line
@@ -48,8 +48,8 @@ def check(name: str, text: str, language: str, limit: Callable[[int], object]) -
             arguments = exercise.describe(failure.call, language)
             told["call"] = "\n  ".join([words("arguments"), *arguments])
     if trace is not None:
-        told["heading"] = words("shortest" if judgement.is_shortest else "run")
-        told["picture"] = picture_of(name, judgement, language)
+        told["heading"] = words("shortest" if graded.is_shortest else "run")
+        told["picture"] = picture_of(name, graded, language)
         told["steps"] = [
             {
                 "text": step.text.pick(language),

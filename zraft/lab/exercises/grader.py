@@ -26,7 +26,7 @@ class Verdict(StrEnum):
     ERROR = "error"
 
 
-class Judgement(NamedTuple):
+class Grade(NamedTuple):
     """A verdict and its reason, with the run that shows it, or the learner's error."""
 
     verdict: Verdict
@@ -37,22 +37,22 @@ class Judgement(NamedTuple):
     prevented: Call | None = None  # a last decision that the states of the run do not show
 
 
-def judge(
+def grade(
     exercise: Exercise,
     text: str,
     path: str,
     run: Callable[[Source], AbstractContextManager[Answer]] = running,
-) -> Judgement:
+) -> Grade:
     """Judge the text of a learner's file. Meanwhile, no other core may run in this process."""
     source = Source(printable(path), text, exercise.function, exercise.returns)
     try:
         with run(source) as answer, patched(exercise.patches(answer)):
             return _try_out(exercise, answer)
     except AnswerFailed as failure:
-        return Judgement(Verdict.ERROR, _error_text(exercise, failure.outcome), failure=failure)
+        return Grade(Verdict.ERROR, _error_text(exercise, failure.outcome), failure=failure)
 
 
-def _try_out(exercise: Exercise, answer: Answer) -> Judgement:
+def _try_out(exercise: Exercise, answer: Answer) -> Grade:
     report = explore(exercise.profiles)
     if report.limit is not None:  # the explorer has caught it, but half a search is no verdict
         raise KeyboardInterrupt if report.limit == "interrupt" else MemoryError
@@ -66,14 +66,14 @@ def _try_out(exercise: Exercise, answer: Answer) -> Judgement:
             return _harmful(harm_of(trace.violation, exercise.name), trace, is_shortest=False)
     for trace in traces:
         if trace.missed is not None:
-            return Judgement(Verdict.STUCK, trace.missed, trace)
-    return Judgement(Verdict.RIGHT, say("passed", states=report.states, scenarios=len(traces)))
+            return Grade(Verdict.STUCK, trace.missed, trace)
+    return Grade(Verdict.RIGHT, say("passed", states=report.states, scenarios=len(traces)))
 
 
-def _harmful(harm: Harm, trace: Trace, *, is_shortest: bool) -> Judgement:
+def _harmful(harm: Harm, trace: Trace, *, is_shortest: bool) -> Grade:
     verdict = Verdict.UNSAFE if harm.is_unsafe else Verdict.STUCK
     prevented = trace.steps[-1].calls[-1] if harm.is_prevented else None
-    return Judgement(verdict, harm, trace, is_shortest, prevented=prevented)
+    return Grade(verdict, harm, trace, is_shortest, prevented=prevented)
 
 
 def _error_text(exercise: Exercise, outcome: Outcome) -> Text:

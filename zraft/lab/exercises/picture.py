@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from zraft.lab.exercises.grader import Judgement
+from zraft.lab.exercises.grader import Grade
 from zraft.lab.exercises.wording import Harm
 from zraft.web.feed import Feed
 
 
-def picture_of(title: str, judgement: Judgement, language: str) -> dict[str, Any]:
+def picture_of(title: str, graded: Grade, language: str) -> dict[str, Any]:
     """Return a recording that opens at its end. Its cells are named as the verdict names them."""
-    trace, reason = judgement.trace, judgement.reason
+    trace, reason = graded.trace, graded.reason
     assert trace is not None, "there is a run"
     lines = trace.lines()
     last = {(entry.index, entry.term) for node in trace.steps[-1].nodes for entry in node.log}

@@ -21,7 +21,7 @@ from weakref import ref
 
 from zraft.errors import StateFilesError
 from zraft.machine.database.rules import MIGRATION, OWN, QUERY, Rules
-from zraft.machine.inner_turns import inner_turns
+from zraft.machine.inner_iterations import inner_iterations
 from zraft.machine.interruptions import interrupter
 
 Parameters: TypeAlias = Sequence[Any] | Mapping[str, Any]
@@ -195,7 +195,7 @@ class DatabaseConnection:
         # Because of `__getattr__`, each attribute of this class is slow to read.
         rules, sqlite, unread = self._rules, self._sqlite, self._unread
         words = words_of(sql)
-        if inner_turns.offer():  # SQLite counts the steps of each statement apart
+        if inner_iterations.offer():  # SQLite counts the steps of each statement apart
             rules.failure = StateFilesError("the node has abandoned a call")
         if (
             words

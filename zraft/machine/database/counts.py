@@ -13,7 +13,7 @@ from typing import Any
 
 from zraft.machine.database.rules import OWN, QUERY, Rules
 from zraft.machine.database.tokens import find_tokens, quoted
-from zraft.machine.inner_turns import inner_turns
+from zraft.machine.inner_iterations import inner_iterations
 
 MAX_CHANGES = 10_000
 """Of rows, after which a table is walked again. Each adds at most one page that a count reads."""
@@ -48,7 +48,9 @@ class Counts:
         for table in self._counted[sql]:
             if changes - self._walked_at.get(table, -MAX_CHANGES) >= MAX_CHANGES:
                 self._select(f"SELECT 1 FROM {quoted(table)} LIMIT 1 OFFSET {2**62}")
-                if inner_turns.host is None:  # with inner turns, even a long walk reaches its end
+                if (
+                    inner_iterations.host is None
+                ):  # with inner iterations, even a long walk reaches its end
                     self._walked_at[table] = changes
 
     def _find_tables(self, sql: str, parameters: Any) -> list[str]:

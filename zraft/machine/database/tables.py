@@ -15,10 +15,10 @@ from zraft.machine.database.functions import Functions
 from zraft.machine.database.row_sums import RowSums
 from zraft.machine.database.rules import COMMAND, MAX_ROW_BYTES, OWN, QUERY, Rules
 from zraft.machine.database.stamps import mark_exact_sum
-from zraft.machine.inner_turns import inner_turns
+from zraft.machine.inner_iterations import inner_iterations
 
 OFFER_STEPS = 1_000
-"""Of SQLite's program, between two offers of an inner turn. An UPDATE takes about 100 for each row,
+"""Of SQLite's program, between two inner iterations. An UPDATE takes about 100 for each row,
 however large the row is."""
 
 _SETUP = """
@@ -91,7 +91,7 @@ class Tables:
             """That of the last script that has run."""
             sqlite.set_authorizer(rules.authorize)
             # This also lets Python handle signals, such as that of the queries' timer.
-            sqlite.set_progress_handler(inner_turns.offer, OFFER_STEPS)
+            sqlite.set_progress_handler(inner_iterations.offer, OFFER_STEPS)
             self.connection = DatabaseConnection(
                 sqlite, rules, self._unread, row_factory, self.functions.forget_times
             )
@@ -115,7 +115,7 @@ class Tables:
         try:
             yield
         finally:
-            self.sqlite.set_progress_handler(inner_turns.offer, OFFER_STEPS)
+            self.sqlite.set_progress_handler(inner_iterations.offer, OFFER_STEPS)
 
     def suspend_foreign_keys(self) -> None:
         """Switch them off for the next group. SQLite can do that only between transactions."""

@@ -1,11 +1,12 @@
-"""Lets a node take inner turns while a method of a class computes (ADR 41).
+"""Lets a node take inner iterations while a method of a class computes (ADR 41).
 
 Python has no progress handler, and a loop may run over a copy of a field, or inside `sorted`. So
 the offers come from the ticks of `query_timer`, and a short call pays nothing for each item.
 
-A query begins in the middle of a turn, where no inner turn may run. If it is still running after
-its *trial*, it is refused with `LONG_QUERY`, and the node runs it again at the end of that turn.
-It is interrupted only where it uses a field, because its own code may be filling a global cache.
+A query begins in the middle of an iteration, where no inner iteration may run. If it is still
+running after its *trial*, it is refused with `LONG_QUERY`, and the node runs it again at the end of
+that iteration. It is interrupted only where it uses a field, because its own code may be filling a
+global cache.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from types import FrameType
 
 from zraft.machine.apply import LONG_QUERY
 from zraft.machine.base import CommandError
-from zraft.machine.inner_turns import inner_turns
+from zraft.machine.inner_iterations import inner_iterations
 from zraft.machine.interruptions import QueryTimeout, interrupter
 
 TRIAL_TICKS = 2
@@ -30,7 +31,7 @@ class LongLoops:
 
     def __init__(self) -> None:
         self.is_in_method = False
-        """Whether a method runs, or its changes are written. Only then may a tick take a turn."""
+        """Whether a method runs, or its changes are written. Only then may a tick run the loop."""
         self.is_on_trial = False
         self.on_overrun: Callable[[], None] = lambda: None
         """Called once if a trial finds no place to end, and so goes on blocking the node."""
@@ -42,7 +43,7 @@ class LongLoops:
         """Call this from the signal's handler."""
         self._ticks += 1
         with suppress(RecursionError):  # the call has used up its stack, so a later tick must do
-            # A turn may import too, and must not find half a module.
+            # An iteration may import too, and must not find half a module.
             files = (running.f_code.co_filename for running, _ in walk_stack(frame))
             if not self.is_in_method or any(one.startswith("<frozen importlib") for one in files):
                 return
@@ -50,12 +51,14 @@ class LongLoops:
                 sys.setprofile(self._strike)
                 if self._ticks == OVERRUN_TICKS:
                     self.on_overrun()
-            elif inner_turns.host and not interrupter.reason:  # `offer` would raise that right here
-                inner_turns.offer()
+            elif (
+                inner_iterations.host and not interrupter.reason
+            ):  # `offer` would raise that right here
+                inner_iterations.offer()
 
     def run_query(self, name: str, query: Callable[[], bytes]) -> bytes:
         """Return a query's result, or raise `CommandError(LONG_QUERY)`."""
-        is_trial = inner_turns.host is None
+        is_trial = inner_iterations.host is None
         if is_trial and name in self._long:
             raise CommandError(LONG_QUERY)
         self.is_on_trial, self._has_struck, self._ticks = is_trial, False, 0

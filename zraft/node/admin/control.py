@@ -2,8 +2,9 @@
 
 It is a ROUTER on ipc, in a private directory. A tcp cluster has a second one for other hosts: host
 and admin keys may send any request, other roles only a few (see `_check_role`). Request and reply
-are one JSON body each (the structs of `zraft.protocol.node`). Each turn handles a limited number of
-them first, so a node that is flooded with client requests can still be inspected and stopped.
+are one JSON body each (the structs of `zraft.protocol.node`). Each iteration handles a limited
+number of them first, so a node that is flooded with client requests can still be inspected and
+stopped.
 
 A request that does not decode is counted and answered with a ControlFailure. No input raises.
 """
@@ -76,7 +77,7 @@ from zraft.transport.poller import Polled, Poller
 from zraft.transport.reports import InvalidFrameCounter
 from zraft.transport.tcp import is_tcp, receive
 
-MAX_REQUESTS = 16  # per turn
+MAX_REQUESTS = 16  # per iteration
 MAX_FRAME_BYTES = 256 << 10
 MAX_BLOCK_MS = 10_000
 MAX_FAULT_MS = 24 * 3600 * 1000

@@ -43,7 +43,7 @@ OWNER = ControlCaller()
 
 
 class JoinHandler:
-    """Handles `Join` and `ChangeHostKey`. Called between turns, when no Ready is outstanding."""
+    """Handles `Join` and `ChangeHostKey`. Called between iterations, with no Ready pending."""
 
     def __init__(self, raft: Raft, members: MemberHandler, keys: KeyHandler) -> None:
         self._raft = raft

@@ -117,7 +117,7 @@ class KeyHandler:
                 "another change of the keys is in progress", "there is one at a time"
             )
 
-    def on_turn(self, now_ms: int) -> None:
+    def on_iteration(self, now_ms: int) -> None:
         """Advance log time with an empty entry every `TICK_MS` while a key has an expiry."""
         keys, raft = self._replica.keys, self._raft
         if not keys.has_expiries or not raft.takes_proposals or not raft.can_serve_reads:

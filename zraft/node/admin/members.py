@@ -34,7 +34,7 @@ _STATUS = suggest("cluster status")
 
 
 class MemberHandler:
-    """Handles `ChangeMembers`. Called between turns, when no Ready is outstanding."""
+    """Handles `ChangeMembers`. Called between iterations, when no Ready is outstanding."""
 
     def __init__(self, raft: Raft, replica: Replica, book: AddressBook) -> None:
         self._raft = raft

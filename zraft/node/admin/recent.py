@@ -1,7 +1,7 @@
 """How much a node's counters have grown lately, for checks that ask only once.
 
 The counters are sampled when the status is requested, which the supervisor does regularly.
-So no turn of the loop pays for it.
+So no iteration of the loop pays for it.
 """
 
 from collections import deque

@@ -5,8 +5,8 @@ lacks, and nothing commits once a majority is stuck. A leader starts over in eac
 that a follower still has what it once acknowledged.
 
 Only time in contact with the leader counts: silence is reported on its own, and neither a new
-leader nor a member that returns should begin with a debt. The state is sampled between turns, so
-replication pays nothing for it. `zraft.cluster.health.stuck` decides how long is too long.
+leader nor a member that returns should begin with a debt. The state is sampled between iterations,
+so replication pays nothing for it. `zraft.cluster.health.stuck` decides how long is too long.
 """
 
 from __future__ import annotations

@@ -135,7 +135,8 @@ class AddressBook:
         """Return a member's name, or its id in hex digits if the name is not known."""
         if name := self.names.get(member):
             return name
-        # `on_turn` has not seen a member that a sole voter has just added, or that a replay names.
+        # `on_iteration` has not seen a member that a sole voter has just added, or that a replay
+        # names.
         along = self._raft.state.configurations.along
         names = {info.member_id: info.name for one in along for info in one.members if info.name}
         return names.get(member) or f"{member:016x}"
@@ -163,7 +164,7 @@ class AddressBook:
 
     # Configuration and address changes
 
-    def on_turn(self, now_ms: int) -> None:
+    def on_iteration(self, now_ms: int) -> None:
         """Update the lanes if the configuration or a member's address has changed."""
         configuration = self._raft.configuration
         is_committed = configuration.index <= self._raft.commit_index
@@ -182,7 +183,7 @@ class AddressBook:
         if self._to_notify:
             self._notify_removed(configuration.index, now_ms)
         if self.moves is not None:
-            self.moves.on_turn(now_ms)
+            self.moves.on_iteration(now_ms)
 
     def _reload_ips(self) -> None:
         """Reload the hosts' IP addresses. A name that is missing keeps its previous address."""

@@ -80,7 +80,7 @@ class Gossip:
                 members = encode_configuration(self._where.list_members())
                 self._send_here(here.src, now_ms, members)
 
-    def on_turn(self, now_ms: int) -> None:
+    def on_iteration(self, now_ms: int) -> None:
         """Ask for the member list if it may be out of date; as the leader, update addresses."""
         raft = self._raft
         if self._to_greet:

@@ -54,12 +54,12 @@ class KnownFile:
             removed=where.removed,
         )
 
-    def on_turn(self) -> None:
+    def on_iteration(self) -> None:
         """Write the file if its contents have changed."""
         uses_cache = self._access is not None and self._access.uses_cache  # then its keys count
         seen = self._where.members, self._replica.keys.digest, uses_cache
         if seen[0] is self._seen[0] and seen[1:] == self._seen[1:]:
-            return  # in nearly every turn
+            return  # in nearly every iteration
         self._seen = seen
         new, old = self.known(), read_known(self._directory.parent)
         if old is not None and old.cluster_id == new.cluster_id:

@@ -137,7 +137,7 @@ class TokenExchange:
         self._unconnected: set[MemberId] = set()  # at the last look
         self._due_ms = 0
 
-    def on_turn(self, now_ms: int) -> None:
+    def on_iteration(self, now_ms: int) -> None:
         """Present tokens where there is no connection, and ask for those that are missing."""
         if now_ms < self._due_ms:
             return

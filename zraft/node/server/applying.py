@@ -49,7 +49,7 @@ class Applier:
         gate: ApplyGate | None = None,
         call: Callable[..., BatchOutcome | None] | None = None,
     ) -> None:
-        """`call` runs its first argument with inner turns, if entries may take long."""
+        """`call` runs its first argument with inner iterations, if entries may take long."""
         self._gate = gate
         self._call = call
         self._raft = raft
@@ -61,16 +61,16 @@ class Applier:
         """What is left to apply, if anything."""
         self._decoded: list[Entry] = []  # the next entries of `committed`, kept from slice to slice
         self.is_blocked = False
-        """Whether entries have to wait in this turn, for a long query or a copy of the state."""
+        """Whether entries have to wait for now, for a long query or a copy of the state."""
 
     @property
     def must_wait(self) -> bool:
-        """Whether the next turn could not apply `committed` either."""
+        """Whether the next iteration could not apply `committed` either."""
         return self.is_blocked or (self._gate is not None and self._gate.is_paused)
 
     @property
     def awaits_votes(self) -> bool:
-        """Whether a peer's report is all that `committed` waits for. That needs no full turn."""
+        """Whether a peer's report is all that `committed` waits for. A quick iteration will do."""
         return self.must_wait and not self.is_blocked
 
     def take(self, committed: Entries) -> None:
@@ -114,7 +114,7 @@ class Applier:
             while outcome is None and clock_ns() < slice_ends_ns:
                 outcome = replica.resume()
             if outcome is None:
-                break  # a large delete: the next turn continues it
+                break  # a large delete: the next iteration continues it
             end = position + len(outcome.results)
             self._results.on_batch(outcome)
             if crashpoints.armed:
@@ -136,7 +136,7 @@ class Applier:
         crashpoints.reach("apply.slice-done")
 
     def answer_batch_so_far(self) -> None:
-        """During an inner turn, reply to the commands before the long one in its batch."""
+        """During an inner iteration, reply to the commands before the long one in its batch."""
         committed = self.committed
         if committed is not None:
             outcome = self._replica.batch_so_far(committed.entries.first_index + committed.position)

@@ -10,7 +10,7 @@ from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.node.server.applying import Applier, report_apply_error
 from zraft.node.server.environment import Environment
-from zraft.node.server.hooks import TurnHooks
+from zraft.node.server.hooks import IterationHooks
 from zraft.node.server.members.digests import DigestChecker
 from zraft.node.server.members.levels import LevelUpgrader
 from zraft.node.server.pending import Pending
@@ -66,7 +66,7 @@ def _make_kernel(env: Environment, store: KV) -> Server:
     snapshots = Snapshotter(env, replica, sender)
     pending = Pending(env, replica)
 
-    def adopt_hold() -> TurnHooks:
+    def adopt_hold() -> IterationHooks:
         from zraft.node.server.user_code.stray_hold import StrayHold
 
         return StrayHold(raft, replica, levels, snapshots, report)

@@ -37,7 +37,7 @@ class Backlog:
         self._report_ms = 0
 
     def limit(self, now_ms: int, *, factor: int = 1) -> None:
-        """Withhold acknowledgements while the backlog is too large. Call it in each full turn.
+        """Withhold acknowledgements while the backlog is too large. Call it in each full iteration.
 
         `factor` times what a leader may have uncommitted is allowed.
         """

@@ -1,4 +1,4 @@
-"""The client-facing interfaces that `Server` and `Turn` depend on, and a node's limits.
+"""The client-facing interfaces that `Server` and `Iteration` depend on, and a node's limits.
 
 In a node these are sockets and telemetry; in the simulator they are queues.
 """
@@ -16,7 +16,7 @@ Usage = Callable[[], tuple[int, int]]
 
 
 class ReplyPort(Protocol):
-    """Queues replies, and later sends one frame per client and turn."""
+    """Queues replies, and later sends one frame per client and iteration."""
 
     def reply(self, client: bytes, reply: Reply) -> None:
         """Queue a reply. If it cannot be sent, it is dropped and counted."""
@@ -76,7 +76,7 @@ class ClientPort(ReplyPort, ForwardPort, Protocol):
         ...
 
     def flush_replies(self) -> None:
-        """Send the replies of this turn."""
+        """Send the replies of this iteration."""
         ...
 
 

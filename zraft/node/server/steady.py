@@ -1,4 +1,4 @@
-"""When a server may run quick turns, which leave out the upkeep (ADR 21).
+"""When a server may run quick iterations, which leave out the upkeep (ADR 21).
 
 Upkeep can wait while the term, the leader, the members, the level and the access keys stay the
 same, nothing that follows from their last change is left to do, and no deadline has come.
@@ -12,7 +12,7 @@ from zraft.machine.replica import Replica
 
 
 class SteadyState:
-    """What the last full turn has found, and on which the quick turns after it rely."""
+    """What the last full iteration has found, and on which the quick iterations after it rely."""
 
     __slots__ = (
         "_applied_index",
@@ -33,7 +33,7 @@ class SteadyState:
         self._rules: tuple[int, int] | None = None
         self._applied_index = 0
         self.has_ended = True
-        """Whether the next turn must be a full one. Whatever leaves upkeep to do sets this."""
+        """Whether the next iteration must be a full one. Whatever leaves upkeep to do sets this."""
         self.position = 0
         """Grows by one for each entry that is appended, and for each that is applied."""
         self.upkeep_ms: int | None = None
@@ -42,7 +42,7 @@ class SteadyState:
         """When a follower must apply the entries that it has let wait."""
 
     def begin(self, *, is_calm: bool) -> bool:
-        """Allow quick turns if the core is steady and the rest `is_calm`; return whether so."""
+        """Allow quick iterations if the core is steady and the rest `is_calm`; return if so."""
         st, replica = self._st, self._replica
         configuration = st.configurations.newest
         is_steady = (
@@ -65,7 +65,7 @@ class SteadyState:
         return self._standing != (st.term, st.leader_id, st.configurations.newest)
 
     def follow_log(self) -> None:
-        """Note what a quick turn has appended and applied. Only applying makes upkeep due."""
+        """Note what a quick iteration has appended and applied. Only applying makes upkeep due."""
         st, replica = self._st, self._replica
         self.position = st.log.last_index + st.applied_index
         if st.applied_index != self._applied_index:

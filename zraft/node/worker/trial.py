@@ -126,7 +126,7 @@ class Trial:
         method = _method_of(call)
         cpu_ns = clock.thread_time_ns() - self._began_cpu_ns
         if method and max(self._ticks / MAX_TICKS, cpu_ns / MAX_NS) >= OVERRUN_FACTOR:
-            # After a change of variables there is no worker, and a next run gets inner turns.
+            # After a change of variables there is no worker, and a next run gets inner iterations.
             count = MAX_OVERRUNS if self._is_over else self._overruns_of(method) + 1
             self._overruns[method] = count, clock.monotonic_ns() + MEMORY_NS
         if self._interrupts:  # also if the query has caught the interruption, and returned

@@ -28,7 +28,7 @@ class Summary(NamedTuple):
     size_bytes: int | None
     commits: int | None
     writer: str | None
-    """The process that has the turn."""
+    """The process that has the write lock."""
     turn_key: str | None
     waiting: int
     damage: str | None

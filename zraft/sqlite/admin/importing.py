@@ -31,7 +31,7 @@ def import_file(
         ForeignDataError: the file is damaged or truncated.
         LockedError: it changed meanwhile.
         Conflict: the database exists, and `may_replace` is false.
-        LockBusy: another writer has kept the turn for `wait_s`.
+        LockBusy: another writer has kept the write lock for `wait_s`.
     """
     with closing(scratch_directory()) as scratch, ExitStack() as reading:
         reading.enter_context(unchanging(path))
@@ -60,8 +60,8 @@ def _reported(source: Source, report: Reporter, before_last: Callable[[], None])
 def _commit(
     database: StoredDatabase, blocks: Iterator[bytes], size: int, may_replace: bool, wait_s: float
 ) -> bool:
-    turn = WriteLock(database)
-    exists = turn.take(wait_s).head.commit > 0
+    write_lock = WriteLock(database)
+    exists = write_lock.take(wait_s).head.commit > 0
     try:
         if exists and not may_replace:
             raise Conflict(
@@ -69,22 +69,22 @@ def _commit(
                 why="a program has created it just now",
                 try_="stop that program, and replace the database with --yes",
             )
-        writer = Writer(database, turn)
+        writer = Writer(database, write_lock)
         writer.tidy()
         writer.replace(blocks, size)
     except OUTAGES:
         raise  # the next writer tidies
     except BaseException:
         with suppress(ZraftError, apsw.Error):
-            _tidy_afresh(database, turn)
+            _tidy_afresh(database, write_lock)
         raise
     finally:
-        turn.release()
+        write_lock.release()
     return exists
 
 
-def _tidy_afresh(database: StoredDatabase, turn: WriteLock) -> None:
-    """Delete the staged blocks. After Ctrl-C, only a new turn knows the last write's fate."""
-    turn.release()
-    turn.take(0)  # if another writer is waiting, it tidies
-    Writer(database, turn).tidy()
+def _tidy_afresh(database: StoredDatabase, write_lock: WriteLock) -> None:
+    """Delete the staged blocks. After Ctrl-C, only a new write lock knows the last write's fate."""
+    write_lock.release()
+    write_lock.take(0)  # if another writer is waiting, it tidies
+    Writer(database, write_lock).tidy()

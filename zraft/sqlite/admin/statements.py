@@ -61,6 +61,6 @@ class Statements:
         return self.is_missing
 
     def close(self) -> None:
-        """Roll an open transaction back, and give up its turn."""
+        """Roll an open transaction back, and give up its write lock."""
         with explained(self._name, "the shell did not end cleanly"):
             self._connection.close()

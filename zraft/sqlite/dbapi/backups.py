@@ -23,7 +23,7 @@ def copy(source: Handle, name: str, target: Handle, pages: int, progress: Progre
     def take_steps(backup: apsw.Backup) -> None:
         while not backup.step(pages):
             if progress is not None:  # a statement on the target would commit half a copy
-                source.door.run(report, False, backup.remaining, backup.page_count)
+                source.reentry.run(report, False, backup.remaining, backup.page_count)
 
     def run() -> None:
         try:
@@ -31,7 +31,7 @@ def copy(source: Handle, name: str, target: Handle, pages: int, progress: Progre
             with target.db.backup("main", source.db, name) as backup:
                 take_steps(backup)  # Ctrl-C could skip this `with` from a loop here; see `Mutex`
                 if progress is not None:
-                    source.door.run(target.door.run, report, True, 0, backup.page_count)
+                    source.reentry.run(target.reentry.run, report, True, 0, backup.page_count)
         finally:
             target.db.file_control("main", WILL_WRITE, 0)
 

@@ -58,7 +58,7 @@ def _counterpart(error: apsw.Error) -> sqlite3.Error:
     if isinstance(error, apsw.ConnectionClosedError):
         return sqlite3.ProgrammingError(CLOSED_DATABASE)
     if isinstance(error, apsw.LockedError) and message.startswith("database is locked"):
-        # The VFS has waited for the writer's turn. It avoids BUSY, which SQLite would retry.
+        # The VFS has waited for the write lock. It avoids BUSY, which SQLite would retry.
         return with_code(sqlite3.OperationalError(message), apsw.SQLITE_BUSY)
     for kind in type(error).__mro__:
         if kind in _KINDS:

@@ -125,7 +125,7 @@ def begin_implicitly(handle: Handle) -> None:
 
 
 def is_writing(db: apsw.Connection) -> bool:
-    """Tell whether the transaction has the turn already, so that it needs no announcement."""
+    """Tell whether the transaction has the write lock already, so that it needs no announcement."""
     return db.txn_state("main") == apsw.SQLITE_TXN_WRITE
 
 

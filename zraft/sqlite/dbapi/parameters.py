@@ -18,17 +18,17 @@ NATIVE_TYPES = frozenset({int, float, str, bytes, type(None)})
 """The types that SQLite stores as they are."""
 
 
-def bind(parameters: Any, door: ReentryGuard) -> Bindings:
+def bind(parameters: Any, reentry: ReentryGuard) -> Bindings:
     """Return the parameters of `execute` as APSW takes them. Pass the result to `unbind` later."""
     if type(parameters) is not tuple and type(parameters) is not list:
         if type(parameters) is dict:
-            return _Named(parameters, door)
-        return door.run(_bind_other, parameters, door)
+            return _Named(parameters, reentry)
+        return reentry.run(_bind_other, parameters, reentry)
     values = list(parameters)
     for index, value in enumerate(values):
         kind = type(value)
         if kind not in NATIVE_TYPES or (kind, PrepareProtocol) in adapters:
-            values[index] = door.run(_adapt, value, index + 1)
+            values[index] = reentry.run(_adapt, value, index + 1)
     return values
 
 
@@ -38,10 +38,10 @@ def unbind(bindings: Bindings) -> None:
         bindings.source = {}
 
 
-def bind_each(items: Iterable[Any], door: ReentryGuard) -> Iterator[Bindings]:
+def bind_each(items: Iterable[Any], reentry: ReentryGuard) -> Iterator[Bindings]:
     """Yield the bindings for `executemany`. Each item lives until the next one has come."""
     for parameters in items:
-        yield (bindings := bind(parameters, door))
+        yield (bindings := bind(parameters, reentry))
         unbind(bindings)
 
 
@@ -67,12 +67,12 @@ def plain_copy(value: Any) -> object:
     return memoryview(value).tobytes()
 
 
-def _bind_other(parameters: Any, door: ReentryGuard) -> Bindings:
+def _bind_other(parameters: Any, reentry: ReentryGuard) -> Bindings:
     if isinstance(parameters, dict):
-        return _Named(parameters, door)
+        return _Named(parameters, reentry)
     if not hasattr(parameters, "__getitem__"):
         raise sqlite3.ProgrammingError("parameters are of unsupported type")
-    return bind([parameters[index] for index in range(len(parameters))], door)
+    return bind([parameters[index] for index in range(len(parameters))], reentry)
 
 
 def _adapt(value: object, place: int | str) -> object:
@@ -90,16 +90,16 @@ def _adapt(value: object, place: int | str) -> object:
 class _Named(Mapping[str, Any]):
     """Adapts only the values that the statement asks for. The others may be of any type."""
 
-    def __init__(self, source: dict[str, Any], door: ReentryGuard) -> None:
+    def __init__(self, source: dict[str, Any], reentry: ReentryGuard) -> None:
         self.source = source
-        self._door = door
+        self._reentry = reentry
 
     def __getitem__(self, name: str) -> object:
         if type(self.source) is dict and name in self.source:
             kind = type(value := self.source[name])
             if kind in NATIVE_TYPES and (kind, PrepareProtocol) not in adapters:
                 return value
-        return self._door.run(self._adapted, name)
+        return self._reentry.run(self._adapted, name)
 
     def _adapted(self, name: str) -> object:
         try:
@@ -114,4 +114,4 @@ class _Named(Mapping[str, Any]):
         return iter(self.source)
 
     def __len__(self) -> int:
-        return self._door.run(len, self.source)
+        return self._reentry.run(len, self.source)

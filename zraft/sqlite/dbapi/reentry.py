@@ -14,7 +14,7 @@ class ReentryGuard:
     program may have a `__del__` that uses the connection.
 
     SQLite keeps the functions, and so the door. If that led to the handle, only the collector could
-    free a forgotten connection, and its turn.
+    free a forgotten connection, and its write lock.
     """
 
     def __init__(self) -> None:

@@ -52,7 +52,7 @@ def stale_snapshot() -> apsw.Error:
 
 
 def locked(holder: str) -> apsw.Error:
-    """Return the error at the end of the wait for the turn.
+    """Return the error at the end of the wait for the write lock.
 
     It is not BUSY, at which SQLite would wait once more. The DB-API layer reports it as BUSY.
     """

@@ -1,10 +1,10 @@
-"""The turn to write. Writers of all hosts queue up in the store, each with a key that has a lease.
+"""The write lock. Writers of all hosts queue up in the store, each with a key that has a lease.
 
-The oldest key has the turn. The request that joins the queue also returns the head. A writer that
-has to wait then follows the changes with watches, so it needs no read when its turn comes.
+The oldest key has the write lock. The request that joins the queue also returns the head. A writer
+that has to wait then follows the changes with watches, so it needs no read when its turn comes.
 
-The turn only spares writers from conflicts. What keeps a commit safe is the check in each write
-(`writer`), because a holder can lose its turn at any moment without knowing it.
+The write lock only spares writers from conflicts. What keeps a commit safe is the check in each
+write (`writer`), because a holder can lose its write lock at any moment without knowing it.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class WriteLock:
         self._place: _Place | None = None
         self._kept: list[_Place] = []  # shared with the background; who removes it gets it
         self.snapshot = database.cache.newest(database.name)
-        """The newest snapshot, as long as the turn is ours."""
+        """The newest snapshot, as long as the write lock is ours."""
 
     @property
     def key(self) -> bytes | None:
@@ -74,7 +74,7 @@ class WriteLock:
         return None if self._place is None else self._place.key
 
     def take(self, timeout_s: float) -> Snapshot:
-        """Wait for the turn, and return the newest snapshot."""
+        """Wait for the write lock, and return the newest snapshot."""
         _descend(SPARE_FRAMES)  # in the clean-up, a RecursionError would leave the key for ever
         deadline_ms = clock.now_ms() + round(1000 * timeout_s)
         try:
@@ -161,7 +161,7 @@ class WriteLock:
         self._kept, self._place = kept, None  # at once, so that Ctrl-C leaves only one of them
 
     def reclaim(self) -> bool:
-        """Use the turn again after `keep`; return False if it is too late."""
+        """Use the write lock again after `keep`; return False if it is too late."""
         try:
             place = self._kept[0]
             del self._kept[0]  # not `pop`: a signal handler could raise after it, and lose the key

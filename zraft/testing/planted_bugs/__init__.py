@@ -11,7 +11,7 @@ renewal_bugs         patches for renewals that are answered early
 restore_bugs         patches for tokens, refused starts, and reports of lost data
 retry_bugs           patches for a client's timers and attempts
 rights_bugs          patches for users and their rights
-turn_bugs            patches for a turn's input, quick turns and skipped passes
+iteration_bugs       patches for an iteration's input, quick iterations and skipped passes
 store_bugs           patches for watches, leases, the quota, transactions and locks
 window_bugs          patches for fetching entries from disk
 """

@@ -17,7 +17,7 @@ from zraft.client.engine import subscriptions, timers
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.nodes import NodeTable
 from zraft.client.engine.pending import Node
-from zraft.client.engine.read_confirmation import Witnesses
+from zraft.client.engine.read_confirmation import ReadConfirmation
 from zraft.client.recipes import wait_queue
 from zraft.cluster.health import failures
 from zraft.core import (
@@ -60,6 +60,7 @@ from zraft.machine.sessions import SessionTable
 from zraft.node.discovery.gossip import Gossip
 from zraft.node.discovery.restore_proofs import TokenExchange, TokenLedger
 from zraft.node.loading import EarlyAnswers
+from zraft.node.server.iteration import Iteration
 from zraft.node.server.members.commit_point import CommitPoint
 from zraft.node.server.members.digests import DigestChecker
 from zraft.node.server.members.rollbacks import DataLossGuard
@@ -70,7 +71,6 @@ from zraft.node.server.reads.watches import WatchRegistry
 from zraft.node.server.requests.user_changes import UnappliedChanges
 from zraft.node.server.requests.users import UserChecks
 from zraft.node.server.server import Server
-from zraft.node.server.turn import Turn
 from zraft.node.server.user_code.databases.checkpoints import Checkpointer
 from zraft.node.server.user_code.early_renewals import EarlyRenewals
 from zraft.node.server.user_code.forced_compaction import ForcedCompaction
@@ -94,13 +94,13 @@ from zraft.testing.planted_bugs import (
     commit_point_bugs,
     confirmed_read_bugs,
     edit_bugs,
+    iteration_bugs,
     progress_bugs,
     renewal_bugs,
     restore_bugs,
     retry_bugs,
     rights_bugs,
     store_bugs,
-    turn_bugs,
     window_bugs,
 )
 from zraft.testing.planted_bugs.node_bugs import (
@@ -399,7 +399,7 @@ def _needed_unless_committed(st: RaftState, index: int, term: int) -> str | None
     return _covered(st, index, term) if index <= st.commit_index else None
 
 
-ZOO = {
+PLANTED_BUGS = {
     "state-from-the-clock": Bug(
         "the replicated state depends on a local value, such as the time",
         "etcd #13766: members of one cluster with different data",
@@ -502,12 +502,12 @@ ZOO = {
     "witness-term-ignored": Bug(
         "a client takes any answer of a voter for a yes, whatever term it names",
         "thesis §6.4 read without its third step",
-        (Patch(Witnesses, "decide", confirmed_read_bugs.decide_by_any_answer),),
+        (Patch(ReadConfirmation, "decide", confirmed_read_bugs.decide_by_any_answer),),
     ),
     "read-shares-an-earlier-question": Bug(
         "a read is confirmed by a question that was asked before it began",
         "etcd #20418, for ReadIndex",
-        (Patch(Witnesses, "begin", confirmed_read_bugs.join_an_open_inquiry),),
+        (Patch(ReadConfirmation, "begin", confirmed_read_bugs.join_an_open_inquiry),),
     ),
     "witnessed-during-a-change": Bug(
         "a leader counts the new voters alone for a read, as soon as a change has begun",
@@ -538,12 +538,12 @@ ZOO = {
     "promise-from-before-receive": Bug(
         "a follower counts its lease promise from a clock reading taken before it received",
         "zraft 0.5.0",
-        (Patch(Turn, "_take_messages", turn_bugs.take_messages_at_the_old_time),),
+        (Patch(Iteration, "_take_messages", iteration_bugs.take_messages_at_the_old_time),),
     ),
     "outdated-hint-ends-promise": Bug(
         "a hint that the leader's earlier process is gone ends the promise to its current one",
         "zraft 0.5.0",
-        (Patch(Turn, "run", turn_bugs.run_with_any_hint),),
+        (Patch(Iteration, "run", iteration_bugs.run_with_any_hint),),
     ),
     "lease-survives-transfer": Bug(
         "a leader keeps its lease after sending TimeoutNow",
@@ -646,12 +646,12 @@ ZOO = {
     "work-stranded-by-a-skipped-pass": Bug(
         "committed entries wait for the next input, because nothing marks them as work",
         "the lost wake-up of an event loop with a dirty flag",
-        (Patch(Raft, "on_applied", turn_bugs.apply_without_another_pass),),
+        (Patch(Raft, "on_applied", iteration_bugs.apply_without_another_pass),),
     ),
     "quick-turn-keeps-old-deadline": Bug(
         "a timer that a quick turn sets fires only with the next periodic full turn",
         "an event loop that caches its timeout",
-        (Patch(Turn, "run_quickly", turn_bugs.run_with_the_old_deadline),),
+        (Patch(Iteration, "run_quickly", iteration_bugs.run_with_the_old_deadline),),
     ),
     "duplicate-reply-counted-twice": Bug(
         "a vote that arrives twice counts twice",
@@ -1019,12 +1019,12 @@ ZOO = {
 
 def plant(name: str) -> None:
     """Plant a bug in this process permanently."""
-    for patch in ZOO[name].patches:
+    for patch in PLANTED_BUGS[name].patches:
         setattr(patch.owner, patch.name, patch.function)
 
 
 @contextmanager
 def planted(name: str) -> Iterator[Bug]:
     """Plant a bug in this process until the context ends."""
-    with patched(ZOO[name].patches):
-        yield ZOO[name]
+    with patched(PLANTED_BUGS[name].patches):
+        yield PLANTED_BUGS[name]

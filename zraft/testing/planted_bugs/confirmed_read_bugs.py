@@ -6,19 +6,19 @@
 from __future__ import annotations
 
 from zraft.client.engine.pending import Inquiry, Node
-from zraft.client.engine.read_confirmation import Verdict, Witnesses
+from zraft.client.engine.read_confirmation import ReadConfirmation, Verdict
 from zraft.core.model import Configuration
 from zraft.core.state import RaftState
 from zraft.node.server.reads.client_confirmed import ClientConfirmedReads
 from zraft.node.server.requests.tracing import RequestTrace
 from zraft.protocol.client import Request
 
-_begin = Witnesses.begin
-_decide = Witnesses.decide
+_begin = ReadConfirmation.begin
+_decide = ReadConfirmation.decide
 _answer = ClientConfirmedReads._answer
 
 
-def decide_by_any_answer(self: Witnesses, now_ms: int) -> list[Verdict]:
+def decide_by_any_answer(self: ReadConfirmation, now_ms: int) -> list[Verdict]:
     """Take every answer of a confirming voter for a yes, whatever term it names."""
     for inquiry in self.holding:
         if inquiry.followers and not inquiry.awaited:
@@ -27,7 +27,7 @@ def decide_by_any_answer(self: Witnesses, now_ms: int) -> list[Verdict]:
     return _decide(self, now_ms)
 
 
-def join_an_open_inquiry(self: Witnesses, node: Node, now_ms: int) -> Inquiry:
+def join_an_open_inquiry(self: ReadConfirmation, node: Node, now_ms: int) -> Inquiry:
     """Save a question if an earlier one is still on its way."""
     for inquiry in self._open.values():
         if inquiry.flags:

@@ -476,7 +476,7 @@ class CoreCluster:
             self.send_snapshot(member_id, peer)
         for chunk in ready.chunks:
             self._store(member, chunk)
-        self._send(ready.news)
+        self._send(ready.messages_after_replies)
         self._check(member_id)
 
     def crash_before_sync(self, member_id: MemberId) -> list[Ready]:

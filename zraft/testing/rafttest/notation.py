@@ -174,7 +174,7 @@ def ready_text(member_id: MemberId, ready: Ready) -> list[str]:
     lines += [f"  store {message_text(chunk)}" for chunk in ready.chunks]
     lines += [f"  send a snapshot to {peer}" for peer in ready.send_snapshots]
     lines += [f"  fetch {fetch_text(fetch)}" for fetch in ready.fetches]
-    lines += [f"  last send {message_text(message)}" for message in ready.news]
+    lines += [f"  last send {message_text(message)}" for message in ready.messages_after_replies]
     return lines
 
 

@@ -133,7 +133,7 @@ class SingleCore:
                 self.applied += ready.committed.payloads
             self.readys.append(ready)
             self.raft.advance(ready)
-            sent += ready.news
+            sent += ready.messages_after_replies
             self.raft.on_applied(len(self.applied))
         self.said += sent
         return sent

@@ -31,7 +31,11 @@ class CheckedSenders(CoreCluster):
         leadership = st.leadership  # a leader that leaves the cluster gives it up in this Ready
         ready = super().begin_ready(member_id)
         if ready is not None and leadership is not None:
-            for message in (*ready.messages, *ready.messages_after_persist, *ready.news):
+            for message in (
+                *ready.messages,
+                *ready.messages_after_persist,
+                *ready.messages_after_replies,
+            ):
                 if type(message) is TimeoutNow:
                     check_target(message, st, leadership.progress[message.dst].match_index)
         return ready

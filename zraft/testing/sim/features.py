@@ -25,8 +25,8 @@ from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Settings
 from zraft.errors import ControlError
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEYS
+from zraft.node.server.iteration import INBOX_FRAMES
 from zraft.node.server.ports import Limits, SnapshotLimits
-from zraft.node.server.turn import INBOX_FRAMES
 from zraft.node.setup import STEADY_MS
 from zraft.testing.rng import RandomStream
 
@@ -258,7 +258,7 @@ def _add_users(plan: Plan, _draws: RandomStream) -> Plan:
 
 
 def _add_bulk_deletes(plan: Plan, draws: RandomStream) -> Plan:
-    """Add deletes that take several turns."""
+    """Add deletes that take several iterations."""
     plan = _add_fault_group(("bulk-delete",), 0.8, plan, draws)
     return replace(plan, step_us=draws.pick((10_000, 30_000)))
 
@@ -443,7 +443,7 @@ FEATURES = {
     for feature in (
         Feature("leases", 0.45, _add_leases),
         Feature("mixed-timeouts", 0.4, _add_mixed_timeouts, needs=("leases",)),
-        # Only leases rely on when a turn reads the clock.
+        # Only leases rely on when an iteration reads the clock.
         Feature(
             "turn-stalls", 0.4, partial(_add_fault_group, ("stall-turn",), 2.0), needs=("leases",)
         ),

@@ -57,7 +57,7 @@ class Plan:
     segment_bytes: int
     short_write_bytes: int | None
     prepares: bool
-    inbox_frames: int  # taken in one turn
+    inbox_frames: int  # taken in one iteration
 
     latency_us: int
     jitter_us: int
@@ -104,7 +104,7 @@ class Plan:
 
     upgrade_us: int = 0  # nodes that start earlier run an older version
     old_level: int = NEWEST.number - 1  # the highest feature level of that version
-    turn_us: int = 50  # how long a turn of a node takes, besides its disk
+    iteration_us: int = 50  # how long an iteration of a node takes, besides its disk
     step_us: int = 0  # the most that one step of a long entry takes
 
     hosts: tuple[int, ...] = ()  # the host of each member; none: all share one
@@ -129,7 +129,7 @@ class Plan:
     edits_database: bool = False  # that class is a `Database`
     has_worker: bool = False  # some queries of that database run in a worker
     query_us: int = 0  # the most that a query of that class takes
-    long_entries: float = 0.0  # share of a class's commands that take inner turns
+    long_entries: float = 0.0  # share of a class's commands that take inner iterations
     long_entry_us: int = 0  # the most that one of them takes
     mixes_builds: bool = False  # the members' builds differ, but compute the same
     features: tuple[str, ...] = ()  # the names of those that made this plan
@@ -214,7 +214,7 @@ def _draw_common(seed: int, count: int, features: tuple[str, ...], draws: Random
         stale_reads=draws.pick((0.0, 0.1, 0.3)),
         bounded=draws.pick((0.3, 0.8)),
         bound_ms=draws.pick((20, 100, 500)),
-        turn_us=draws.pick((100, 300, 1000, 2000)),
+        iteration_us=draws.pick((100, 300, 1000, 2000)),
     )
 
 

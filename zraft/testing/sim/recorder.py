@@ -100,7 +100,7 @@ class Recorder(Listener):
         )
 
     def _now_us(self, member_id: MemberId) -> int:
-        """Return the time at a node, which may still be busy with an earlier turn."""
+        """Return the time at a node, which may still be busy with an earlier iteration."""
         return max(self._world.scheduler.now_us, self._world.nodes[member_id].local_us)
 
     def _log_link_changes(self) -> None:

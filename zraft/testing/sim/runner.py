@@ -468,14 +468,16 @@ class Simulation:
     def _busy_us(self, healed: list[SimNode]) -> int:
         """Return how long the healed nodes need for the work that was pending at the healing.
 
-        That is a sync in progress, and the messages in an inbox. If a turn reads only one message,
-        a leader can be a second behind, and keeps seeing old acknowledgements for that long.
+        That is a sync in progress, and the messages in an inbox. If an iteration reads only one
+        message, a leader can be a second behind, and keeps seeing old acknowledgements for that
+        long.
         """
         plan, now_us = self.plan, self._scheduler.now_us
-        turn_us = plan.turn_us + plan.sync_us
+        iteration_us = plan.iteration_us + plan.sync_us
         finds_us = DISCOVERY_US if plan.hosts else 0
         return finds_us + max(
-            max(0, node.busy_us - now_us) + len(node.peers.inbox) // plan.inbox_frames * turn_us
+            max(0, node.busy_us - now_us)
+            + len(node.peers.inbox) // plan.inbox_frames * iteration_us
             for node in healed
         )
 
@@ -586,7 +588,7 @@ class Simulation:
         missing = max(lengths) - min(lengths)
         # If an append is overtaken, the follower reads and refuses the rest of the window first.
         wasted = 0 if plan.fifo else min(missing, plan.settings.max_inflight_messages)
-        missing_us = missing * (entry_us + wasted // plan.inbox_frames * plan.turn_us)
+        missing_us = missing * (entry_us + wasted // plan.inbox_frames * plan.iteration_us)
         limits = plan.limits.snapshots
         snapshots = [node.raft.snapshot for node in healed if node.server is not None]
         # A checkpoint lacks the tables, which the snapshot of a transfer has.

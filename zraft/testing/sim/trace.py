@@ -49,7 +49,7 @@ class Trace:
         self._keep((now_us, "ready", (member_id, ready)))
 
     def state(self, *numbers: int) -> None:
-        """Add numbers only to the hash; a node does so at the end of each turn."""
+        """Add numbers only to the hash; a node does so at the end of each iteration."""
         self._unhashed.append(numbers)
         if len(self._unhashed) >= HASHED_AT_ONCE:
             self._hash_all()

@@ -6,7 +6,7 @@ import pytest
 
 import zraft
 from tests.support.store_clients import EPOCH_MS, bench, done, inside  # noqa: F401
-from zraft.client.recipes.job_keys import HOLD, QueueKeys, new_slot, timed
+from zraft.client.recipes.job_keys import DELAY_CLAIM, QueueKeys, new_slot, timed
 from zraft.client.recipes.wait_queue import recipe_prefix
 from zraft.machine.kv.commands import TXN, Set, encode_grant, encode_put, encode_set
 from zraft.machine.kv.quota import MAX_RESERVED_LEASES
@@ -33,7 +33,7 @@ def fill(bench, name, count, *, is_delayed=False, attempts=0, is_timed=True):
         for _ in range(1 + attempts):
             bench.apply(encode_put(keys.jobs + slot, b"\x00"))
         if is_delayed and not attempts:
-            bench.apply(encode_set(Set(keys.claims + slot, HOLD, lease)))
+            bench.apply(encode_set(Set(keys.claims + slot, DELAY_CLAIM, lease)))
 
 
 def line_up_dead_workers(bench, count):
@@ -93,7 +93,7 @@ def test_a_stream_of_delayed_puts_does_not_prolong_the_search(bench):
     def put_one(*_):
         slot = new_slot(0, bench.store.revision, 2 * EPOCH_MS)
         bench.apply(encode_put(keys_of("mail").jobs + slot, b"\x00"))
-        bench.apply(encode_set(Set(keys_of("mail").claims + slot, HOLD, lease)))
+        bench.apply(encode_set(Set(keys_of("mail").claims + slot, DELAY_CLAIM, lease)))
 
     bench.before_request = put_one
     _, requests, _ = cost_of(bench, lambda: take(bench.client().queue("mail")))

@@ -74,7 +74,7 @@ def test_no_read_passes_that_read_index_would_hold_up(nodes, leads, fault, in_su
     else:
         bench.isolate(bench.home if fault == "home is isolated" else bench.leader())
     if in_survey:
-        bench.client.witnesses.choice.survey_rounds = 0
+        bench.client.confirmation.choice.survey_rounds = 0
         bench.exchange(2000)
     reads = []
     for _ in range(20):

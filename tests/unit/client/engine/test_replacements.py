@@ -2,7 +2,7 @@
 
 from tests.support.client_shell import READ, Shell
 from tests.support.witness_bench import WitnessBench
-from zraft.client.engine.witness_choice import RECONNECT_MS
+from zraft.client.engine.confirmer_choice import RECONNECT_MS
 from zraft.protocol.client import Reply
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from tests.support.server_bench import CLUSTER
 from tests.support.witness_bench import GET, WitnessBench, read_at_a_deposed_leader
+from zraft.client.engine.confirmer_choice import SURVEY_ROUNDS
 from zraft.client.engine.nodes import Member
 from zraft.client.engine.read_confirmation import CONFIRM_TIMEOUT_MS
-from zraft.client.engine.witness_choice import SURVEY_ROUNDS
 from zraft.core.model import ChangeKind
 from zraft.errors import ZraftError
 from zraft.machine.kv.commands import encode_put
@@ -184,7 +184,7 @@ def test_paused_witnesses_cost_one_delay_each_and_return_later():
             bench.exchange(CONFIRM_TIMEOUT_MS)
         assert bench.value(read) == b"old"
     assert delayed == 2
-    assert len(bench.client.witnesses._open) <= 3
+    assert len(bench.client.confirmation._open) <= 3
     bench.deaf = set()
     assert reads_without_peers(bench.warm_up())
 

@@ -10,7 +10,7 @@ import zraft
 from tests.support.objects import Hosted
 from zraft.machine.apply import LONG_QUERY
 from zraft.machine.base import CommandError
-from zraft.machine.inner_turns import inner_turns
+from zraft.machine.inner_iterations import inner_iterations
 from zraft.machine.objects.long_loops import OVERRUN_TICKS, TRIAL_TICKS, long_loops
 
 steps = []
@@ -64,9 +64,9 @@ def counts(monkeypatch):
 def take_turns(monkeypatch):
     turns = []
     host = SimpleNamespace(
-        clock_ns=lambda: 0, due_ns=0, failure=None, take_turn=lambda: turns.append(tick())
+        clock_ns=lambda: 0, due_ns=0, failure=None, offer_iteration=lambda: turns.append(tick())
     )
-    monkeypatch.setattr(inner_turns, "host", host)
+    monkeypatch.setattr(inner_iterations, "host", host)
     return turns
 
 

@@ -346,7 +346,7 @@ def test_log_time_goes_on_in_the_log_while_a_key_waits_for_its_end() -> None:
     last = bench.servers[1].raft.last_id.index
     for _ in range(50):
         bench.run_for(1_000)
-        bench.keys[1].on_turn(bench.now_ms)
+        bench.keys[1].on_iteration(bench.now_ms)
     assert bench.servers[1].raft.last_id.index == last + 3
     assert bench.servers[1].replica.keys.is_revoked(GUEST.key)
 
@@ -359,13 +359,13 @@ def test_a_lost_tick_does_not_delay_those_of_the_next_leadership() -> None:
     bench.change(invitation(for_ms=TICK_MS))
     bench.run_for(TICK_MS)
     bench.cut = {old}
-    bench.keys[old].on_turn(bench.now_ms)
+    bench.keys[old].on_iteration(bench.now_ms)
     bench.run_for(1_000)
     bench.cut = set()
     bench.run_for(500)
     assert bench.servers[bench.leader()].transfer(old, now_ms=bench.now_ms) is None
     bench.run_for(TICK_MS + 100)
-    bench.keys[old].on_turn(bench.now_ms)
+    bench.keys[old].on_iteration(bench.now_ms)
     bench.run_for(100)
     assert bench.servers[old].replica.keys.is_revoked(GUEST.key)
 

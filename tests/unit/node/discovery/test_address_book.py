@@ -59,7 +59,7 @@ def test_a_member_that_is_let_in_again_does_not_hear_that_it_left(tmp_path: Path
     def change(kind: ChangeKind) -> None:
         raft.change_members([MemberChange(kind, N9)], now_ms=bench.now_ms)
         bench.run_for(100)
-        book.on_turn(bench.now_ms)
+        book.on_iteration(bench.now_ms)
 
     bench.run_for(1_000)
     change(ChangeKind.ADD_LEARNER)
@@ -67,7 +67,7 @@ def test_a_member_that_is_let_in_again_does_not_hear_that_it_left(tmp_path: Path
     book.on_unknown_peer(N9.key)
     change(ChangeKind.ADD_LEARNER)
     lanes.connected = True
-    book.on_turn(bench.now_ms)
+    book.on_iteration(bench.now_ms)
     assert lanes.told == []
 
 
@@ -106,12 +106,12 @@ def test_a_removed_member_is_told_only_once_its_name_resolves(tmp_path):
         named = N9._replace(address="nine.test:21000/0")
         raft.change_members([MemberChange(kind, named)], now_ms=bench.now_ms)
         bench.run_for(100)
-        book.on_turn(bench.now_ms)
+        book.on_iteration(bench.now_ms)
     book.on_unknown_peer(N9.key)
-    book.on_turn(bench.now_ms)
+    book.on_iteration(bench.now_ms)
     assert lanes.told == []
 
     ips["nine.test"] = "10.0.0.9"
     book.on_unknown_peer(N9.key)
-    book.on_turn(bench.now_ms + 500)
+    book.on_iteration(bench.now_ms + 500)
     assert lanes.told == [9]

@@ -60,7 +60,7 @@ class Bench(ServerBench):
                 continue
             state = self.servers[me].raft.state
             self.where[me].follow(state.configuration, state.configurations.at(state.commit_index))
-            self.moves[me].on_turn(self.now_ms)
+            self.moves[me].on_iteration(self.now_ms)
         while self.said:
             here = self.said.pop(0)
             receiver = self.where.get(here.dst)
@@ -106,7 +106,7 @@ def test_a_member_that_missed_joins_learns_the_member_list() -> None:
     bench.where[2].learn(newer)
     sleeper, before = bench.moves[3], bench.servers[3].raft.configuration
     bench.servers[3].raft.state.leader_id = 0
-    sleeper.on_turn(bench.now_ms + ASK_MS)
+    sleeper.on_iteration(bench.now_ms + ASK_MS)
     asked = [here for here in bench.said if here.src == 3 and here.dst == 2]
     bench.said.clear()
     bench.moves[2].on_here(asked[0], bench.now_ms)
@@ -125,7 +125,7 @@ def test_an_unknown_peer_triggers_gossip_at_most_once_a_second() -> None:
     moves, now_ms = bench.moves[bench.leader()], bench.now_ms + ASK_MS
     for elapsed_ms in range(0, 2 * ASK_MS, 10):
         moves.on_unknown_peer()
-        moves.on_turn(now_ms + elapsed_ms)
+        moves.on_iteration(now_ms + elapsed_ms)
     assert len(bench.said) == 2 * 2
 
 

@@ -38,7 +38,7 @@ class Node:
         ids = tuple(member.member_id for member in members)
         configuration = Configuration(ids, index, members=members)
         self.where.follow(configuration, configuration)
-        self.file.on_turn()
+        self.file.on_iteration()
 
 
 def names(known: KnownMembers | None) -> list[str]:
@@ -66,7 +66,7 @@ def test_nothing_is_left_beside_it_and_it_is_written_only_when_something_changed
     node.follow(9, N1, N2)
     path = tmp_path / "known.json"
     before = path.stat().st_ino
-    node.file.on_turn()
+    node.file.on_iteration()
     assert path.stat().st_ino == before
     assert {entry.name for entry in tmp_path.iterdir()} == {"n1", "known.json"}
     assert list((tmp_path / "n1").iterdir()) == []
@@ -78,11 +78,11 @@ def test_a_key_that_was_revoked_meanwhile_leaves_the_file(tmp_path: Path) -> Non
     known = KnownMembers(cluster_id=CLUSTER, index=3, members=[], keys=[laptop])
     (tmp_path / "known.json").write_bytes(msgspec.json.encode(known))
     node = Node(tmp_path, "n1")
-    node.file.on_turn()
+    node.file.on_iteration()
     for index in range(1, 4):
         barrier = EntryCodec().encode(Command(b"", EntryType.BARRIER), term=1, log_time_ms=0)
         node.replica.apply(index, barrier)
-    node.file.on_turn()
+    node.file.on_iteration()
     found = read_known(tmp_path)
     assert found is not None
     assert found.keys == []

@@ -91,5 +91,5 @@ def test_a_lane_that_is_just_connecting_presents_nothing(disk):
     where = SimpleNamespace(members={2: MemberInfo(2, "n2", "", b"k" * 32)})
     exchange = TokenExchange(ledger(disk), SimpleNamespace(leader_id=NOBODY), where, peers)
     for turn in range(4):
-        exchange.on_turn(turn * EVERY_MS)
+        exchange.on_iteration(turn * EVERY_MS)
     assert shown == [3]

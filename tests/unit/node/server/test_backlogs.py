@@ -44,7 +44,7 @@ def slow_cluster(nodes):
     bench.request(bench.leader(), encode_txn(Txn([], [Put(key, b"") for key in KEYS])))
     bench.run_for(200)
     bench.slow_us = 10_000
-    assert all(server.allow_quick_turns() for server in bench.servers.values())
+    assert all(server.allow_quick_iterations() for server in bench.servers.values())
     return bench
 
 

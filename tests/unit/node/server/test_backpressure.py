@@ -70,7 +70,7 @@ def test_writes_that_outrun_the_snapshots_succeed_and_pile_nothing_up(monkeypatc
 
 def test_writes_go_on_while_an_outrun_snapshot_is_written(monkeypatch):
     """They would time out if they had to wait for the end of a large one."""
-    for module in "settler", "apply_limit":  # a snapshot begins only between two rounds of votes
+    for module in "verifier", "apply_limit":  # a snapshot begins only between two rounds of votes
         monkeypatch.setattr(f"zraft.node.server.user_code.verification.{module}.WINDOW", 1)
     monkeypatch.setattr("zraft.node.server.applying.MAX_RUN_BYTES", len(VALUE))
     limits = SnapshotLimits(min_log_bytes=LOG_BYTES, slice_ms=0)

@@ -71,10 +71,10 @@ def test_a_command_of_a_quick_turn_has_a_deadline_for_its_commit():
     bench.run_for(500)
     server = bench.servers[1]
     with closing(server.replica):
-        assert server.allow_quick_turns()
+        assert server.allow_quick_iterations()
         bench.request(1, b"7")
         server.flush_quickly(now_ms=bench.now_ms)
-        assert server.full_turn_due_ms(bench.now_ms) == bench.now_ms + checkpoints.COMMIT_MS
+        assert server.full_iteration_due_ms(bench.now_ms) == bench.now_ms + checkpoints.COMMIT_MS
 
 
 def test_checkpoints_cut_the_log_and_the_notes_and_copy_nothing(bench):

@@ -205,7 +205,7 @@ def test_a_reboot_after_a_clean_stop_is_no_power_cut(nodes):
     nodes.down |= {2, 3}
     nodes.send("pay", 4)
     nodes.run_for(10)
-    nodes.settler(1).on_stop()
+    nodes.verifier(1).on_stop()
     nodes.boots.update([1])
     nodes.install(*CENTS)
     nodes.start(1, 2)
@@ -214,7 +214,7 @@ def test_a_reboot_after_a_clean_stop_is_no_power_cut(nodes):
 
 
 def test_commands_are_refused_again_once_the_last_node_is_upgraded(nodes):
-    last = nodes.settler(1).reports.by_member[3].report
+    last = nodes.verifier(1).reports.by_member[3].report
     old = last._replace(number=last.number + 1, settles_alone=True)
     nodes.first.on_message(old, now_ms=nodes.now_ms)
     nodes.kill_and_start(3)

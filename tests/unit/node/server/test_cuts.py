@@ -106,7 +106,7 @@ def test_a_stop_stores_nothing_that_is_not_settled(tills):
     tills.send("pay", 10)
     while not runner.group:
         tills.step()
-    assert not server.user_code.settler.is_settled()
+    assert not server.user_code.verifier.is_settled()
     tills.stop(node)
     assert (runner.stored_index, server.snapshots.taken) == (stored_index, 1)
 

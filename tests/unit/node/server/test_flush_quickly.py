@@ -20,7 +20,7 @@ from zraft.protocol.entries import EntryCodec, pack
 def bench():
     bench = ServerBench(3)
     bench.run_for(1_000)
-    assert all(server.allow_quick_turns() for server in bench.servers.values())
+    assert all(server.allow_quick_iterations() for server in bench.servers.values())
     return bench
 
 
@@ -29,7 +29,7 @@ def settle_quickly(bench):
     while True:
         for server in bench.servers.values():
             server.flush_quickly(now_ms=bench.now_ms)
-            assert server.full_turn_due_ms(bench.now_ms) > bench.now_ms
+            assert server.full_iteration_due_ms(bench.now_ms) > bench.now_ms
             server.send_commits()
         network, bench.network = bench.network, []
         if not network:
@@ -66,7 +66,7 @@ def test_a_follower_lets_entries_wait_only_while_more_arrive(bench):
     for step in range(3):
         append(1, bench.now_ms + step)
     assert server.applied_index == first
-    assert server.full_turn_due_ms(bench.now_ms) == bench.now_ms + 1 + APPLY_MS
+    assert server.full_iteration_due_ms(bench.now_ms) == bench.now_ms + 1 + APPLY_MS
     append(0, bench.now_ms + 3)
     assert server.applied_index == first + 3
     append(1, bench.now_ms + 30)
@@ -81,9 +81,9 @@ def test_a_new_term_gets_a_full_turn_at_once(bench):
     vote = RequestVote(leader, me, term, False, term, 1000, term - 1, transfer=True)
     server.on_message(vote, now_ms=bench.now_ms)
     server.flush_quickly(now_ms=bench.now_ms)
-    assert server.full_turn_due_ms(bench.now_ms) == bench.now_ms
+    assert server.full_iteration_due_ms(bench.now_ms) == bench.now_ms
     assert server.raft.state.durable == (term, leader)
-    assert not server.allow_quick_turns()
+    assert not server.allow_quick_iterations()
 
 
 def test_a_change_of_access_keys_gets_a_full_turn_at_once():
@@ -91,11 +91,11 @@ def test_a_change_of_access_keys_gets_a_full_turn_at_once():
     bench = ServerBench(1, settings=Settings(level=NEWEST.number))
     bench.run_for(1_000)
     server = bench.servers[1]
-    assert server.allow_quick_turns()
+    assert server.allow_quick_iterations()
     change = Command(pack(AddKey(bytes(range(32)), b"client", b"app", 0, 0)), EntryType.ACCESS)
     server.raft.propose([change], now_ms=bench.now_ms)
     server.flush_quickly(now_ms=bench.now_ms)
-    assert server.full_turn_due_ms(bench.now_ms) == bench.now_ms
+    assert server.full_iteration_due_ms(bench.now_ms) == bench.now_ms
 
 
 @pytest.mark.parametrize("batch_entries", range(2, 7))

@@ -9,8 +9,8 @@ from tests.support.server_bench import ServerBench
 from tests.unit.node.server.test_steady import NO_BULK
 from zraft.core.state import FAR_MS
 from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.node.server.iteration import Iteration
 from zraft.node.server.ports import RequestBatch
-from zraft.node.server.turn import Turn
 from zraft.node.server.writes.group_commit import FULL_GROUP, MAX_BYTES, ROUNDING_MS
 from zraft.protocol.client import Code, Consistency, Request
 
@@ -45,7 +45,7 @@ class Leader:
             receive=lambda: drain(self.frames), receive_forwarded=list, flush_replies=self.flush
         )
         ports = {"peers": peers, "bulk": NO_BULK, "clients": clients}
-        self.turn = Turn(self.server, **ports, now_ms=lambda: bench.now_ms, heartbeat_ms=50)
+        self.turn = Iteration(self.server, **ports, now_ms=lambda: bench.now_ms, heartbeat_ms=50)
         self.run()
 
     def sync(self):
@@ -65,7 +65,7 @@ class Leader:
                 inputs = {"has_messages": bool(self.inbox), "has_requests": bool(self.frames)}
                 turn.run_quickly(bench.now_ms, **inputs)
             elif not turn.run() and self.is_quick:
-                turn.allow_quick_turns(bench.now_ms, until_ms=FAR_MS)
+                turn.allow_quick_iterations(bench.now_ms, until_ms=FAR_MS)
             if turn.next_deadline_ms() > bench.now_ms:
                 return
         pytest.fail("the loop spins")

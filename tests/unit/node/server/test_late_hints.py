@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 from tests.support.server_bench import FakeBulk, FakePeers, ServerBench
 from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.node.server.iteration import Iteration
 from zraft.node.server.ports import Limits
-from zraft.node.server.turn import Turn
 from zraft.protocol.client import Code, Consistency
 from zraft.transport.base import PeerDown
 
@@ -21,7 +21,9 @@ def tell_followers(bench, down, *, heard):
     peers.downs, peers.incarnation = lambda: [down], {down.peer: heard}.get
     ports = {"peers": peers, "bulk": FakeBulk(peers), "clients": clients}
     for member in set(bench.ids) - {down.peer}:
-        Turn(bench.servers[member], **ports, now_ms=lambda: bench.now_ms, heartbeat_ms=50).run()
+        Iteration(
+            bench.servers[member], **ports, now_ms=lambda: bench.now_ms, heartbeat_ms=50
+        ).run()
 
 
 def leader_in_its_second_incarnation():

@@ -8,8 +8,8 @@ import pytest
 
 from tests.support.server_bench import FakeBulk, FakePeers, ServerBench
 from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.node.server.iteration import Iteration
 from zraft.node.server.ports import Limits
-from zraft.node.server.turn import Turn
 from zraft.protocol.client import Code, Consistency
 
 STALL_MS = 100
@@ -30,7 +30,7 @@ def run_stalled_turn(bench, follower, *, is_quick):
     peers.receive = receive
     clients = SimpleNamespace(receive=list, receive_forwarded=list, flush_replies=list)
     ports = {"peers": peers, "bulk": FakeBulk(peers), "clients": clients}
-    turn = Turn(bench.servers[follower], **ports, now_ms=lambda: bench.now_ms, heartbeat_ms=50)
+    turn = Iteration(bench.servers[follower], **ports, now_ms=lambda: bench.now_ms, heartbeat_ms=50)
     if is_quick:
         turn.run_quickly(bench.now_ms, has_messages=True, has_requests=False)
     else:

@@ -9,7 +9,7 @@ from tests.support.server_bench import ServerBench
 from tests.support.users import tenant, under
 from zraft.core.model import Command, Settings
 from zraft.errors import StorageError
-from zraft.machine.inner_turns import inner_turns
+from zraft.machine.inner_iterations import inner_iterations
 from zraft.machine.kv import commands as kv
 from zraft.machine.kv.commands import CALL_HEAD
 from zraft.machine.kv.results import decode_early_ttls, decode_renew_result
@@ -20,7 +20,7 @@ from zraft.machine.objects.classes import newest_methods
 from zraft.machine.rights import messages
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.node.server.user_code.entry_names import describe_entry
-from zraft.node.server.user_code.ports import InnerTurnPort
+from zraft.node.server.user_code.ports import InnerIterationPort
 from zraft.protocol.client import Code, Consistency, Flag, as_user
 from zraft.protocol.entries import EntryCodec, decode_entry, pack
 
@@ -50,8 +50,8 @@ class Bench(ServerBench):
         self.write(kv.encode_grant(TTL_MS, LEASE))
 
     def ports(self, me):
-        port = InnerTurnPort(lambda: self.scene(), self._clock_ns)  # noqa: PLW0108
-        return super().ports(me)._replace(inner_turns=port)
+        port = InnerIterationPort(lambda: self.scene(), self._clock_ns)  # noqa: PLW0108
+        return super().ports(me)._replace(inner_iterations=port)
 
     def write(self, body, flags=Flag.NONE):
         """Send a write to the leader, and give it time to be answered, also as part of a batch."""
@@ -64,7 +64,7 @@ class Bench(ServerBench):
             self.now_ms += 20
             self.work_for(20)
             if self.server.replica.is_mid_call:
-                self.server.user_code.begin_inner_turn(self.server, self.now_ms)
+                self.server.user_code.begin_inner_iteration(self.server, self.now_ms)
             for member, began_ms in self.inside.items():
                 self.servers[member].timeouts.on_long_entry(self.now_ms - began_ms, self.now_ms)
             for server in self.servers.values():
@@ -76,14 +76,14 @@ class Bench(ServerBench):
         offers = []
 
         def clock_ns():
-            if inner_turns.host is not None:
+            if inner_iterations.host is not None:
                 offers.append(None)
-                self.server.user_code.inner_turns.calls.due_ns = (
+                self.server.user_code.inner_iterations.calls.due_ns = (
                     0 if len(offers) == skipped_offers + 1 else 1 << 62
                 )
             return self._clock_ns()
 
-        self.server.user_code.inner_turns.calls.clock_ns = clock_ns
+        self.server.user_code.inner_iterations.calls.clock_ns = clock_ns
         self.scene = scene
         request = self.write(call("run_all", [INSERT, COUNT, COUNT], catch))
         assert len(offers) > skipped_offers, "the scene was played"
@@ -130,7 +130,7 @@ def test_a_lease_outlives_its_ttl_while_other_writes_and_reads_wait(bench):
             bench.pass_time(600)
             assert decode_early_ttls(bench.only_answer(request).body) == [TTL_MS]
         assert not any(bench.answers[request] for request in waiting)
-        entry = bench.server.user_code.inner_turns.running_entry()
+        entry = bench.server.user_code.inner_iterations.running_entry()
         assert (entry.index, entry.what) == (
             bench.server.applied_index + 1,
             "the command Sql.run_all",
@@ -142,7 +142,7 @@ def test_a_lease_outlives_its_ttl_while_other_writes_and_reads_wait(bench):
     assert [bench.only_answer(request).code for request in waiting] == [Code.OK] * 4
     assert decode_result(Sql, newest_methods(Sql)["count"], bench.answers[waiting[1]][0].body) == 1
     assert bench.server.replica.machine.lease(LEASE) is not None
-    assert (bench.server.raft.term, bench.server.user_code.inner_turns.running_entry()) == (
+    assert (bench.server.raft.term, bench.server.user_code.inner_iterations.running_entry()) == (
         term,
         None,
     )
@@ -229,7 +229,7 @@ def test_a_failure_in_an_inner_turn_is_raised_even_if_the_command_catches_everyt
 def test_the_commands_before_a_long_one_are_answered_although_they_share_its_run(bench):
     def scene():
         bench.pass_time(40)
-        entry = bench.server.user_code.inner_turns.running_entry()
+        entry = bench.server.user_code.inner_iterations.running_entry()
         assert [bench.only_answer(request).index for request in short] == [
             entry.index - 2,
             entry.index - 1,
@@ -362,13 +362,17 @@ def test_an_inner_turn_has_its_own_stack_and_leaves_that_of_the_call_alone(bench
             return depth
 
     def offer_at_the_limit(frames):
-        return offer_at_the_limit(frames - 1) if frames else (inner_turns.offer(), depth_left())
+        return (
+            offer_at_the_limit(frames - 1) if frames else (inner_iterations.offer(), depth_left())
+        )
 
     seen = []
     bench.scene = lambda: seen.append(depth_left())
     bench.slow_us = 30_000
     limit, frames = sys.getrecursionlimit(), depth_left() - 6
-    is_abandoned, left = bench.server.user_code.inner_turns.calls.call(offer_at_the_limit, frames)
+    is_abandoned, left = bench.server.user_code.inner_iterations.calls.call(
+        offer_at_the_limit, frames
+    )
     assert (is_abandoned, sys.getrecursionlimit()) == (False, limit)
     assert left < 6
     assert seen[0] > 900

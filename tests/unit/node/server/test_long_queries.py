@@ -381,7 +381,7 @@ def test_no_query_starts_from_unsettled_state(nodes):
     nodes.run_for(20)
     request = nodes.ask()
     nodes.run_for(200)
-    assert not server.user_code.settler.is_settled()
+    assert not server.user_code.verifier.is_settled()
     assert (nodes.leaders_worker.jobs, runner.stored_index) == (0, stored_index)
     nodes.loses_reports = False
     nodes.run_for(200)
@@ -432,9 +432,9 @@ def test_without_a_worker_the_node_runs_the_query_itself(nodes):
 
 def test_the_timeouts_grow_during_a_long_query_in_the_node(nodes, monkeypatch):
     server = nodes.first
-    calls = server.user_code.inner_turns.calls
+    calls = server.user_code.inner_iterations.calls
     monkeypatch.setattr(type(calls), "elapsed_ms", 1000)
-    calls.call(server.user_code.begin_inner_turn, server, nodes.now_ms)
+    calls.call(server.user_code.begin_inner_iteration, server, nodes.now_ms)
     assert server.raft.state.election_min_ms == LONG_ENTRY_TIMEOUTS_MS[0]
 
 
@@ -512,12 +512,12 @@ def test_a_long_watched_query_runs_again_only_after_a_change_and_then_is_too_slo
 def test_a_long_query_ends_the_quick_turns(nodes):
     nodes.run_for(3000)
     server = nodes.servers[nodes.leader()]
-    assert server.allow_quick_turns()
+    assert server.allow_quick_iterations()
     nodes.request(nodes.leader(), nodes.body(), consistency=Consistency.STALE)
     server.flush_quickly(now_ms=nodes.now_ms)
-    assert server.full_turn_due_ms(nodes.now_ms) == nodes.now_ms
+    assert server.full_iteration_due_ms(nodes.now_ms) == nodes.now_ms
     nodes.settle()
-    assert not server.allow_quick_turns()
+    assert not server.allow_quick_iterations()
     nodes.leaders_worker.finish()
     nodes.settle()
-    assert server.allow_quick_turns()
+    assert server.allow_quick_iterations()

@@ -63,8 +63,8 @@ def test_edited_nodes_wait_for_the_voter_that_may_have_answered_and_name_it(node
     nodes.install(HIGHER_FEE)
     nodes.start(2, 3)
     nodes.run_for(4000)
-    assert nodes.settler(nodes.leader()).awaited_voters == [1]
-    assert "than the one that was recorded for" in nodes.settler(nodes.leader()).dispute
+    assert nodes.verifier(nodes.leader()).awaited_voters == [1]
+    assert "than the one that was recorded for" in nodes.verifier(nodes.leader()).dispute
     nodes.start(1)
     nodes.run_for(3000)
     assert nodes.totals() == {1: 13, 2: 13, 3: 13}
@@ -115,7 +115,7 @@ def test_a_member_that_has_missed_the_edit_is_no_witness_for_a_rollback(nodes):
     nodes.install()
     nodes.start(2, 3)
     nodes.run_for(4000)
-    assert nodes.settler(nodes.leader()).awaited_voters == [1]
+    assert nodes.verifier(nodes.leader()).awaited_voters == [1]
     nodes.down.clear()
     nodes.run_for(4000)
     assert nodes.totals() == {1: 17, 2: 17, 3: 17}
@@ -214,7 +214,7 @@ def test_a_forced_compaction_waits_until_a_repair_is_restored(nodes):
     nodes.run_for(500)
     server.raft.want_snapshot(index)
     wanted = {3: index}
-    nodes.first.user_code.settler.repairs.wanted_by_followers = wanted.copy
+    nodes.first.user_code.verifier.repairs.wanted_by_followers = wanted.copy
     server.holds.compaction.compact_through(index)
     nodes.run_for(500)
     assert server.applied_index < index <= server.raft.snapshot.index

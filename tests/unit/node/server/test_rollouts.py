@@ -134,7 +134,7 @@ def test_a_process_from_before_the_deploy_ends_and_the_next_one_serves(tills):
     with pytest.raises(MissedDeployError):
         tills.run_for(1000)
     tills.kill_and_start(3)
-    assert (tills.call("read", node=3), tills.servers[3].user_code.settler.warnings) == (11, [])
+    assert (tills.call("read", node=3), tills.servers[3].user_code.verifier.warnings) == (11, [])
 
 
 @pytest.mark.parametrize("form", FORMS[2:3])

@@ -333,7 +333,7 @@ def test_no_client_gets_a_result_from_a_damaged_row_while_the_third_voter_is_awa
     request = nodes.send("pay", 0)
     nodes.run_for(3000)
     assert (nodes.answers[request], nodes.exits) == ([], {})
-    assert nodes.first.user_code.settler.awaited_voters == [3]
+    assert nodes.first.user_code.verifier.awaited_voters == [3]
 
 
 @pytest.mark.parametrize("level", [7])

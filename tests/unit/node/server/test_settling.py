@@ -268,7 +268,7 @@ def test_a_snapshot_replaces_unsettled_state_and_the_replies_from_it(nodes):
     nodes.start(3)
     nodes.run_for(300)
     request = nodes.read_stale(3)
-    assert len(nodes.servers[3].user_code.settler.replies) == 1
+    assert len(nodes.servers[3].user_code.verifier.replies) == 1
     nodes.cut.add(3)
     nodes.loses_reports = False  # the others have heard a new process, and so compare digests
     nodes.call("idle")
@@ -403,7 +403,7 @@ def test_two_members_that_have_diverged_do_not_wait_for_each_other_without_end(n
 
 def test_a_follower_asks_a_leader_that_was_added_while_it_lagged(nodes):
     nodes.servers[3].raft.state.leader_id = 4
-    nodes.settler(3).reports.ask(everybody=True)
+    nodes.verifier(3).reports.ask(everybody=True)
     nodes.servers[3].send_commits()
     assert {message.dst for message in nodes.network} == {1, 2, 4}
 
@@ -430,7 +430,7 @@ def test_without_calls_the_members_exchange_nothing(nodes):
     nodes.request(1, encode_put(b"key", b"value"))
     nodes.run_for(3000)
     assert nodes.reports == 0
-    assert all(server.user_code.settler.is_idle for server in nodes.live)
+    assert all(server.user_code.verifier.is_idle for server in nodes.live)
 
 
 def test_keys_need_no_digests_while_builds_differ(nodes):
@@ -454,7 +454,7 @@ def test_a_reply_waits_for_lost_reports_but_not_without_end(nodes):
     nodes.loses_reports = True
     nodes.send("pay", 1)
     nodes.run_for(MAX_DEFER_MS + 100)
-    assert len(nodes.first.user_code.settler.replies) == 0
+    assert len(nodes.first.user_code.verifier.replies) == 0
     assert not nodes.gave_way
 
 

@@ -9,7 +9,7 @@ import pytest
 from tests.support.server_bench import ServerBench
 from zraft.core.state import FAR_MS
 from zraft.machine.kv.commands import encode_get, encode_grant, encode_put
-from zraft.node.server.turn import Turn
+from zraft.node.server.iteration import Iteration
 from zraft.protocol.client import Consistency
 
 NO_BULK = SimpleNamespace(receive=lambda _limit: [], on_timer=lambda _now_ms: None)
@@ -35,7 +35,7 @@ class Loops:
         )
         ports = {"peers": peers, "bulk": NO_BULK, "clients": NO_CLIENTS}
         bench = self.bench
-        return Turn(bench.servers[me], **ports, now_ms=lambda: bench.now_ms, heartbeat_ms=50)
+        return Iteration(bench.servers[me], **ports, now_ms=lambda: bench.now_ms, heartbeat_ms=50)
 
     def turn(self, me):
         turn, now_ms = self.turns[me], self.bench.now_ms
@@ -47,7 +47,7 @@ class Loops:
         while turn.run():
             pass
         if self.may_be_quick:
-            turn.allow_quick_turns(now_ms, until_ms=FAR_MS)
+            turn.allow_quick_iterations(now_ms, until_ms=FAR_MS)
 
     def request(self, me, body, **options):
         self.bench.request(me, body, **options)

@@ -15,7 +15,7 @@ from zraft.node.server.user_code.verification import apply_limit, verifier
 from zraft.node.server.user_code.verification.ties import Tie
 from zraft.node.server.user_code.verification.votes import Votes
 from zraft.storage.settled import VerifiedDigest, VerifiedDigestFile
-from zraft.testing.planted_bugs.catalog import ZOO
+from zraft.testing.planted_bugs.catalog import PLANTED_BUGS
 from zraft.testing.planted_bugs.patches import Patch, patched
 
 pytestmark = pytest.mark.slow
@@ -151,8 +151,11 @@ def count_any_term(self, *arguments, count=Votes.count):
 
 
 BUGS = {
-    "unrecorded vote": (lose_the_leader_as_it_answers, ZOO["vote-not-recorded"].patches),
-    "follower counts": (lose_a_follower_that_has_voted, ZOO["follower-counts-votes"].patches),
+    "unrecorded vote": (lose_the_leader_as_it_answers, PLANTED_BUGS["vote-not-recorded"].patches),
+    "follower counts": (
+        lose_a_follower_that_has_voted,
+        PLANTED_BUGS["follower-counts-votes"].patches,
+    ),
     "vote of another term": (
         deliver_a_vote_that_a_later_leader_has_replaced,
         [Patch(Votes, "count", count_any_term)],
@@ -271,7 +274,7 @@ def test_the_odd_node_names_the_first_command_that_differs(nodes, odd):
     for call in ["idle"], ["pay", 1], ["idle"]:
         nodes.send(*call)
     nodes.run_for(1000)
-    texts = {node: nodes.settler(node).findings.odd_result for node in nodes.ids}
+    texts = {node: nodes.verifier(node).findings.odd_result for node in nodes.ids}
     assert f"gives entry {index} (the command Till.pay) another result than" in texts.pop(odd)
     assert {*texts.values()} == {""}
     assert nodes.totals() == {1: 13, 2: 13, 3: 13}
@@ -289,7 +292,7 @@ def test_a_command_that_draws_a_number_has_one_result_and_stops_no_node(events, 
             assert nodes.totals() == dict.fromkeys(nodes.ids, nodes.result("pay", request))
         imposed = [fields["entry"] for name, fields in events if name == "result.imposed"]
         assert len(imposed) == 3
-        assert all("Till.pay" in nodes.settler(node).findings.odd_result for node in nodes.ids)
+        assert all("Till.pay" in nodes.verifier(node).findings.odd_result for node in nodes.ids)
 
 
 def test_a_leader_saves_a_result_that_only_it_has_before_a_follower_asks(nodes):
@@ -319,8 +322,8 @@ def disagree_while_one_is_down(nodes):
 @pytest.mark.parametrize("way_out", ["start", "correct", "remove"])
 def test_two_that_disagree_wait_for_the_third_and_each_advice_ends_that(nodes, events, way_out):
     disagree_while_one_is_down(nodes)
-    assert nodes.settler(1).awaited_voters == [3]
-    assert nodes.settler(1).dispute.endswith("than 2 for entry 5 (the command Till.pay)")
+    assert nodes.verifier(1).awaited_voters == [3]
+    assert nodes.verifier(1).dispute.endswith("than 2 for entry 5 (the command Till.pay)")
     assert [name for name, _ in events].count("result.disputed") == 1
     if way_out == "remove":
         nodes.change(ChangeKind.REMOVE, 3)

@@ -19,7 +19,7 @@ from zraft.testing.broken.runner import BrokenResult, run_broken
 from zraft.testing.broken.schedules import SCHEDULES
 from zraft.testing.broken.stage import Step
 from zraft.testing.live.directory import run_directory
-from zraft.testing.planted_bugs.catalog import ZOO
+from zraft.testing.planted_bugs.catalog import PLANTED_BUGS
 
 FIXED_BY_THE_SCHEDULE = ("nemesis", "time", "clients", "seed", "keys", "nodes", "workload", "etcd")
 TEXT_COLUMNS = 96
@@ -46,12 +46,12 @@ def _check_bug(bug: str) -> None:
     try_ = suggest("check run", break_=meant or next(iter(SCHEDULES)))
     if not bug:
         what = "--break needs the name of a bug"
-    elif bug in ZOO:
+    elif bug in PLANTED_BUGS:
         what, try_ = f'only the simulator plants "{bug}"', suggest("sim run 1", break_=bug)
     else:
         what = f'--break: no bug "{printable(bug)}"'
     width = max(map(len, SCHEDULES))
-    rows = "".join(f"\n{name:<{width}}  {ZOO[name].what}" for name in SCHEDULES)
+    rows = "".join(f"\n{name:<{width}}  {PLANTED_BUGS[name].what}" for name in SCHEDULES)
     raise ControlError(what, why=f"real processes can have these bugs:{rows}", try_=try_)
 
 
@@ -109,7 +109,7 @@ def _write(out: Output, result: BrokenResult, directory: Path) -> None:
     for shortfall in result.shortfalls:
         out.line(f"proves too little {out.paint('?', 'yellow')}  {shortfall}")
     if result.is_caught:
-        out.line(f"the bug    {ZOO[result.bug].what}")
+        out.line(f"the bug    {PLANTED_BUGS[result.bug].what}")
         explanation = textwrap.wrap(SCHEDULES[result.bug].explanation, TEXT_COLUMNS)
         out.lines(f"  {line}" for line in explanation)
         out.line("control    " + suggest("check run", break_=result.bug, control=True))

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft.advice import quoted, suggest
-from zraft.cli.commands.lab.grades import JudgementReport
+from zraft.cli.commands.lab.grades import GradeReport
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.errors import ControlError, did_you_mean
@@ -15,7 +15,7 @@ from zraft.inputs.files import name_of
 from zraft.inputs.text import printable
 from zraft.lab.exercises.answer import read_answer
 from zraft.lab.exercises.catalog import EXERCISES, Exercise
-from zraft.lab.exercises.grader import Judgement, Verdict, judge
+from zraft.lab.exercises.grader import Grade, Verdict, grade
 from zraft.lab.exercises.wording import say
 from zraft.lab.judge import faults, starter
 
@@ -82,9 +82,9 @@ def check_answers(run: CommandContext, files: list[str], language: str) -> int:
     reports = []
     for exercise, text, path in submissions:
         with run.out.working(f"checking {name_of(path)}"):
-            judgement = judge(exercise, text, path)
+            judgement = grade(exercise, text, path)
         page = _write_page(run, exercise, path, judgement, language)
-        reports.append(JudgementReport(exercise, name_of(path), text, judgement, page, language))
+        reports.append(GradeReport(exercise, name_of(path), text, judgement, page, language))
     ok = all(report.judgement.verdict is Verdict.RIGHT for report in reports)
     answers = [report.document() for report in reports]
 
@@ -144,7 +144,7 @@ def _in_directory() -> list[_Submission]:
 
 
 def _write_page(
-    run: CommandContext, exercise: Exercise, path: str, judgement: Judgement, language: str
+    run: CommandContext, exercise: Exercise, path: str, judgement: Grade, language: str
 ) -> str | None:
     """Write the run of a wrong answer as a page, and return its name."""
     if judgement.trace is None:

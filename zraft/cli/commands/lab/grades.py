@@ -11,7 +11,7 @@ from zraft.cli.output import Output
 from zraft.cli.render.prose import WIDTH, wrap
 from zraft.lab.exercises.answer import AnswerFailed, Call
 from zraft.lab.exercises.catalog import Exercise
-from zraft.lab.exercises.grader import Judgement, Verdict
+from zraft.lab.exercises.grader import Grade, Verdict
 from zraft.lab.exercises.scenarios import PlayedStep
 from zraft.lab.exercises.wording import say
 from zraft.testing.log_lines import name_of
@@ -19,13 +19,13 @@ from zraft.testing.log_lines import name_of
 SHOWN_CALLS = 4
 
 
-class JudgementReport(NamedTuple):
+class GradeReport(NamedTuple):
     """A judgement, with the file that it is about and the page that shows its run."""
 
     exercise: Exercise
     file: str
     source: str
-    judgement: Judgement
+    judgement: Grade
     page: str | None
     language: str
 

@@ -13,8 +13,8 @@ def with_bug(broken: str | None) -> contextlib.AbstractContextManager[object]:
     """Return the context in which the bug of `--break`, if any, is planted."""
     if broken is None:
         return contextlib.nullcontext()
-    from zraft.testing.planted_bugs.catalog import ZOO, planted
+    from zraft.testing.planted_bugs.catalog import PLANTED_BUGS, planted
 
-    if broken not in ZOO:
-        raise usage_error(f'--break: no bug "{broken}"', ZOO, broken)
+    if broken not in PLANTED_BUGS:
+        raise usage_error(f'--break: no bug "{broken}"', PLANTED_BUGS, broken)
     return planted(broken)

@@ -25,7 +25,7 @@ from zraft.client.aio.leases import AsyncKeyLease
 from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
 from zraft.client.aio.queueing.search import AsyncJobSearch
 from zraft.client.aio.requests import AsyncBaseClient
-from zraft.client.recipes.job_keys import HOLD, QueueKeys, claim_of
+from zraft.client.recipes.job_keys import DELAY_CLAIM, QueueKeys, claim_of
 from zraft.client.recipes.job_order import StoredJob, in_claim_order, memory_of
 from zraft.client.recipes.keepalive import OUTAGES
 from zraft.client.recipes.wait_queue import this_process
@@ -245,7 +245,7 @@ class AsyncClaimant:
         held = dict.fromkeys(self._keys.claims + job.slot for job in due if job.is_held)
         for claim in [*held][:MAX_OPERATIONS]:
             one = t.then.txn()
-            one.check(one.value(claim) == HOLD)
+            one.check(one.value(claim) == DELAY_CLAIM)
             one.then.delete(claim)
         await self._client.idempotent().kv.transact(t.txn, timeout=self._wait.request_timeout())
 

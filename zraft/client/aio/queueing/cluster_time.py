@@ -90,8 +90,8 @@ async def agreed_time(
 ) -> TimeReading:
     """Like `known_time`, but use up to half of `timeout` to wait for the end of a dispute.
 
-    The start of a delay is stored, and so is the duration of a hold. So a voter that is slow for a
-    moment would make that job late by the whole error of another voter's clock.
+    The start of a delay is stored, and so is the duration of a delay claim. So a voter that is slow
+    for a moment would make that job late by the whole error of another voter's clock.
     """
     began_ms = clock.now_ms()
     is_new = not memory.dispute or began_ms - memory.dispute.stop > MAX_DISPUTE_MS

@@ -16,8 +16,8 @@ from zraft.client.aio.queueing.cluster_time import read_time
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.recipes.due_index import BLOCK_JOBS
 from zraft.client.recipes.job_keys import (
+    DELAY_CLAIM,
     DELAYED,
-    HOLD,
     TIMED,
     QueueKeys,
     due_ms_of,
@@ -196,7 +196,9 @@ class AsyncJobSearch:
         claims = await self._first_keys(keys.claims, start, end, limit, with_values=are_due)
         claimed = [claim.key.removeprefix(keys.claims) for claim in claims.items]
         held = {
-            claim.key.removeprefix(keys.claims) for claim in claims.items if claim.value == HOLD
+            claim.key.removeprefix(keys.claims)
+            for claim in claims.items
+            if claim.value == DELAY_CLAIM
         }
         hidden = {*claimed} - held
         limit += 0 if claims.more else len(hidden)

@@ -15,7 +15,7 @@ from zraft.client.engine.reasons import (
     Reason,
     reason_of,
 )
-from zraft.client.recipes.job_keys import HOLD, QueueKeys, carrier_of, timed
+from zraft.client.recipes.job_keys import DELAY_CLAIM, QueueKeys, carrier_of, timed
 from zraft.client.recipes.job_order import memory_of
 from zraft.client.values.arguments import rest_of
 from zraft.client.values.job_options import MAX_DELAY_MS
@@ -75,7 +75,7 @@ async def transact(
                     continue
                 carrier = carrier_of(key)
                 ttl = min(left_ms, MAX_DELAY_MS) / 1000  # the longest that a lease may last
-                await kv.put(carrier, HOLD, ttl=ttl, timeout=rest_of(timeout, began_ms))
+                await kv.put(carrier, DELAY_CLAIM, ttl=ttl, timeout=rest_of(timeout, began_ms))
                 carriers.append(Delete(carrier))
                 if item := (await kv.entry(carrier, timeout=rest_of(timeout, began_ms))).item:
                     puts.append(Set(key, value, item.lease))

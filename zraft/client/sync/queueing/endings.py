@@ -221,7 +221,9 @@ class Endings:
     def _hide(self, delivery: Delivery, delay_ms: int, errors: list[Operation]) -> None:
         """Delay a job in its slot, by giving its claim a lease that is never renewed."""
         client = self._client
-        claim = Expiring(delivery.key, DEFERRED, delay_ms)  # workers delete the hold of a due job
+        claim = Expiring(
+            delivery.key, DEFERRED, delay_ms
+        )  # workers delete the delay claim of a due job
         send = partial(transact, client, expiring=[claim], timeout=client.timeout)
         with suppress(Full):  # then the job is visible at once
             self._end(_change_of(delivery), errors, send)

@@ -20,8 +20,8 @@ from zraft.client.recipes.job_keys import (
     ALL_QUEUES,
     DEAD_SUFFIX,
     DEFERRED,
+    DELAY_CLAIM,
     DELAYED,
-    HOLD,
     TIMED,
     QueueKeys,
     claim_of,
@@ -289,7 +289,7 @@ class Inspector:
             slot = claim.key.removeprefix(prefix)
             if is_carrier(slot):
                 continue
-            if claim.value not in (HOLD, DEFERRED):
+            if claim.value not in (DELAY_CLAIM, DEFERRED):
                 claims.running[slot] = claim.value
             elif claim.value == DEFERRED or slot < TIMED:
                 claims.delayed.add(slot)

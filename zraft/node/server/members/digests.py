@@ -53,7 +53,7 @@ MAX_OPEN = 8  # checkpoints that a leader compares at the same time; it drops ol
 
 
 class CoreView(NamedTuple):
-    """The core's term, leader and configuration at the end of a turn."""
+    """The core's term, leader and configuration at the end of an iteration."""
 
     term: int
     leader: MemberId
@@ -139,7 +139,7 @@ class DigestChecker:
         exact = at > overlap[0] or at == 1  # all nodes start with the same empty state
         raise self._diverged(at, message.index, exact=exact, peer=message.src)
 
-    # The end of a turn
+    # The end of an iteration
 
     @property
     def has_diverged(self) -> bool:
@@ -283,7 +283,7 @@ def _groups(reports: dict[MemberId, int]) -> dict[int, list[MemberId]]:
 def compare_states(
     watch: DigestChecker, raft: Raft, peers: Peers, *, settled_index: int, now_ms: int
 ) -> None:
-    """Exchange and compare digests at the end of a turn. A diverged leader steps down.
+    """Exchange and compare digests at the end of an iteration. A diverged leader steps down.
 
     Raises:
         DivergedError: this node's state differs from that of the others.

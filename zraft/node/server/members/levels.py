@@ -27,7 +27,7 @@ class LevelUpgrader:
 
     def __init__(self, raft: Raft, replica: Replica, report: EventReporter) -> None:
         self.is_up_to_date = False
-        """Whether nothing is left to raise. Until then, call `maybe_raise` in each full turn."""
+        """Whether nothing is left to raise. Until then, each full iteration must `maybe_raise`."""
         self.announcements = Announcements(raft.state)
         self._raft = raft
         self._replica = replica

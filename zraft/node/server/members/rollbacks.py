@@ -53,7 +53,7 @@ ASK_MS = 20
 MAX_WAIT_MS = 1000
 """A node waits for answers for its maximum election timeout, or this long."""
 ASK_SILENT_MS = 1000
-SHARE_SLACK_MS = 50  # for a full turn that runs anyway
+SHARE_SLACK_MS = 50  # for a full iteration that runs anyway
 SHARE_MS = 200
 """How often watermarks that have risen are written, and sent from a leader to its followers."""
 MAX_DEFERRED = 16  # messages that wait for answers; older ones are lost
@@ -113,7 +113,7 @@ class DataLossGuard:
         return self._ask_ms
 
     def share_deadline_ms(self) -> int | None:
-        """After a full turn, return by when to share and save the marks that have risen."""
+        """After a full iteration, return by when to share and save the marks that have risen."""
         is_new = self.table.version != self._saved_version
         return self._share_ms + SHARE_SLACK_MS if is_new else None
 
@@ -295,7 +295,7 @@ class DataLossGuard:
     # Timers
 
     def on_timer(self, now_ms: int) -> None:
-        """Read the core's progress, and do what is due. Call this in each full turn."""
+        """Read the core's progress, and do what is due. Call this in each full iteration."""
         table = self.table
         table.observe()
         if self._timeout_ms != self._st.election_min_ms:

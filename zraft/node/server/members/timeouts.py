@@ -12,10 +12,11 @@ none. A node begins to ask after a slow sync, its own or a peer's, or after an e
 which it has found no leader. Silence proves nothing about speed: a node that reaches no majority
 keeps the short timeouts, and so recovers quickly from a partition.
 
-During a long entry, SQLite sorts, commits and checkpoints without offering an inner turn. So a node
-has grown timeouts while an entry has outlasted the shortest election timeout, and for a while after
-it. Members may be at different entries, so a leader and its followers tell each other of theirs.
-This growth only keeps a leader: a node that has lost its leader elects with the short timeouts.
+During a long entry, SQLite sorts, commits and checkpoints without offering an inner iteration. So a
+node has grown timeouts while an entry has outlasted the shortest election timeout, and for a while
+after it. Members may be at different entries, so a leader and its followers tell each other of
+theirs. This growth only keeps a leader: a node that has lost its leader elects with the short
+timeouts.
 """
 
 from __future__ import annotations
@@ -91,7 +92,7 @@ class AdaptiveTimeouts:
         self.slow_syncs = 0
         """How many syncs have taken a heartbeat or longer."""
         self.led_ms = st.now_ms
-        """When this node last knew a leader. Quick turns set it too."""
+        """When this node last knew a leader. Quick iterations set it too."""
         self._raft = raft
         self._st = st
         self._peers = peers
@@ -166,7 +167,7 @@ class AdaptiveTimeouts:
             self._decide(now_ms)  # now, because the peer's next message may be a pre-vote
 
     def on_timer(self, now_ms: int) -> None:
-        """Ask and decide if that is due. Call this in each full turn, before the core's timers."""
+        """Ask and decide if that is due. Call in each full iteration, before the core's timers."""
         st = self._st
         if self._long_entry_ends_ms:
             self._follow_long_entry(now_ms)

@@ -12,7 +12,7 @@ true for ever, so those from any source and any time are merged by taking the ma
 
 The member's own watermark, its commit point, is saved with them. It is not sent.
 
-Nothing here runs for a write: the marks are read off the core's state in each full turn.
+Nothing here runs for a write: the marks are read off the core's state in each full iteration.
 """
 
 from __future__ import annotations

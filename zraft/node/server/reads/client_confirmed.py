@@ -5,8 +5,8 @@
     any read           a sole voter is that proof itself, but first applies the writes under way
 
 A frame of these is answered as one, without tickets. If it arrives between a commit and its
-application, it is deferred until the end of the turn. All other requests, and reads for which a
-condition fails, go the general way, which ignores `Flag.CLIENT_CONFIRMED` and uses ReadIndex. So
+application, it is deferred until the end of the iteration. All other requests, and reads for which
+a condition fails, go the general way, which ignores `Flag.CLIENT_CONFIRMED` and uses ReadIndex. So
 does a query of the user's code that has to wait for a time slice.
 
 A node with an injected link fault does neither for gateways, or their reads would bypass the fault.

@@ -1,7 +1,7 @@
 """Read requests on one node: linearizable, lease and stale reads.
 
     linearizable   any node with a leader: it requests a read index (ReadIndex, thesis §6.4), and
-                   replies once it has applied it; one request serves all reads of a turn.
+                   replies once it has applied it; one request serves all reads of an iteration.
                    A client can spare the leader that (`zraft.node.server.reads.client_confirmed`)
     lease          a leader with a lease replies immediately, by its own clock (thesis §6.4.1); a
                    leader without one uses ReadIndex; a follower forwards the request
@@ -199,7 +199,7 @@ class ReadQueue:
         return reached_by_quorum(heard, self._raft.state.configuration)
 
     def update_staleness(self, applied_index: int) -> None:
-        """Update the estimate if the leader's commit index has been applied. Call once per turn."""
+        """Update the estimate if the leader's commit index is applied. Call once per iteration."""
         st, told = self._raft.state, self._leader_commit
         if told is None:
             if st.told_ms <= (self._heard_ms or 0):

@@ -41,7 +41,7 @@ from zraft.protocol.watched_queries import (
     decode_watched_query,
 )
 
-SLICE_NS = 5_000_000  # per turn, for all queries; the last one may exceed it
+SLICE_NS = 5_000_000  # per iteration, for all queries; the last one may exceed it
 MIN_COST_NS = 100_000  # in the queue, and so also the guess for a query that has not run yet
 MAX_HELD_BYTES = 16 << 20  # of the requests that wait
 MAX_IDLE = 10_000  # queries that are remembered without a watcher
@@ -101,7 +101,7 @@ class WatchedQueries:
         self.pending: dict[Ticket, _Query] = {}
         """All tickets. While this is empty, nothing else needs to be called."""
         self.has_more = False
-        """Whether `answers` has work left for the next turn."""
+        """Whether `answers` has work left for the next iteration."""
         self._run_in_worker = run_in_worker
         self._replica = replica
         self._usage = usage

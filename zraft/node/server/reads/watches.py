@@ -37,9 +37,11 @@ from zraft.protocol.client import Code, Flag, KeptAlive
 from zraft.protocol.entries import pack
 from zraft.protocol.wire import decode_keep_alive, encode_part
 
-SLICE_NS = 2_000_000  # time per turn for evaluating watches; the rest waits for the next turn
-MAX_ANSWERS = 250  # per turn
-MAX_BYTES = 1 << 20  # of replies per turn; the last reply may exceed it
+SLICE_NS = (
+    2_000_000  # time per iteration for evaluating watches; the rest waits for the next iteration
+)
+MAX_ANSWERS = 250  # per iteration
+MAX_BYTES = 1 << 20  # of replies per iteration; the last reply may exceed it
 CONFIRMATIONS = 4  # read index requests per two election timeouts
 MAX_REVISIONS = 10_000  # since the last check; beyond this, evaluate every watch instead
 
@@ -71,9 +73,11 @@ class WatchRegistry:
         self._subscriptions = Subscriptions()
         self._keep_alives: dict[Ticket, None] = {}  # in order of arrival
         self._asked_ms = -timeout_ms
-        self._timer_ms = 0  # of the last full turn: only such a turn ends watches by the clock
+        self._timer_ms = (
+            0  # of the last full iteration: only such an iteration ends watches by the clock
+        )
         self.has_more = False
-        """Whether `answers` has work left for the next turn."""
+        """Whether `answers` has work left for the next iteration."""
 
     def __len__(self) -> int:
         return len(self._watches) + len(self._keep_alives)
@@ -168,7 +172,7 @@ class WatchRegistry:
         """Return the replies that are ready. The caller removes a watch with its last reply.
 
         Args:
-            now_ms: the time of this turn.
+            now_ms: the time of this iteration.
             proven_ms: when this node requested the newest read index that it has applied.
             clock_ns: measures how long this takes.
         """

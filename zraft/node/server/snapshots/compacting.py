@@ -1,4 +1,4 @@
-"""Drops what a snapshot has made obsolete, in steps that are short enough for one turn each.
+"""Drops what a snapshot has made obsolete, in steps that are short enough for one iteration each.
 
 The core decides which entries stay. Then, in this order:
 

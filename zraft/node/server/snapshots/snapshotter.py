@@ -73,7 +73,7 @@ class State(Enum):
 
 
 class Snapshotter:
-    """Runs a node's work on snapshots in time slices. `Server` calls `work` in each full turn."""
+    """Runs a node's work on snapshots in time slices. Each full iteration calls `work`."""
 
     def __init__(self, env: Environment, replica: Replica, sending: SnapshotSender) -> None:
         """Restore the snapshot that the core starts with; this raises what a `Restorer` does."""

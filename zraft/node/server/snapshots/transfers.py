@@ -33,7 +33,7 @@ from zraft.storage.snapshots.store import SnapshotStore
 from zraft.transport.base import Bulk
 from zraft.transport.pacing import PieceSize
 
-CHUNKS_A_TURN = 4
+CHUNKS_PER_ITERATION = 4
 BLOCKED_MS = 10
 """The retry delay for a full lane, which does not signal when it has room again."""
 REPEATED = 2
@@ -136,8 +136,8 @@ class SnapshotSender:
         no transfer would ever complete.
         """
         limits = self._limits
-        turn_ms = 1 + limits.chunk_bytes * 1000 // limits.max_bytes_per_s
-        return self._raft.state.election_max_ms + max(1, len(self._transfers)) * turn_ms
+        iteration_ms = 1 + limits.chunk_bytes * 1000 // limits.max_bytes_per_s
+        return self._raft.state.election_max_ms + max(1, len(self._transfers)) * iteration_ms
 
     def begin(self, peer: MemberId, now_ms: int) -> None:
         """Start sending the newest snapshot to a peer, which may resume an earlier transfer.
@@ -255,7 +255,7 @@ class SnapshotSender:
 
     def _send(self, transfer: SnapshotTransfer, now_ms: int) -> None:
         limits, meta, chunk_bytes = self._limits, transfer.meta, transfer.chunk.bytes
-        for _ in range(CHUNKS_A_TURN):
+        for _ in range(CHUNKS_PER_ITERATION):
             window = limits.window_chunks if transfer.met else 1
             in_flight = transfer.sent - transfer.acked
             if transfer.sent >= meta.size_bytes or in_flight >= window * chunk_bytes:

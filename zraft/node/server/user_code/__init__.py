@@ -5,7 +5,7 @@ store does not import it.
 
     assembly           makes a server with this part
     ports              what it needs from outside
-    turn_hooks         `UserCode`: what it does at each point of a turn
+    iteration_hooks    `UserCode`: what it does at each point of an iteration
     entry_names        names a command for status and the log
     gate               which commands and queries must wait, and why
 
@@ -23,10 +23,10 @@ Changed code:
 Slow code:
 
     query_queue        runs queries in time slices
-    class_queries       runs the long queries of classes, at the end of a turn
-    long_reads          the clients' reads that wait for a long query
-    long_calls         interrupts a long call for inner turns
-    inner_turns        what such a turn does
+    class_queries      runs the long queries of classes, at the end of an iteration
+    long_reads         the clients' reads that wait for a long query
+    long_calls         interrupts a long call for inner iterations
+    inner_iterations   what such an iteration does
     early_renewals     answers committed renewals while a long entry delays their turn
     busy_followers     slows the leader's writers while its followers are in a long entry
     databases/         checkpoints, scans and long queries

@@ -28,13 +28,13 @@ from zraft.node.server.user_code.early_renewals import EarlyRenewals
 from zraft.node.server.user_code.forced_compaction import ForcedCompaction
 from zraft.node.server.user_code.gate import RequestGate
 from zraft.node.server.user_code.holds import Holds
-from zraft.node.server.user_code.inner_turns import InnerTurns
+from zraft.node.server.user_code.inner_iterations import InnerIterations
+from zraft.node.server.user_code.iteration_hooks import UserCode
 from zraft.node.server.user_code.long_calls import LongCalls
 from zraft.node.server.user_code.long_reads import LongReads
 from zraft.node.server.user_code.ports import UserCodePorts
 from zraft.node.server.user_code.query_queue import QueryQueue
 from zraft.node.server.user_code.snapshots import SettledSnapshotter
-from zraft.node.server.user_code.turn_hooks import UserCode
 from zraft.node.server.user_code.verification.verifier import ResultVerifier
 
 if TYPE_CHECKING:  # these import SQLite, and a node without a database starts faster without it
@@ -50,71 +50,71 @@ def make_server_with_user_code(
 
     # The state, and what keeps its results from changing
     sender = SnapshotSender(raft, env.store, env.bulk, report, limits.snapshots)
-    replica, settler = _make_replica(env, machine, objects, ports, sender)
-    scans = _make_scans(env, replica, ports, settler.is_settled)
+    replica, verifier = _make_replica(env, machine, objects, ports, sender)
+    scans = _make_scans(env, replica, ports, verifier.is_settled)
     digests = DigestChecker(
         st.me,
         replica.history,
         report,
         interval=limits.digest_interval,
-        on_diverged=settler.on_diverged,
+        on_diverged=verifier.on_diverged,
     )
     versions = ClassUpgrader(raft, replica, report)
-    code_ahead = CodeAhead(raft, versions, settler)
-    settler.reports.needed_versions = code_ahead.needed_versions
-    with settler.naming_changes():
-        snapshots = _restore(env, replica, sender, ports, settler, scans)
+    code_ahead = CodeAhead(raft, versions, verifier)
+    verifier.reports.needed_versions = code_ahead.needed_versions
+    with verifier.naming_changes():
+        snapshots = _restore(env, replica, sender, ports, verifier, scans)
     compaction = ForcedCompaction(raft, replica, snapshots)
-    holds = Holds(raft, replica, versions, compaction, report, settler)
+    holds = Holds(raft, replica, versions, compaction, report, verifier)
 
     # Requests
-    calls = LongCalls(raft, replica, ports.inner_turns, env.clock_ns)
+    calls = LongCalls(raft, replica, ports.inner_iterations, env.clock_ns)
     class_queries = ClassQueries(replica, calls)
     long_queries = _make_long_queries(
-        env, replica, ports, class_queries, snapshots, settler.is_settled
+        env, replica, ports, class_queries, snapshots, verifier.is_settled
     )
     add_long_query = (long_queries or class_queries).add
-    deferring_env = env._replace(replies=settler.replies)
+    deferring_env = env._replace(replies=verifier.replies)
     pending = Pending(deferring_env, replica, add_long_query)
     hooks = RequestHooks(
-        RequestGate(raft, replica, versions, holds, pending, settler, code_ahead),
+        RequestGate(raft, replica, versions, holds, pending, verifier, code_ahead),
         QueryQueue(replica, pending.outcomes, env.clock_ns, limits),
         LongReads(replica, pending, add_long_query),
     )
     routing = RequestRouter(deferring_env, replica, versions, pending, hooks)
 
     # Entries
-    call_entry = None if ports.inner_turns is None else calls.call
-    applier = Applier(raft, replica, pending.results, snapshots, env.clock_ns, settler, call_entry)
+    call_entry = None if ports.inner_iterations is None else calls.call
+    applier = Applier(raft, replica, pending.results, snapshots, env.clock_ns, verifier, call_entry)
     busy_followers = BusyFollowers(st, pending.proposals, limits.max_uncommitted_bytes)
     early_renewals = None
     if objects and isinstance(machine, KV):
         early_renewals = EarlyRenewals(st, replica, machine, pending, env.replies)
-    inner_turns = InnerTurns(
+    inner_iterations = InnerIterations(
         replica,
         calls,
         applier,
         report,
-        settler=settler,
+        verifier=verifier,
         early_renewals=early_renewals,
         busy_followers=busy_followers,
     )
 
-    settler.start()
-    compaction.after_start(settler)
+    verifier.start()
+    compaction.after_start(verifier)
     user_code = UserCode(
         replica=replica,
         routing=routing,
         applier=applier,
         clock_ns=env.clock_ns,
-        settler=settler,
+        verifier=verifier,
         snapshots=snapshots,
         versions=versions,
         holds=holds,
         code_ahead=code_ahead,
         query_queue=hooks.query_queue,
         class_queries=class_queries,
-        inner_turns=inner_turns,
+        inner_iterations=inner_iterations,
         busy_followers=busy_followers,
         early_renewals=early_renewals,
         scans=scans,
@@ -130,7 +130,7 @@ def make_server_with_user_code(
         levels=versions,
         user_code=user_code,
     )
-    if ports.inner_turns is not None and query_timer.is_enabled:
+    if ports.inner_iterations is not None and query_timer.is_enabled:
         watch_loops(server)
     return server
 
@@ -148,10 +148,10 @@ def _make_replica(
         if not isinstance(error, SuspectRefusal):
             report_apply_error(env.report, replica, ctx, error)
         if is_suspect(error):
-            settler.on_suspect(ctx.index)
+            verifier.on_suspect(ctx.index)
 
     def on_release(rollout: Rollout | None) -> None:
-        settler.processes.check_release(rollout)
+        verifier.processes.check_release(rollout)
 
     replica = Replica(
         machine,
@@ -163,8 +163,10 @@ def _make_replica(
         observer=ChangeAudit(env.raft.state, env.report),
         on_release=on_release,
     )
-    settler = ResultVerifier(env, replica, ports.settling, awaiting_snapshot=lambda: sender.waiting)
-    return replica, settler
+    verifier = ResultVerifier(
+        env, replica, ports.verification, awaiting_snapshot=lambda: sender.waiting
+    )
+    return replica, verifier
 
 
 def _restore(
@@ -172,14 +174,14 @@ def _restore(
     replica: Replica,
     sender: SnapshotSender,
     ports: UserCodePorts,
-    settler: ResultVerifier,
+    verifier: ResultVerifier,
     scans: TableScans | None,
 ) -> SettledSnapshotter:
     if replica.durables is None:
-        return SettledSnapshotter(env, replica, sender, settler, ports.run_check)
+        return SettledSnapshotter(env, replica, sender, verifier, ports.run_check)
     from zraft.node.server.user_code.databases.checkpoints import Checkpointer
 
-    return Checkpointer(env, replica, sender, settler, scans=scans, spare_bytes=ports.spare_bytes)
+    return Checkpointer(env, replica, sender, verifier, scans=scans, spare_bytes=ports.spare_bytes)
 
 
 def _make_scans(

@@ -1,6 +1,7 @@
 """The queries of classes that were too long for their trial (`zraft.machine.objects.long_loops`).
 
-One runs at the end of each turn, with inner turns. It answers all equal requests that were waiting.
+One runs at the end of each iteration, with inner iterations. It answers all equal requests that
+were waiting.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class ClassQueries:
         """Queue a request that `Replica.query` has just answered with `LONG_QUERY`."""
         self.waiting.setdefault(request, []).append(waiter)
 
-    def end_turn(self, now_ms: int) -> bool:
+    def end_iteration(self, now_ms: int) -> bool:
         """Run the first query, and return whether another turn is due."""
         if not (self.waiting and self._replica.is_readable):
             return False
@@ -41,7 +42,7 @@ class ClassQueries:
         return True
 
     def run(self, request: bytes, waiters: list[QueryWaiter], now_ms: int) -> None:
-        """Run a query with inner turns: the node votes meanwhile, but applies nothing."""
+        """Run a query with inner iterations: the node votes meanwhile, but applies nothing."""
         if waiters:
             code, result = self._calls.call(self._replica.query, request)
             ended_ms = now_ms + self._calls.elapsed_ms

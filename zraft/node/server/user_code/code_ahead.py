@@ -21,11 +21,11 @@ from zraft.node.server.user_code.verification.verifier import ResultVerifier
 class CodeAhead:
     """Knows which members are ahead."""
 
-    def __init__(self, raft: Raft, versions: ClassUpgrader, settler: ResultVerifier) -> None:
+    def __init__(self, raft: Raft, versions: ClassUpgrader, verifier: ResultVerifier) -> None:
         self._raft = raft
         self._versions = versions
-        self._settler = settler
-        self._databases = settler.early.databases
+        self._verifier = verifier
+        self._databases = verifier.early.databases
 
     def is_ahead(self, name: str) -> bool:
         """Return whether this node's methods of a class must not run before a due migration."""
@@ -40,12 +40,12 @@ class CodeAhead:
         """On a leader, return the classes for which no quorum answers with code that fits."""
         if not self._databases:
             return set()
-        if self._versions.is_up_to_date and not self._settler.builds_may_differ:
+        if self._versions.is_up_to_date and not self._verifier.builds_may_differ:
             return set()
         return {name for name in self._databases if self._could_decide(name, now_ms)}
 
     def _could_decide(self, name: str, now_ms: int) -> bool:
-        st, reports = self._raft.state, self._settler.reports
+        st, reports = self._raft.state, self._verifier.reports
         # This goes by builds, because a node before 0.11.0 does not report that it is ahead.
         ahead = {
             peer.report.build
@@ -69,7 +69,7 @@ class CodeAhead:
 
     def describe_wait(self, name: str) -> str:
         """Return which migration the calls of a class wait for."""
-        database, peers = self._databases[name], self._settler.reports.by_member.values()
+        database, peers = self._databases[name], self._verifier.reports.by_member.values()
         if database.has_given_up:
             return f"{database.kind.__name__} waits for a correction of its failed migration"
         needed = (dict(peer.report.needed_versions).get(name, 0) for peer in peers)

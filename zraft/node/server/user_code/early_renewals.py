@@ -40,7 +40,7 @@ from zraft.protocol.entries import Entry, decode_each
 WAIT_MS = 100
 """Renewals are answered early only while the leader's oldest write has waited this long."""
 
-WALK_ENTRIES = 1024  # in one turn
+WALK_ENTRIES = 1024  # in one iteration
 WALK_BYTES = 1 << 20
 
 

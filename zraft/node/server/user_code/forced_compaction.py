@@ -46,10 +46,10 @@ class ForcedCompaction:
         self.due_ms = FAR_MS
         """When to call `work`."""
 
-    def after_start(self, settler: ResultVerifier) -> None:
+    def after_start(self, verifier: ResultVerifier) -> None:
         """Drop the commands that an earlier build has run, if this process has another one."""
-        if settler.has_new_build and settler.last_call_index:
-            self.compact_through(settler.last_call_index)
+        if verifier.has_new_build and verifier.last_call_index:
+            self.compact_through(verifier.last_call_index)
 
     def compact_through(self, index: int) -> None:
         """Begin to compact the log through a committed entry."""

@@ -47,7 +47,7 @@ class RequestGate:
         versions: ClassUpgrader,
         holds: Holds,
         pending: Pending,
-        settler: ResultVerifier,
+        verifier: ResultVerifier,
         code_ahead: CodeAhead,
     ) -> None:
         self.versions = versions
@@ -55,7 +55,7 @@ class RequestGate:
         self._replica = replica
         self._holds = holds
         self._pending = pending
-        self._settler = settler
+        self._verifier = verifier
         self._code_ahead = code_ahead
         self._start_ends_ms = raft.state.now_ms + START_MS
 
@@ -69,15 +69,15 @@ class RequestGate:
         return self._is_about_to_migrate() or bool(self._code_ahead.needed_versions())
 
     def _is_about_to_migrate(self) -> bool:
-        settler, versions = self._settler, self.versions
+        verifier, versions = self._verifier, self.versions
         if versions.is_up_to_date:
             return False
         if not any(map(versions.has_due_migration, self._replica.classes)):
             return False
         if self._replica.hold is not None:
             return True
-        if settler.builds_may_differ:  # a rolling restart, which pauses no call
-            return settler.is_starting and self._raft.state.leadership is None
+        if verifier.builds_may_differ:  # a rolling restart, which pauses no call
+            return verifier.is_starting and self._raft.state.leadership is None
         return self._raft.state.now_ms < self._start_ends_ms
 
     def _needs_migration(self, request: Request) -> bool:

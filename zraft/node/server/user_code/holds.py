@@ -59,14 +59,14 @@ class Holds:
         levels: LevelUpgrader,
         compaction: ForcedCompaction,
         report: EventReporter,
-        settler: ResultVerifier | None,  # None on a node that has only the store
+        verifier: ResultVerifier | None,  # None on a node that has only the store
     ) -> None:
         self._raft = raft
         self._replica = replica
         self._levels = levels
         self.compaction = compaction
         self._report = report
-        self._settler = settler
+        self._verifier = verifier
         self._seen: Hold | None = None
         self._log_time_offset_ms = 0  # from this node's clock, when it saw the hold
         self._appended = EntryId(0, 0)  # the last HOLD entry of this node
@@ -284,13 +284,13 @@ class Holds:
         return [m for m in self._answering_builds(now_ms) if self._is_fresh(m, rollout)]
 
     def _is_fresh(self, member: MemberId, rollout: Rollout) -> bool:
-        return self._settler is not None and self._settler.processes.is_fresh(member, rollout)
+        return self._verifier is not None and self._verifier.processes.is_fresh(member, rollout)
 
     def _current(self, rollout: Rollout, now_ms: int) -> list[MemberId]:
         return [m for m in self._fresh(rollout, now_ms) if self._build_of(m) in rollout.builds]
 
     def _build_of(self, member: MemberId) -> int | None:
-        return 0 if self._settler is None else self._settler.build_of(member)
+        return 0 if self._verifier is None else self._verifier.build_of(member)
 
     def _answering_builds(self, now_ms: int) -> dict[MemberId, int | None]:
         members = self._raft.state.me, *answering_peers(self._raft, now_ms)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from zraft.machine.durable.directories import Directories
 from zraft.machine.snapshot_checks import RunCheck, run_here
-from zraft.node.server.user_code.verification.verifier import SettlingPorts
+from zraft.node.server.user_code.verification.verifier import VerificationPorts
 
 if TYPE_CHECKING:
     from zraft.machine.database.file_pins import Answer, Attempt, Job
@@ -42,15 +42,15 @@ class WorkerPort(Protocol):
         ...
 
     def receive(self) -> "Answer | None":
-        """Return the job's answer if it has come. Call this in each full turn."""
+        """Return the job's answer if it has come. Call this in each full iteration."""
         ...
 
 
-class InnerTurnPort(NamedTuple):
+class InnerIterationPort(NamedTuple):
     """The node's loop, as a long call of the user's code sees it."""
 
-    run_turn: Callable[[], None]
-    """Runs one inner turn, which must call `Turn.run`."""
+    run_iteration: Callable[[], None]
+    """Runs one inner iteration, which must call `Iteration.run`."""
     clock_ns: Callable[[], int]
     """Times the call."""
 
@@ -58,10 +58,10 @@ class InnerTurnPort(NamedTuple):
 class UserCodePorts(NamedTuple):
     """A node passes all that applies to its classes. A test may leave the optional ones out."""
 
-    settling: SettlingPorts
+    verification: VerificationPorts
     directories: Directories | None = None
     """For the files of durable machines. Without it, they get temporary ones."""
-    inner_turns: InnerTurnPort | None = None
+    inner_iterations: InnerIterationPort | None = None
     """Without it, a long call blocks the node."""
     worker: WorkerPort | None = None
     """Without it, no query is interrupted."""

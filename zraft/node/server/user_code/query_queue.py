@@ -1,8 +1,8 @@
 """Queries of the user's code run in time slices, so that heartbeats and writes pass between them.
 
 A query that may be answered runs at once, while the current slice lasts and no other query waits.
-Otherwise it waits here. Each full turn then runs one slice of the queue, after the heartbeats and
-the writes of that turn. The store's own reads never come here.
+Otherwise it waits here. Each full iteration then runs one slice of the queue, after the heartbeats
+and the writes of that iteration. The store's own reads never come here.
 
 Waiting is safe for every consistency: the applied state only advances, and a query takes its
 result, its index and its user's rights from the state at the moment when it runs.

@@ -42,11 +42,11 @@ class SettledSnapshotter(Snapshotter):
         env: Environment,
         replica: Replica,
         sending: SnapshotSender,
-        settler: ResultVerifier,
+        verifier: ResultVerifier,
         run_check: RunCheck = run_here,
     ) -> None:
-        self._settler = settler
-        self._is_settled = settler.is_settled
+        self._verifier = verifier
+        self._is_settled = verifier.is_settled
         self._is_deferred = False  # a snapshot was to begin, but had to wait
         self._run_check = run_check
         self._wants_check = False  # for the next snapshot that begins
@@ -77,7 +77,7 @@ class SettledSnapshotter(Snapshotter):
     def on_settled(self, now_ms: int) -> None:
         """Do what has waited for the state to be settled."""
         # A kill would take the only copy of an imposed result, and every node would stop.
-        is_only_in_memory = not (self.covers(self._settler.findings.imposed_index) or self.failure)
+        is_only_in_memory = not (self.covers(self._verifier.findings.imposed_index) or self.failure)
         if (self._is_deferred or is_only_in_memory) and not self.is_compacting:
             self.begin()
 
@@ -88,7 +88,7 @@ class SettledSnapshotter(Snapshotter):
 
     def _on_restored(self) -> None:
         super()._on_restored()
-        self._settler.on_restored()
+        self._verifier.on_restored()
 
     # A clean stop
 

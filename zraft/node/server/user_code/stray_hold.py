@@ -14,7 +14,7 @@ import msgspec
 from zraft.core.raft import Raft
 from zraft.events.spec import EventReporter
 from zraft.machine.replica import Replica
-from zraft.node.server.hooks import TurnHooks
+from zraft.node.server.hooks import IterationHooks
 from zraft.node.server.members.levels import LevelUpgrader
 from zraft.node.server.snapshots.snapshotter import Snapshotter
 from zraft.node.server.user_code.forced_compaction import ForcedCompaction
@@ -22,7 +22,7 @@ from zraft.node.server.user_code.holds import Holds
 from zraft.protocol.node import NodeStatus
 
 
-class StrayHold(TurnHooks):
+class StrayHold(IterationHooks):
     """Follows holds, and does nothing else for the user's code."""
 
     def __init__(

@@ -24,7 +24,7 @@ _CONSISTENCY_OF = attrgetter("consistency")  # 0 for a write
 
 
 class GroupCommit:
-    """Decides when the clients' frames reach the server. `Turn` passes them through `take`."""
+    """Decides when the clients' frames reach the server. `Iteration` passes them through `take`."""
 
     def __init__(self, st: RaftState) -> None:
         self.is_slow = False
@@ -33,10 +33,10 @@ class GroupCommit:
         self._st = st
         self._index = 0  # the last one of that sync
         self._until_ms = 0  # for how long its commit is awaited
-        self._has_yielded = False  # the frames have let a turn's replies go first
+        self._has_yielded = False  # the frames have let an iteration's replies go first
 
     def on_synced(self, entries: Entries, sync_ms: int) -> None:
-        """Record that this turn has stored entries."""
+        """Record that this iteration has stored entries."""
         st = self._st
         self.is_slow = sync_ms > 0
         self._index, self._until_ms = entries.last_index, 0
@@ -46,7 +46,7 @@ class GroupCommit:
 
     @property
     def due_ms(self) -> int:
-        """When waiting frames need a turn, even if nothing arrives."""
+        """When waiting frames need an iteration, even if nothing arrives."""
         st = self._st
         is_awaited = st.leadership is not None and st.applied_index < self._index
         is_full = sum(len(frame.requests) for frame in self.waiting) >= FULL_GROUP
@@ -55,7 +55,7 @@ class GroupCommit:
     def take(
         self, frames: list[RequestBatch], now_ms: int, *, may_wait: bool
     ) -> list[RequestBatch]:
-        """Add a turn's frames; return those to handle now. Call this after the turn's messages."""
+        """Add an iteration's frames, after its messages; return those to handle now."""
         st = self._st
         if not self.waiting and (st.leadership is None or not any(map(_has_write, frames))):
             return frames

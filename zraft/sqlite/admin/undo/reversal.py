@@ -67,7 +67,7 @@ class Reversal:
             self._attach()
             self._find_changes(blocks)
             self._db.execute("BEGIN")
-            self._plan()  # so that most conflicts show before the question, and without the turn
+            self._plan()  # so that most conflicts show before the question and the write lock
             self._db.execute("ROLLBACK")
             self.close = stack.pop_all().close
 

@@ -16,7 +16,7 @@ from typing import Protocol
 
 from zraft import clock
 from zraft.call_faults.call import LeasedKey, ProgramCall
-from zraft.call_faults.injections import Strike, subject_of
+from zraft.call_faults.injections import Injection, subject_of
 from zraft.call_faults.records import LeasedKeys, RecordWriter
 from zraft.call_faults.store import queue_prefix
 from zraft.errors import InvalidCommand, Unavailable, ZraftError
@@ -54,10 +54,10 @@ class HolderPauses:
         leases: Leases,
         pauser: Pauser,
         is_outage: Callable[[], bool],
-        only: Collection[Strike] | None = None,
+        only: Collection[Injection] | None = None,
     ) -> None:
         """`directory` has the record of the calls. With `only`, other strikes are left out."""
-        self.struck: list[Strike] = []
+        self.struck: list[Injection] = []
         self._seed = seed
         self._leases = leases
         self._pauser = pauser
@@ -72,7 +72,7 @@ class HolderPauses:
         self._look_ms = 0
 
     def step(self, command_pid: int) -> None:
-        """Strike, if that is due.
+        """Injection, if that is due.
 
         During a pause or an outage, a process that cannot enter or leave its block looks like a
         steady holder. So it first gets a moment to move on.
@@ -108,7 +108,7 @@ class HolderPauses:
             self._locks[lock] = holder, now_ms
             return
         subject = subject_of(holder.key)
-        strike = Strike(PAUSE_HOLDER, self._turns[subject], subject=subject)
+        strike = Injection(PAUSE_HOLDER, self._turns[subject], subject=subject)
         stream = RandomStream(self._seed, f"holder {strike.number}")
         if now_ms - since_ms >= stream.between(*STEADY_MS) << min(strike.number, MOST_DOUBLINGS):
             self._turns[subject] += 1
@@ -116,7 +116,7 @@ class HolderPauses:
             if self._only is None or strike in self._only:
                 self._strike(strike, holder, command_pid, stream.between(*PAUSE_MS))
 
-    def _strike(self, strike: Strike, holder: LeasedKey, command_pid: int, for_ms: int) -> None:
+    def _strike(self, strike: Injection, holder: LeasedKey, command_pid: int, for_ms: int) -> None:
         """Pause first: a holder that runs would hear of its loss, and stop its work."""
         client = self._clients.get(holder, "")
         call = ProgramCall(api="zraft", client=client, name="lease", keys=[holder.key])

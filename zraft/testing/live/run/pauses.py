@@ -13,7 +13,7 @@ from contextlib import suppress
 import psutil
 
 from zraft import clock
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injections import Injection
 from zraft.system.portable import read_name
 from zraft.system.processes import has_sockets
 from zraft.testing.live.faults.nemesis import PAUSE_PROGRAM
@@ -80,10 +80,10 @@ class ProgramPauses:
         seed: int,
         count_calls: Callable[[], int],
         pauser: Pauser,
-        only: Collection[Strike] | None = None,
+        only: Collection[Injection] | None = None,
     ) -> None:
         """With `only`, other pauses are left out."""
-        self.struck: list[Strike] = []
+        self.struck: list[Injection] = []
         self._seed = seed
         self._count_calls = count_calls
         self._pauser = pauser
@@ -109,7 +109,7 @@ class ProgramPauses:
         stream = RandomStream(self._seed, f"pause {number}")
         least = min(FIRST_CALLS << number, MOST_CALLS)
         longest_ms = LONGEST_MS[min(number, len(LONGEST_MS) - 1)]
-        self._next = Strike(PAUSE_PROGRAM, number)
+        self._next = Injection(PAUSE_PROGRAM, number)
         self._due_calls += stream.between(least, 2 * least)
         self._for_ms = stream.between(longest_ms // 4, longest_ms)
         self._choice = stream.random()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from zraft.call_faults.injection_points import RECIPES, Place
+from zraft.call_faults.injection_points import RECIPES, InjectionPoint
 from zraft.call_faults.injections import without_ids
 from zraft.call_faults.kinds import WATCH_FAULTS, key_text
 from zraft.call_faults.store import lock_prefixes
@@ -14,7 +14,7 @@ from zraft.testing.live.run.findings import subject_of_key
 KINDS = ("lose-request", "lose-reply", "expire", "cut-watch", "compact-watch")
 
 
-def is_under(place: Place, prefix: bytes) -> bool:
+def is_under(place: InjectionPoint, prefix: bytes) -> bool:
     """Return whether a place names a key with this prefix. A lock counts by its name."""
     # Without its last slash, the prefix of a lock also matches the locks with longer names.
     locks = [
@@ -24,7 +24,7 @@ def is_under(place: Place, prefix: bytes) -> bool:
     return not prefix or any(key.startswith(prefixes) for key in (*place.keys, place.holder))
 
 
-def firsts_first(places: Iterable[Place]) -> list[Place]:
+def firsts_first(places: Iterable[InjectionPoint]) -> list[InjectionPoint]:
     """Put the first call of each kind on each key before all second ones, and so on.
 
     Keys that differ only in their ids count as one. Among the firsts, each directory has its turn
@@ -32,7 +32,7 @@ def firsts_first(places: Iterable[Place]) -> list[Place]:
     """
     seen: Counter[object] = Counter()
 
-    def rank(place: Place) -> tuple[int, int]:
+    def rank(place: InjectionPoint) -> tuple[int, int]:
         strike = place.strike
         directory = strike.kind, strike.series, strike.subject
         key = directory, place.call, place.method, *map(without_ids, place.keys[:1])
@@ -42,7 +42,7 @@ def firsts_first(places: Iterable[Place]) -> list[Place]:
     return sorted(places, key=rank)
 
 
-def describe(place: Place, *, values: bool) -> str:
+def describe(place: InjectionPoint, *, values: bool) -> str:
     """Return `lose-reply at put on "balance"`. Without `values`, no key is named."""
     kind = place.strike.kind
     call = (

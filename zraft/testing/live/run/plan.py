@@ -11,7 +11,7 @@ import random
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injections import Injection
 from zraft.testing.live.faults.nemesis import OVERLAPPING
 from zraft.testing.live.faults.schedule import STEP_MS, FaultSchedule
 from zraft.testing.live.faults.target import InjectedFault, TargetCluster
@@ -38,11 +38,11 @@ class PlannedSchedule(FaultSchedule):
         kinds: Sequence[str],
         directory: Path,
         seed: int,
-        only: Collection[Strike] | None = None,
+        only: Collection[Injection] | None = None,
     ) -> None:
         """With `only`, other faults are left out, and their time passes."""
         super().__init__(target, kinds, directory)
-        self.struck: dict[Strike, InjectedFault] = {}
+        self.struck: dict[Injection, InjectedFault] = {}
         self._only = only
         self._seed = seed
         self._plan = zip(itertools.count(), planned_kinds(seed, kinds))
@@ -59,7 +59,7 @@ class PlannedSchedule(FaultSchedule):
         kind = self._kind
         if kind is None or kind in {fault.kind for fault in self.active} - OVERLAPPING:
             return None
-        strike = Strike(kind, self._number)
+        strike = Injection(kind, self._number)
         if self._only is not None and strike not in self._only:
             self._advance()
             return None

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.call_faults.counters import Counters
-from zraft.call_faults.injection_points import Place, count_places, read_places
-from zraft.call_faults.injections import RUN_OWNER, Strike, read_strikes, restrict
+from zraft.call_faults.injection_points import InjectionPoint, count_places, read_places
+from zraft.call_faults.injections import RUN_OWNER, Injection, read_injections, restrict
 from zraft.call_faults.interceptor import is_out
 from zraft.call_faults.records import CallRecord, count_calls, read_calls
 from zraft.cluster.control import Cluster
@@ -37,9 +37,9 @@ class ProgramFaults:
     def __init__(self, cluster: Cluster, plan: Replay, directory: Path, reaper: Reaper) -> None:
         self.counts = dict.fromkeys(plan.kinds, 0)
         """The faults that had an effect, by kind; `keep` fills it in."""
-        self.struck: list[Strike] = []
+        self.struck: list[Injection] = []
         """The same faults, one by one."""
-        self.places: list[Place] = []
+        self.places: list[InjectionPoint] = []
         """Where a fault could have struck, if the plan asks for that."""
         self._directory = directory
         self._records = cluster.faults.record_calls()
@@ -74,7 +74,7 @@ class ProgramFaults:
         self._due_ms = clock.now_ms() + self._schedule.next_step_ms()
 
     @property
-    def in_cluster(self) -> dict[Strike, str]:
+    def in_cluster(self) -> dict[Injection, str]:
         """The faults of nodes and links that had an effect, in words."""
         return {one: fault.what for one, fault in self._schedule.struck.items() if fault.hits != 0}
 
@@ -120,7 +120,7 @@ class ProgramFaults:
         touched = (_as_fault(call) for call in kept.calls if call.fault)
         pauses = (pause for pause in kept.pauses if pause.kind == PAUSE_PROGRAM)
         list_faults(self._directory, [*touched, *pauses])
-        self.struck = [*read_strikes(self._records), *self.in_cluster]
+        self.struck = [*read_injections(self._records), *self.in_cluster]
         self.struck += [strike for source in self._pauses for strike in source.struck]
         self.places = read_places(self._records)
         counts = Counter(strike.kind for strike in self.struck)

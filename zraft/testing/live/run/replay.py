@@ -11,7 +11,7 @@ import msgspec
 
 from zraft._version import __version__
 from zraft.advice import suggest
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injections import Injection
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.testing.live.directory import read_document
@@ -31,7 +31,7 @@ class Replay(msgspec.Struct, frozen=True, kw_only=True, tag_field="schema", tag=
     nodes: int
     etcd: bool
     version: str = __version__
-    only: list[Strike] | None = None
+    only: list[Injection] | None = None
     is_of_search: bool = False
 
     def save(self, directory: Path) -> None:

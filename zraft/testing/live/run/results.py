@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
-from zraft.call_faults.injection_points import Place
+from zraft.call_faults.injection_points import InjectionPoint
 from zraft.testing.live.run.findings import Narrator, ranked
 
 if TYPE_CHECKING:
-    from zraft.call_faults.injection_points import Place
-    from zraft.call_faults.injections import Strike
+    from zraft.call_faults.injection_points import InjectionPoint
+    from zraft.call_faults.injections import Injection
     from zraft.testing.live.run.calls import KeptCalls
     from zraft.wrapping.child import ExitStatus
 
@@ -33,10 +33,10 @@ class Result(NamedTuple):
     faults: Mapping[str, int]
     directory: Path
     calls: KeptCalls
-    struck: Sequence[Strike] = ()
+    struck: Sequence[Injection] = ()
     in_cluster: Sequence[str] = ()  # the faults of nodes and links
     is_restricted: bool = False  # to the faults that shrinking has left
-    places: Sequence[Place] = ()  # if the run has listed them
+    places: Sequence[InjectionPoint] = ()  # if the run has listed them
 
 
 class Shrunk(msgspec.Struct, kw_only=True):
@@ -74,7 +74,7 @@ class Failure(NamedTuple):
 class Trial:
     """A place, and what its fault did to the command."""
 
-    place: Place
+    place: InjectionPoint
     verdict: Verdict = "untried"
     failure: Failure | None = None
 

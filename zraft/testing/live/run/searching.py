@@ -12,7 +12,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zraft import clock
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injections import Injection
 from zraft.errors import ZraftError
 from zraft.inputs.text import plural, printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
@@ -119,7 +119,7 @@ class Searching:
             trial.verdict = "failed"
             shutil.rmtree(again.directory)
 
-    def _run_with(self, faults: list[Strike]) -> tuple[Result, Failure | None]:
+    def _run_with(self, faults: list[Injection]) -> tuple[Result, Failure | None]:
         """Run the command under these faults. Only the recording of a failure is kept."""
         search = self._search
         if search.runs == self._budget:

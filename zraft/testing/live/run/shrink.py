@@ -13,7 +13,7 @@ import random
 from collections import Counter
 from collections.abc import Collection, Sequence
 
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injections import Injection
 
 RECURS = 0.7  # how often a failure is assumed to come, if all that it needs is there
 CERTAIN = 0.95
@@ -25,7 +25,7 @@ GUESSES = 5  # at the cause, for an estimate of the runs that are left
 class Shrinker:
     """Proposes sets of faults, and learns from their runs. `best` is the smallest that failed."""
 
-    def __init__(self, struck: Sequence[Strike], suspected: Collection[str] = ()) -> None:
+    def __init__(self, struck: Sequence[Injection], suspected: Collection[str] = ()) -> None:
         """The command has failed under these faults, and passed without any."""
         # Faults of one kind on one subject share their probability: a rare one is not drowned out.
         counts = Counter((one.kind, one.subject) for one in struck)
@@ -37,13 +37,13 @@ class Shrinker:
         self._needed = {strike: weight / total for strike, weight in weights.items()}
 
     @property
-    def best(self) -> list[Strike]:
+    def best(self) -> list[Injection]:
         """The fewest faults under which the command has failed."""
         return [*self._needed]
 
-    def propose(self) -> list[Strike] | None:
+    def propose(self) -> list[Injection] | None:
         """Return the faults of the next run; None if each of `best` seems needed."""
-        left_out, expected = set[Strike](), 0.0
+        left_out, expected = set[Injection](), 0.0
         latest_first = self.best[::-1]  # an early fault is the easiest to repeat
         for strike in sorted(latest_first, key=self._needed.__getitem__)[:-1]:
             expected += self._needed[strike]
@@ -65,12 +65,12 @@ class Shrinker:
                 runs += 1
         return round(runs / GUESSES)
 
-    def on_failed(self, struck: Sequence[Strike]) -> None:
+    def on_failed(self, struck: Sequence[Injection]) -> None:
         """Learn that these faults were enough."""
         total = min(1.0, sum(self._needed[strike] for strike in struck))  # at least one is needed
         self._needed = {strike: self._needed[strike] / total for strike in struck}
 
-    def on_passed(self, tried: Sequence[Strike]) -> None:
+    def on_passed(self, tried: Sequence[Injection]) -> None:
         """Learn that these faults were not enough, this time."""
         left_out = self._needed.keys() - tried
         fails = RECURS * math.prod(sorted(1 - self._needed[strike] for strike in left_out))

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injections import Injection
 from zraft.errors import ZraftError
 from zraft.inputs.text import plural, printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
@@ -83,7 +83,7 @@ class Shrinking:
                 self._shrunk.replays_failed += self._fails([*self.best.struck], left)
                 self._shrunk.replays += 1
 
-    def _fails(self, faults: list[Strike], runs_left: int) -> bool:
+    def _fails(self, faults: list[Injection], runs_left: int) -> bool:
         """Run the command under these faults. Another exit code is another failure.
 
         `runs_left` is how many runs are expected after this one.

@@ -8,7 +8,7 @@ reads            lease reads, bounded stale reads and leadership transfers
 responses        a response counts only for its own request
 home             a gateway's client shares the fate of its node
 snapshots        snapshot installation and failures
-turns            quick turns: the passes that they skip would have found nothing
+iterations       quick iterations: the passes that they skip would have found nothing
 history          client results, compared with the committed log
 sessions         a reference model of client sessions
 rights           a reference model of users and their rights

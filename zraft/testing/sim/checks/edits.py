@@ -157,9 +157,9 @@ class EditInvariants(Invariants):
             checked_index=max(0, first_index - 1),
         )
 
-    def on_turn(self, node: SimNode) -> None:
+    def on_iteration(self, node: SimNode) -> None:
         """Also check what the node has settled."""
-        super().on_turn(node)
+        super().on_iteration(node)
         self._check_settled(node)
         self._check_age(node, self._processes[node.member_id])
 
@@ -180,7 +180,7 @@ class EditInvariants(Invariants):
         return process.stored_terms[index - 1 : index] == (self._committed_log.terms[index - 1],)
 
     def on_exit(self, node: SimNode, *, power: bool) -> None:
-        """Check the last turn of a process, whose replies may have left."""
+        """Check the last iteration of a process, whose replies may have left."""
         if node.server is not None:
             self._check_settled(node)
             self._ended.append((self._scheduler.now_us, node.code.fee))
@@ -236,7 +236,7 @@ class EditInvariants(Invariants):
             elif digest != self._standing[index].digest:
                 self._judge_change(node, index)
         process.checked_index = max(process.checked_index, server.settled_index)
-        self._power_cuts.on_turn(
+        self._power_cuts.on_iteration(
             node.member_id, server.applied_index, server.settled_index, self._scheduler.now_us
         )
 

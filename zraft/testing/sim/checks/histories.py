@@ -85,7 +85,7 @@ class Histories(Invariants):
             raise Violation(f"{me} has recorded {recorded}, and never knew it to be committed")
         facts.bound[me] = min(recorded, len(log)) if me in facts.restored else recorded
         self._replace(me, log, is_snapshot=meta is not None)
-        self.on_turn(node)
+        self.on_iteration(node)
 
     def on_ready(self, node: SimNode, ready: Ready) -> None:
         """Follow the changes of a log."""
@@ -125,7 +125,7 @@ class Histories(Invariants):
     def on_send(self, node: SimNode, messages: Sequence[Message]) -> None:
         """Check nothing: a restored member breaks its promises."""
 
-    def on_turn(self, node: SimNode) -> None:
+    def on_iteration(self, node: SimNode) -> None:
         """Note what a node has committed."""
         st = node.raft.state
         self._note_commits(node)

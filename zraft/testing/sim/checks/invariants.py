@@ -80,7 +80,7 @@ class ObservedNode:
     """The commit index that each deferred peer was sent, and since when."""
     floors: dict[int, int] = field(default_factory=dict)  # the lowest valid index of each read
     hinted_term: int = 0
-    turns: int = 0
+    iterations: int = 0
 
 
 @dataclass(slots=True)
@@ -343,10 +343,10 @@ class Invariants:
                     f"is not its leader's"
                 )
 
-    # The end of a turn
+    # The end of an iteration
 
-    def on_turn(self, node: SimNode) -> None:
-        """Check everything that may have changed during a node's turn."""
+    def on_iteration(self, node: SimNode) -> None:
+        """Check everything that may have changed during a node's iteration."""
         view, state = self._views[node.member_id], node.raft.state
         server = node.server
         last_index, commit_index, term = state.log.last_index, state.commit_index, state.term
@@ -357,7 +357,7 @@ class Invariants:
         if term < view.term:
             raise Violation(f"{node.member_id}: the term fell from {view.term} to {term}")
         view.term = term
-        # A release is appended at the end of a turn, and is in the first Ready of the next.
+        # A release is appended at the end of an iteration, and is in the first Ready of the next.
         is_appending = last_index > len(view.terms) and node.raft.has_work
         if last_index != len(view.terms) and not is_appending:
             raise Violation(f"{node.member_id} lost entries without a Ready")
@@ -372,10 +372,10 @@ class Invariants:
         if node.storage.replaced is not None:
             self._check_replaced(node)
         self._trace.state(self._scheduler.now_us, node.member_id, term, last_index, commit_index)
-        view.turns += 1
-        if view.turns % FULL_CHECK_EVERY == 0 and last_index < FULL_CHECK_ENTRIES:
+        view.iterations += 1
+        if view.iterations % FULL_CHECK_EVERY == 0 and last_index < FULL_CHECK_ENTRIES:
             invariants.check_full(state)
-        self._reads.on_turn(node)
+        self._reads.on_iteration(node)
 
     def _check_machine(self, node: SimNode, view: ObservedNode, applied: int) -> None:
         server = node.server

@@ -30,7 +30,9 @@ class PowerCuts:
         self._members: dict[MemberId, _Member] = defaultdict(_Member)
         self._lost: list[range] = []
 
-    def on_turn(self, me: MemberId, applied_index: int, settled_index: int, now_us: int) -> None:
+    def on_iteration(
+        self, me: MemberId, applied_index: int, settled_index: int, now_us: int
+    ) -> None:
         """Note how far a member has got."""
         member = self._members[me]
         member.applied_index = max(member.applied_index, applied_index)

@@ -60,7 +60,7 @@ class ReadChecks:
 
     # Leases
 
-    def on_turn(self, node: SimNode) -> None:
+    def on_iteration(self, node: SimNode) -> None:
         """Check the leases after a leader's turn, or after a hint that may have ended a promise."""
         state, server = node.raft.state, node.server
         if state.leadership is None:

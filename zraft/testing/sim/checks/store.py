@@ -2,7 +2,7 @@
 
     expiry     every lease that is due expires on every healed node, also under a leader that
                lost entries of its own and leads again
-    bulk       a delete of thousands of keys, which takes several turns, has one revision
+    bulk       a delete of thousands of keys, which takes several iterations, has one revision
     quota      a store that was full takes writes once it is emptied, and one key never fills it
     memory     no follower holds more than the leader
 
@@ -97,7 +97,7 @@ class StoreChecks:
         successor = world.nodes.leader()
         if successor is not None and successor.server is not None and successor is not leader:
             successor.server.transfer(me, now_ms=successor.clock.local_ms(world.scheduler.now_us))
-            successor.maybe_turn()
+            successor.maybe_iteration()
             world.scheduler.run_until(world.scheduler.now_us + 1_000 * settings.election_max_ms)
             if world.nodes.leader() is leader:
                 world.scene.reach("leader_returned")

@@ -96,9 +96,9 @@ class LockClient(ClientShell):
         while True:
             yield None
             with suppress(RequestError):  # its waiter key expires
-                yield from self._take_turn(name, self._draws.between(*TTL_MS))
+                yield from self._start_iteration(name, self._draws.between(*TTL_MS))
 
-    def _take_turn(self, name: str, ttl_ms: int) -> Process:
+    def _start_iteration(self, name: str, ttl_ms: int) -> Process:
         asked_ns = self._now_ns()
         lease = results.decode_lease_result((yield LockRequest(codec.encode_grant(ttl_ms)))).lease
         yield None

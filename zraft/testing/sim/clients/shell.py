@@ -59,7 +59,7 @@ class ClientShell(ABC):
         known = [Member(member_id, f"n{member_id}", "") for member_id in scene.ids]
         self._core = self._make_core(known)
         if number % 2:  # runs are short: the others mostly stay with ReadIndex
-            self._core.witnesses.choice.survey_rounds = 1
+            self._core.confirmation.choice.survey_rounds = 1
         self._connected: dict[MemberId, int] = {}  # the incarnation of each connected node
         self._dead: set[MemberId] = set()  # whose connections are open, and carry nothing
         self._wake_us = -1

@@ -6,7 +6,7 @@ disk           an in-memory file system that loses unsynced data
 state_files    the real files of a user's durable machine, beside that disk
 storage        the production WAL on that disk, with a shadow copy of the durable state
 boots          the production boot counter and mark, in worlds with restored disks
-crash_trigger  crashes a process or fails its disk in the middle of a turn
+crash_trigger  crashes a process or fails its disk in the middle of an iteration
 network        directed links that drop, duplicate, delay and reorder frames
 backlog        a queue that makes the frames of a link late
 origins        which request caused each response
@@ -15,7 +15,7 @@ topology       the host and the current address of each node
 discovery      the production peer discovery, for worlds with several hosts
 core           the production core with observer hooks
 code           the user's class, in worlds that edit it
-long_entries   entries that take time, and inner turns
+long_entries   entries that take time, and inner iterations
 slow_queries   queries that take time, and checks that they take turns
 worker         the worker that runs a database's long queries
 settings       the settings of each process, where hosts differ

@@ -45,7 +45,7 @@ class ObservedRaft(Raft):
         """Return what `Raft.ready` returns, and check a pass that it skips."""
         if not self.has_work:
             self.check_idle()
-        ready = Raft.ready(self)  # in every turn: super() costs a call
+        ready = Raft.ready(self)  # in every iteration: super() costs a call
         if ready is not None:
             self.node.on_ready(ready)
         return ready

@@ -1,4 +1,4 @@
-"""Crashes a simulated process in the middle of a turn, after a number of disk or send steps."""
+"""Crashes a simulated process within an iteration, after a number of disk or send steps."""
 
 from __future__ import annotations
 

@@ -120,12 +120,12 @@ class SimDiscovery:
         self._states[me] = NodeDiscovery(
             node, self._topology.cluster_file(host), self._files[host], self
         )
-        self._states[me].book.on_turn(node.now_ms())
+        self._states[me].book.on_iteration(node.now_ms())
 
-    def on_turn(self, node: SimNode) -> None:
-        """Update a node's address book before a turn, and save its member list if that changed."""
+    def on_iteration(self, node: SimNode) -> None:
+        """Update a node's address book before an iteration, and save a changed member list."""
         state = self._states[node.member_id]
-        state.book.on_turn(node.now_ms())
+        state.book.on_iteration(node.now_ms())
         members = state.book.where.members
         if state.saved is not members:
             state.saved = members
@@ -172,7 +172,7 @@ class SimDiscovery:
         self._note(f"here {here.src}->{here.dst} {here.address.decode()} index={here.index}")
         now_ms = node.clock.local_ms(self._scheduler.now_us)
         self._states[here.dst].book.on_here(here, now_ms)
-        node.maybe_turn()
+        node.maybe_iteration()
 
     # Constraints on operators and faults
 

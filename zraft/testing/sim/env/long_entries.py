@@ -1,9 +1,9 @@
-"""Entries that take time, in the middle of which a simulated node takes inner turns.
+"""Entries that take time, in the middle of which a simulated node takes inner iterations.
 
-The production code is on the stack for as long as such an entry runs. So the first inner turn runs
-the scheduler itself, until the entry is due to end. All further turns of that node are inner ones,
-and anything may happen to it meanwhile. If another node begins a long entry, that one nests, and
-has to end first. This only makes the earlier entry longer.
+The production code is on the stack for as long as such an entry runs. So the first inner iteration
+runs the scheduler itself, until the entry is due to end. All further iterations of that node are
+inner ones, and anything may happen to it meanwhile. If another node begins a long entry, that one
+nests, and has to end first. This only makes the earlier entry longer.
 
 An entry is long on all nodes or on none, but each process draws its own length.
 """
@@ -13,8 +13,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from zraft import Replicated, command
-from zraft.machine.inner_turns import inner_turns
-from zraft.node.server.user_code.turn_hooks import UserCode
+from zraft.machine.inner_iterations import inner_iterations
+from zraft.node.server.user_code.iteration_hooks import UserCode
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
@@ -22,15 +22,15 @@ if TYPE_CHECKING:
     from zraft.testing.sim.scene import Scene
 
 GAP_CHANCE = 0.02
-"""Of an inner turn that comes late, as after a sort in SQLite."""
+"""Of an inner iteration that comes late, as after a sort in SQLite."""
 MAX_GAP_US = 400_000
 
 
 def take_time() -> None:
     """Let the running command take as long as its world says. Call this between two statements."""
-    if inner_turns.host is not None:
-        inner_turns.host.due_ns = 0
-        inner_turns.offer()
+    if inner_iterations.host is not None:
+        inner_iterations.host.due_ns = 0
+        inner_iterations.offer()
 
 
 class Chores(Replicated):
@@ -47,7 +47,7 @@ class Chores(Replicated):
 
 
 class ProcessEnded(BaseException):
-    """Unwinds the turn of a process that has ended in the middle of an entry."""
+    """Unwinds the iteration of a process that has ended in the middle of an entry."""
 
 
 class LongEntries:
@@ -64,10 +64,11 @@ class LongEntries:
         self._scheduled: set[SimNode] = set()
         self._allowed: SimNode | None = None
 
-    def lets_turn_run(self, node: SimNode) -> bool:
-        """Return whether a node may run a turn now. If not, it will have another chance.
+    def lets_iteration_run(self, node: SimNode) -> bool:
+        """Return whether a node may run an iteration now. If not, it will have another chance.
 
-        A turn gets an event of its own, or the world would go on in the middle of a fault's steps.
+        An iteration gets an event of its own, or the world would go on in the middle of a fault's
+        steps.
         """
         if self._allowed is not node:
             if node not in self._scheduled:
@@ -83,14 +84,14 @@ class LongEntries:
     def _on_own_event(self, node: SimNode) -> None:
         self._scheduled.discard(node)
         self._allowed = node
-        node.maybe_turn()
+        node.maybe_iteration()
         self._allowed = None
 
     def pause_us(self, node: SimNode) -> int:
-        """Return for how long an entry works between two inner turns."""
+        """Return for how long an entry works between two inner iterations."""
         if self._draws.chance(GAP_CHANCE):
             return self._draws.below(MAX_GAP_US)
-        return node.inner_turn_us
+        return node.inner_iteration_us
 
     def spend(self, node: SimNode) -> None:
         """Run the world until the entry of a node ends; ProcessEnded if its process ends first."""
@@ -100,13 +101,13 @@ class LongEntries:
         is_long = self._scene.draws(f"entry {index}").chance(plan.long_entries)
         is_overdue = any(end_us < self._scheduler.now_us for _, end_us in self._running)
         assert isinstance(server.user_code, UserCode)
-        is_entry = server.user_code.inner_turns.calls.is_entry
+        is_entry = server.user_code.inner_iterations.calls.is_entry
         if not (is_long and self.is_active and is_entry) or is_overdue:
             return
         term, is_leader = node.raft.term, node.raft.state.leadership is not None
         self._running.append((node, node.local_us + self._draws.below(plan.long_entry_us)))
         self._scene.note(f"long {node.member_id} {index}")
-        node.wait_for_inner_turn()
+        node.wait_for_inner_iteration()
         try:
             while node.server is server and not self._has_ended:
                 self._scheduler.run_next()

@@ -1,20 +1,21 @@
 """One simulated node: a production `Server` with its core, log and state machine.
 
-A turn runs at one instant of simulated time. Its cost, which is mostly syncs, is added up in
+An iteration runs at one instant of simulated time. Its cost, which is mostly syncs, is added up in
 `local_us`, and the node is busy until then: it reads nothing, and what it sends after a sync leaves
-after the sync. Its CPU work takes another `turn_us`. Messages that arrive in the meantime wait for
-the next turn.
+after the sync. Its CPU work takes another `iteration_us`. Messages that arrive in the meantime wait
+for the next iteration.
 
-`Turn` chooses between quick and full turns as in production. Few worlds are as busy as that takes,
-so most nodes count as busy sooner. Some also run full turns at random, as after a connection event.
+`Iteration` chooses between quick and full iterations as in production. Few worlds are as busy as
+that takes, so most nodes count as busy sooner. Some also run full iterations at random, as after a
+connection event.
 
-A turn can stall after it has read the clock and before it receives. It is then run when the stall
-ends, with the messages that have arrived by then, and its clock shows the old time until it
+An iteration can stall after it has read the clock and before it receives. It is then run when the
+stall ends, with the messages that have arrived by then, and its clock shows the old time until it
 receives.
 
-A process can crash between turns or in the middle of one, when its `CrashTrigger` fires at a disk
-or send step. So a crash may leave a batch half-written, an entry sent but not stored, or a vote
-stored but not sent.
+A process can crash between iterations or in the middle of one, when its `CrashTrigger` fires at a
+disk or send step. So a crash may leave a batch half-written, an entry sent but not stored, or a
+vote stored but not sent.
 """
 
 from __future__ import annotations
@@ -46,13 +47,13 @@ from zraft.errors import (
 from zraft.faults.links import LinkFaultSet
 from zraft.machine.levels import NEWEST, WITH_ESCAPED_BATCHES
 from zraft.node.end_mark import EndMarker
+from zraft.node.server.iteration import CallAbandoned
 from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.node.server.server import Server
-from zraft.node.server.turn import CallAbandoned
-from zraft.node.server.user_code.ports import InnerTurnPort
+from zraft.node.server.user_code.ports import InnerIterationPort
 from zraft.protocol.client import Code, Consistency, Reply, Request
 from zraft.storage.recovery import recover
-from zraft.testing.sim.checks.turns import check_skipped_passes
+from zraft.testing.sim.checks.iterations import check_skipped_passes
 from zraft.testing.sim.env.boots import count_boot, make_marker
 from zraft.testing.sim.env.clock import NodeClock
 from zraft.testing.sim.env.code import Source
@@ -60,7 +61,7 @@ from zraft.testing.sim.env.core import ObservedRaft
 from zraft.testing.sim.env.crash_trigger import CrashTrigger
 from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
 from zraft.testing.sim.env.long_entries import LongEntries, ProcessEnded
-from zraft.testing.sim.env.node_parts import make_core, make_server, make_turn, open_disk
+from zraft.testing.sim.env.node_parts import make_core, make_iteration, make_server, open_disk
 from zraft.testing.sim.env.origins import Origin, Origins
 from zraft.testing.sim.env.ports import SimBulk, SimClients, SimPeers
 from zraft.testing.sim.env.settings import NodeSettings
@@ -171,10 +172,12 @@ class SimNode:
         self.server: Server | None = None
         self.raft: ObservedRaft
         self.storage: SimStorage
-        self._apply_us, self._turn_us = plan.apply_us, plan.turn_us
+        self._apply_us, self._iteration_us = plan.apply_us, plan.iteration_us
         self._step_us = plan.step_us
-        self._turn_draws = scene.draws(f"turns of node {member_id}")
-        self.full_share = self._turn_draws.pick((0.0, 0.0, 0.1, 0.5))  # of turns that may be quick
+        self._iteration_draws = scene.draws(f"turns of node {member_id}")
+        self.full_share = self._iteration_draws.pick(
+            (0.0, 0.0, 0.1, 0.5)
+        )  # of iterations that may be quick
         self.worker_draws = scene.draws(f"worker of node {member_id}")
         self.process_draws = scene.draws(f"processes of node {member_id}")
         self.settings = NodeSettings(plan, scene.draws(f"settings of node {member_id}"))
@@ -182,7 +185,9 @@ class SimNode:
         self.replies_sent = 0
         self.crash_trigger = CrashTrigger()
         self.next_sync_us = 0  # extra cost of the next sync
-        self.next_stall_us = 0  # how long the next turn with messages stalls before it receives
+        self.next_stall_us = (
+            0  # how long the next iteration with messages stalls before it receives
+        )
         self._reset()
 
     def _reset(self) -> None:
@@ -195,17 +200,19 @@ class SimNode:
         self.origins = Origins(self.incarnation)
         self._held: list[Message] = []
         self._marker: EndMarker | None = None
-        self.local_us = self.busy_us = self.last_turn_us = self.overshoot_us = 0
+        self.local_us = self.busy_us = self.last_iteration_us = self.overshoot_us = 0
         self.paused = False
         self.was_paused = self.was_stalled = False
         self.free_us = 0  # when it reads again: at or after `busy_us`, when its disk has answered
-        self._turn_due_us = -1  # when the next turn for pending input is due
+        self._iteration_due_us = -1  # when the next iteration for pending input is due
         self.wake_us = -1
-        self._deadline_ms = 0  # the server's next deadline after the last turn
+        self._deadline_ms = 0  # the server's next deadline after the last iteration
         self.is_stopping = False
-        self._stops_asked = 0  # since the last turn
+        self._stops_asked = 0  # since the last iteration
         self._more = self._was_quick = self._had_requests = False
-        self._stalled_inbox = 0  # while a turn is stalled: the messages that waited at its start
+        self._stalled_inbox = (
+            0  # while an iteration is stalled: the messages that waited at its start
+        )
         self._clock_reads = 0
         self._resumed_us = 0  # when its last long entry ended
         self._to_prepare = self.plan.prepares
@@ -230,7 +237,7 @@ class SimNode:
 
     @property
     def is_mid_call(self) -> bool:
-        """Whether a long entry runs, so that its turns are inner ones."""
+        """Whether a long entry runs, so that its iterations are inner ones."""
         return self.server is not None and self.server.replica.is_mid_call
 
     def start(self) -> None:
@@ -262,10 +269,10 @@ class SimNode:
         except StorageError as error:
             self._on_storage_error(error)
             return
-        self._turn = make_turn(self, self.server)
+        self._iteration = make_iteration(self, self.server)
         if self.plan.query_us:
             SlowQueries(self, self.server, self._scheduler, self._reach).install()
-        self._deadline_ms = self._turn.next_deadline_ms()
+        self._deadline_ms = self._iteration.next_deadline_ms()
         if self.discovery is not None:
             self.discovery.on_start(self)
         self._network.on_start(self)
@@ -276,7 +283,7 @@ class SimNode:
         self._scheduler.at(self.busy_us, self._on_disk_done, self.incarnation)
 
     def crash(self, *, power: bool, how: str = "") -> None:
-        """End the process between two turns; with `power`, also lose unsynced sectors."""
+        """End the process between two iterations; with `power`, also lose unsynced sectors."""
         if self.server is not None:
             self._die(power=power, how=how)
 
@@ -387,7 +394,7 @@ class SimNode:
         now_us = self._scheduler.now_us
         if 0 <= self.wake_us < now_us:
             self.overshoot_us += now_us - self.wake_us
-        self.maybe_turn()
+        self.maybe_iteration()
 
     # Input
 
@@ -399,7 +406,7 @@ class SimNode:
             self._held.append(message)
         else:
             self._enqueue(message)
-            self.maybe_turn()
+            self.maybe_iteration()
 
     def _enqueue(self, message: Message) -> None:
         if type(message) is InstallSnapshot:
@@ -412,7 +419,7 @@ class SimNode:
             held, self._held = self._held, []
             for message in held:
                 self._enqueue(message)
-            self.maybe_turn()
+            self.maybe_iteration()
 
     def on_requests(self, client: bytes, requests: list[Request]) -> None:
         """Receive a frame from a client, or from a node that forwards requests."""
@@ -420,63 +427,63 @@ class SimNode:
         if is_mid_entry and any(request.consistency != Consistency.WRITE for request in requests):
             self._reach("read_mid_entry")
         self.clients.requests.append(RequestBatch(client, requests))
-        self.maybe_turn()
+        self.maybe_iteration()
 
     def on_forwarded(self, batch: ForwardBatch) -> None:
         """Receive the replies to forwarded requests, or the loss of their connection."""
         self.clients.forwarded.append(batch)
-        self.maybe_turn()
+        self.maybe_iteration()
 
     def on_down(self, peer: MemberId, incarnation: int) -> None:
         """Receive a hint, true or false, that a peer refuses connections."""
         round_trip_ms = 2 * self.plan.far_us // 1000  # as the lanes measure it
         self.peers.dead.append(PeerDown(peer, incarnation, round_trip_ms))
-        self.maybe_turn()
+        self.maybe_iteration()
 
-    def maybe_turn(self) -> None:
-        """Run a turn unless the process is paused or busy. Effects of its own work come later."""
+    def maybe_iteration(self) -> None:
+        """Run an iteration unless the process is paused or busy. Its effects come later."""
         if self.server is None or self.paused:
             return
         now_us = self._scheduler.now_us
         if self.free_us <= now_us:
-            self.turn()
+            self.iterate()
         elif self.busy_us <= now_us:
-            self._schedule_turn()
+            self._schedule_iteration()
 
-    def _schedule_turn(self) -> None:
-        """Schedule a turn for pending input as soon as the last turn has finished."""
-        if self._turn_due_us != self.free_us:
-            self._turn_due_us = self.free_us
+    def _schedule_iteration(self) -> None:
+        """Schedule an iteration for pending input as soon as the last iteration has finished."""
+        if self._iteration_due_us != self.free_us:
+            self._iteration_due_us = self.free_us
             self._scheduler.at(self.free_us, self._on_free, (self.incarnation, self.free_us))
 
     def _on_free(self, due: tuple[int, int]) -> None:
-        if due == (self.incarnation, self.free_us):  # otherwise a turn has run since
-            self.maybe_turn()
+        if due == (self.incarnation, self.free_us):  # otherwise an iteration has run since
+            self.maybe_iteration()
 
     def _on_wake(self, incarnation: int) -> None:
-        """Run a turn if the next deadline has passed."""
+        """Run an iteration if the next deadline has passed."""
         now_us = self._scheduler.now_us
         if incarnation != self.incarnation or self.server is None or now_us != self.wake_us:
             return
         if self.paused or self.busy_us > now_us:
-            return  # a turn runs when the pause or the sync ends
+            return  # an iteration runs when the pause or the sync ends
         if self.free_us > now_us:
-            self._schedule_turn()
+            self._schedule_iteration()
             return
         if self.clock.local_ms(now_us) < self._deadline_ms:
             self._schedule_wake()
             return
         self._scheduler.events += 1
-        self.turn()
+        self.iterate()
 
     def _on_disk_done(self, incarnation: int) -> None:
-        """Continue after disk I/O: run a turn if there is work, or schedule the next deadline."""
+        """Continue after disk I/O: iterate if there is work, or schedule the next deadline."""
         if incarnation != self.incarnation or self.server is None or self.paused:
             return
         self._scheduler.events += 1
         is_due = self.clock.local_ms(self.busy_us) >= self._deadline_ms
         if is_due or self._more or self._has_input():
-            self.maybe_turn()
+            self.maybe_iteration()
         else:
             self._schedule_wake()
 
@@ -491,23 +498,23 @@ class SimNode:
             or self._stops_asked
         )
 
-    # A turn
+    # An iteration
 
-    def turn(self) -> None:
+    def iterate(self) -> None:
         """Run one production turn at the current simulated time, or finish one that stalled."""
         assert self.server is not None
         scheduler = self._scheduler
-        if self._long_entries is not None and not self._long_entries.lets_turn_run(self):
+        if self._long_entries is not None and not self._long_entries.lets_iteration_run(self):
             return
         if not self._stalled_inbox:
-            self._begin_turn()
+            self._begin_iteration()
             if self.next_stall_us and self.peers.inbox:
                 self._stall()
                 return
         began_us = self.local_us
-        self.overshoot_us = 0  # a pause during a stall is part of this turn's length
+        self.overshoot_us = 0  # a pause during a stall is part of this iteration's length
         try:
-            more = self._more = self._run_turn(began_us)
+            more = self._more = self._run_iteration(began_us)
         except ProcessEnded:
             return
         except CallAbandoned:
@@ -533,36 +540,36 @@ class SimNode:
                 raise
             self.fail(error)
             return
-        self.last_turn_us = self.local_us - max(began_us, self._resumed_us)
-        self.free_us = self.local_us + self._turn_us
+        self.last_iteration_us = self.local_us - max(began_us, self._resumed_us)
+        self.free_us = self.local_us + self._iteration_us
         if self.is_mid_call:
-            self.wait_for_inner_turn()
-        elif self.last_turn_us or self._resumed_us > began_us:
+            self.wait_for_inner_iteration()
+        elif self.last_iteration_us or self._resumed_us > began_us:
             self.busy_us = self.free_us
             scheduler.at(self.busy_us, self._on_disk_done, self.incarnation)
         elif more or self.peers.inbox or self.bulk.inbox:
-            self._schedule_turn()
-        self.checks.on_turn(self)
-        if self._turn.has_stopped:
+            self._schedule_iteration()
+        self.checks.on_iteration(self)
+        if self._iteration.has_stopped:
             self._die(power=False, how="stopped")
             return
         if self.server.replica.level.number > self.level:
             self._upgrade()
             return
-        self._deadline_ms = self._turn.next_deadline_ms()  # an earlier order waits for it
+        self._deadline_ms = self._iteration.next_deadline_ms()  # an earlier order waits for it
         self._schedule_wake()
 
     @property
-    def inner_turn_us(self) -> int:
-        """The interval between two inner turns."""
-        return self._turn.inner_turn_ms * 1000
+    def inner_iteration_us(self) -> int:
+        """The interval between two inner iterations."""
+        return self._iteration.inner_iteration_ms * 1000
 
-    def inner_turn_port(self) -> InnerTurnPort | None:
+    def inner_iteration_port(self) -> InnerIterationPort | None:
         """Return what lets this node's entries take long, in a world that has such entries."""
         if self._long_entries is None:
             return None
-        run_turn = partial(self._spend_long_entry, self._long_entries)
-        return InnerTurnPort(run_turn, clock_ns=lambda: self.local_us * 1000)
+        run_iteration = partial(self._spend_long_entry, self._long_entries)
+        return InnerIterationPort(run_iteration, clock_ns=lambda: self.local_us * 1000)
 
     def _spend_long_entry(self, long_entries: LongEntries) -> None:
         was_quick, before_us = self._was_quick, self._scheduler.now_us
@@ -571,32 +578,32 @@ class SimNode:
         if self._scheduler.now_us > before_us:
             self.local_us = self._resumed_us = self._scheduler.now_us
 
-    def wait_for_inner_turn(self) -> None:
-        """Let the running entry work until it offers the next turn."""
+    def wait_for_inner_iteration(self) -> None:
+        """Let the running entry work until it offers the next iteration."""
         assert self.server is not None
         assert self._long_entries is not None
         pause_us = self._long_entries.pause_us(self)
-        self.last_turn_us = max(0, pause_us - self.inner_turn_us)
+        self.last_iteration_us = max(0, pause_us - self.inner_iteration_us)
         self.busy_us = self.local_us  # so that faults and operators strike in the pause
-        self.free_us = self.local_us + pause_us + self._turn_us
-        self._schedule_turn()
+        self.free_us = self.local_us + pause_us + self._iteration_us
+        self._schedule_iteration()
 
-    def _begin_turn(self) -> None:
-        """Do what precedes the first receive: the stall guard, operators, and the kind of turn."""
-        turn, plan = self._turn, self.plan
+    def _begin_iteration(self) -> None:
+        """Do what precedes the first receive: the stall guard, operators, quick or full."""
+        iteration, plan = self._iteration, self.plan
         self.local_us = self._scheduler.now_us
         self._clock_reads = 0
-        late_ms = (self.last_turn_us + self.overshoot_us) // 1000
-        if turn.notice_stall(late_ms) and late_ms > plan.settings.election_min_ms:
+        late_ms = (self.last_iteration_us + self.overshoot_us) // 1000
+        if iteration.notice_stall(late_ms) and late_ms > plan.settings.election_min_ms:
             self.was_stalled = True
         while self._stops_asked:
             self._stops_asked -= 1
-            turn.stop()
+            iteration.stop()
         self._was_quick = self._may_be_quick()
         self._had_requests = bool(self.clients.requests)
 
     def _stall(self) -> None:
-        """Keep the process busy. `local_us` stays at the start of the turn."""
+        """Keep the process busy. `local_us` stays at the start of the iteration."""
         length_us, self.next_stall_us = self.next_stall_us, 0
         self._note(f"stall {self.member_id} {length_us}us  # before it receives")
         self._stalled_inbox = len(self.peers.inbox)
@@ -611,48 +618,48 @@ class SimNode:
             self._stalled_inbox = 0
             self.local_us = self._scheduler.now_us
 
-    def _run_turn(self, began_us: int) -> bool:
-        turn = self._turn
+    def _run_iteration(self, began_us: int) -> bool:
+        iteration = self._iteration
         if self._was_quick:
-            self._run_quick_turn()
+            self._run_quick_iteration()
             return False
         if self.discovery is not None:
-            self.discovery.on_turn(self)
-        more = turn.run() or self.is_mid_call
-        if turn.has_stopped and self.server is not None and self.server.user_code is not None:
+            self.discovery.on_iteration(self)
+        more = iteration.run() or self.is_mid_call
+        if iteration.has_stopped and self.server is not None and self.server.user_code is not None:
             deque(self.server.user_code.save_at_stop(self.now_ms()), maxlen=0)
         if self.server is not None and self.server.replica.level.number >= WITH_ESCAPED_BATCHES:
             self.storage.allow_format_2()
         if self._marker is not None:
-            (self._marker.finish if turn.has_stopped else self._marker.on_turn)()
+            (self._marker.finish if iteration.has_stopped else self._marker.on_iteration)()
         if self._to_prepare and not more and self.local_us == began_us:
             self._to_prepare = self.storage.prepare(PREPARE_BYTES)
         if more:
             self._reach("apply_slice")
         else:
-            turn.allow_quick_turns(self.now_ms(), until_ms=FAR_MS)
+            iteration.allow_quick_iterations(self.now_ms(), until_ms=FAR_MS)
         if self.peers.inbox:
             self._reach("busy_inbox")
         return more
 
     def _may_be_quick(self) -> bool:
-        """Return whether only messages, requests or heartbeats wait, and no full turn is due."""
+        """Return whether only messages, requests or heartbeats wait, and nothing else is due."""
         peers, clients = self.peers, self.clients
         return (
-            self.now_ms() < self._turn.quick_until_ms
+            self.now_ms() < self._iteration.quick_until_ms
             and not self.is_mid_call
             and bool(peers.inbox or clients.requests or self.now_ms() >= self._deadline_ms)
             and not (peers.dead or clients.forwarded or self.bulk.inbox)
-            and not (self.full_share and self._turn_draws.chance(self.full_share))
+            and not (self.full_share and self._iteration_draws.chance(self.full_share))
         )
 
-    def _run_quick_turn(self) -> None:
+    def _run_quick_iteration(self) -> None:
         self._reach("quick_turn" if self.peers.inbox or self._had_requests else "quick_heartbeat")
-        self._turn.run_quickly(
+        self._iteration.run_quickly(
             self.now_ms(), has_messages=bool(self.peers.inbox), has_requests=self._had_requests
         )
         now_ms = self.clock.local_ms(self._scheduler.now_us)  # after a stall, before any sync
-        check_skipped_passes(self, now_ms=now_ms, wake_ms=self._turn.next_deadline_ms())
+        check_skipped_passes(self, now_ms=now_ms, wake_ms=self._iteration.next_deadline_ms())
 
     def _schedule_wake(self) -> None:
         """Schedule a wake-up at the next deadline; `_on_wake` reschedules it if that has moved."""
@@ -675,12 +682,12 @@ class SimNode:
             self._note(f"stop {self.member_id}")
             self.is_stopping = True
             self._stops_asked += 1
-            self.maybe_turn()
+            self.maybe_iteration()
 
-    # Called by the server and its turns
+    # Called by the server and its iterations
 
     def now_ms(self) -> int:
-        """Return what the node's clock shows at this point of its turn."""
+        """Return what the node's clock shows at this point of its iteration."""
         return self.clock.local_ms(self.local_us)
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -723,7 +730,7 @@ class SimNode:
         self.checks.on_notice(self, notice)
 
     def clock_ns(self) -> int:
-        """Return the process's time; after the first call in a turn, some time has passed."""
+        """Return the process's time; after the first call in an iteration, some time has passed."""
         self._clock_reads += 1
         if self._clock_reads > 1 and self._apply_us:
             self.local_us += self.draws.below(self._apply_us)

@@ -15,11 +15,11 @@ from zraft.machine.object_settings import load_objects
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.node.server import assembly
 from zraft.node.server.environment import Environment
+from zraft.node.server.iteration import Iteration
 from zraft.node.server.members.rollbacks import DataLossGuard
 from zraft.node.server.server import Server
-from zraft.node.server.turn import Turn
 from zraft.node.server.user_code.ports import UserCodePorts
-from zraft.node.server.user_code.verification.verifier import SettlingPorts
+from zraft.node.server.user_code.verification.verifier import VerificationPorts
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.voters import process_id
 from zraft.storage.base import Identity, LoadWindow
@@ -114,8 +114,8 @@ def make_server(
     if objects or type(machine) is not KV:
         ports = UserCodePorts(
             directories=state_directories(node, [machine, *objects]),
-            settling=_open_record(node),
-            inner_turns=node.inner_turn_port(),
+            verification=_open_record(node),
+            inner_iterations=node.inner_iteration_port(),
             worker=_make_worker(node, machine, objects),
         )
     server = assembly.make_server(env, machine, objects, ports)
@@ -143,10 +143,10 @@ def _load_classes(node: SimNode) -> tuple[StateMachine, list[type]]:
     return (KV(), [kind]) if plan.objects else (make_machine(kind, TILL), [])
 
 
-def _open_record(node: SimNode) -> SettlingPorts:
+def _open_record(node: SimNode) -> VerificationPorts:
     identity = Identity(CLUSTER_ID, node.member_id)
     file = VerifiedDigestFile(member_directory(node.member_id), identity, files=node.disk)
-    return SettlingPorts(node.code.build, file, node.boot, str)
+    return VerificationPorts(node.code.build, file, node.boot, str)
 
 
 def state_directories(node: SimNode, machines: list[object]) -> StateDirectories | None:
@@ -183,10 +183,10 @@ class _Guard(DataLossGuard):
             super().expect_answer(peer)
 
 
-def make_turn(node: SimNode, server: Server) -> Turn:
-    """Return the `Turn` that drives the server, as in production."""
+def make_iteration(node: SimNode, server: Server) -> Iteration:
+    """Return the `Iteration` that drives the server, as in production."""
     plan = node.plan
-    return Turn(
+    return Iteration(
         server,
         peers=node.peers,
         bulk=node.bulk,

@@ -154,11 +154,11 @@ class SimClients:
         return [batch for batch in taken if batch.leader not in self._dead]
 
     def reply(self, client: bytes, reply: Reply) -> None:
-        """Add a reply to this turn's frame for a client."""
+        """Add a reply to this iteration's frame for a client."""
         self._replies.setdefault(client, []).append(reply)
 
     def reply_all(self, client: bytes, replies: list[Reply]) -> None:
-        """Add replies to this turn's frame for a client."""
+        """Add replies to this iteration's frame for a client."""
         self._replies.setdefault(client, []).extend(replies)
 
     def flush_replies(self) -> None:

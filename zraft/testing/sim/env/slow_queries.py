@@ -1,6 +1,6 @@
 """Lets the queries of a simulated node take time, and checks that they take turns.
 
-slices      one turn starts no query after two slices and the longest query
+slices      one iteration starts no query after two slices and the longest query
 deadlines   no query runs after its caller's timeout
 """
 
@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from zraft.core.model import NOBODY
 from zraft.node.server.requests.tickets import Ticket
+from zraft.node.server.user_code.iteration_hooks import UserCode
 from zraft.node.server.user_code.query_queue import APPLY_SLICES
-from zraft.node.server.user_code.turn_hooks import UserCode
 from zraft.protocol.client import Code
 from zraft.testing.sim.trace import Violation
 
@@ -34,8 +34,8 @@ class SlowQueries:
         self._reach = reach
         self._node = node
         self._server = server
-        self._turn_us = -1  # when the present turn began
-        self._spent_us = 0  # on queries, in that turn
+        self._iteration_us = -1  # when the present turn began
+        self._spent_us = 0  # on queries, in that iteration
         self._query = server.replica.query
         assert isinstance(server.user_code, UserCode)
         self._queue = server.user_code.query_queue
@@ -50,8 +50,8 @@ class SlowQueries:
 
     def _slow_query(self, request: bytes) -> tuple[Code, bytes]:
         node, now_us = self._node, self._scheduler.now_us
-        if self._turn_us != now_us:
-            self._turn_us = now_us
+        if self._iteration_us != now_us:
+            self._iteration_us = now_us
             self._spent_us = 0
         slice_us = APPLY_SLICES * node.plan.limits.apply_slice_ms * 1000
         if self._spent_us > 2 * slice_us + node.plan.query_us and not node.is_stopping:

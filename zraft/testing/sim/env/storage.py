@@ -150,7 +150,7 @@ class SimStorage:
             window=window,
             mark=mark,
         )
-        # Called for every turn of every node, so it avoids another frame on the stack.
+        # Called for every iteration of every node, so it avoids another frame on the stack.
         self.prepare = self.wal.prepare
         self.free_piece = self.wal.free_piece
         self.allow_format_2 = self.wal.allow_format_2

@@ -6,7 +6,7 @@
     dead   connections stay open and carry nothing, as behind a load balancer that has forgotten
            them. This never ends, but new connections work
     idle   no client begins an operation, so rounds, read ids and indices stand still
-    bulk   a delete that takes several turns (`zraft.testing.sim.clients.bulk`)
+    bulk   a delete that takes several iterations (`zraft.testing.sim.clients.bulk`)
 
 `SimNemesis` chooses the time, the node and the duration.
 """

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 from zraft.core.quorum import holds_quorum
 from zraft.errors import ControlError
 from zraft.machine.levels import WITH_HOLDS
-from zraft.node.server.user_code.turn_hooks import UserCode
+from zraft.node.server.user_code.iteration_hooks import UserCode
 from zraft.node.server.user_code.verification.verifier import ResultVerifier
 from zraft.testing.sim.env.code import FEES, Source
 from zraft.testing.sim.trace import Violation
@@ -56,11 +56,11 @@ Script = Iterator[None]
 """What the user does. Each step ends with a pause of `POLL_US`."""
 
 
-def settler_of(node: SimNode) -> ResultVerifier:
-    """Return the settler of a node that runs, for what `cluster status` would show the user."""
+def verifier_of(node: SimNode) -> ResultVerifier:
+    """Return the verifier of a node that runs, for what `cluster status` would show the user."""
     user_code = None if node.server is None else node.server.user_code
     assert isinstance(user_code, UserCode)
-    return user_code.settler
+    return user_code.verifier
 
 
 class Edits:
@@ -125,7 +125,7 @@ class Edits:
     def _start_awaited_voter(self) -> None:
         """Follow the advice of `cluster status`, also for a voter that has stopped itself."""
         running = [node for node in self._members() if node.server is not None]
-        awaited = {voter for node in running for voter in settler_of(node).awaited_voters}
+        awaited = {voter for node in running for voter in verifier_of(node).awaited_voters}
         if awaited and not self._draws.chance(STATUS_SHARE):
             return
         for node in self._stopped():
@@ -476,7 +476,7 @@ class Edits:
                 leader.server.holds.hold([code.build.fingerprint] if code else (), now_ms=now_ms)
             else:
                 leader.server.holds.release(now_ms=now_ms)
-        leader.maybe_turn()
+        leader.maybe_iteration()
 
     # What the user sees
 
@@ -495,14 +495,14 @@ class Edits:
             for node in self._leader_last()
             if node.server is not None
             and node.server.applied_index >= rollout.index
-            and not settler_of(node).processes.is_fresh(node.member_id, rollout)
+            and not verifier_of(node).processes.is_fresh(node.member_id, rollout)
         ]
 
     def _stopped(self) -> list[SimNode]:
         return [node for node in self._members() if node.has_failed]
 
     def _is_one_repaired_again(self) -> bool:
-        repairs = (settler_of(node).repairs for node in self._members() if node.server is not None)
+        repairs = (verifier_of(node).repairs for node in self._members() if node.server is not None)
         return any(one.cause is not None and one.last_cause for one in repairs)
 
     def _is_idle(self, node: SimNode) -> bool:

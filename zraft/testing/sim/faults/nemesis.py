@@ -75,7 +75,7 @@ class SimNemesis:
             "back-alone": self._back_alone,
             "pause": self._pause,
             "stall": self._stall,
-            "stall-turn": self._stall_turn,
+            "stall-turn": self._stall_iteration,
             "isolate": self._isolate,
             "partition": self._partition,
             "one-way": self._one_way,
@@ -151,7 +151,7 @@ class SimNemesis:
     def _kill(self) -> bool:
         node = self._victim()
         if node is None or node.busy_us > self._scheduler.now_us:
-            return False  # in the middle of a turn: crash-at-step does that
+            return False  # in the middle of an iteration: crash-at-step does that
         node.crash(power=False)
         return True
 
@@ -239,8 +239,8 @@ class SimNemesis:
         node.next_sync_us += self._length_us()
         return True
 
-    def _stall_turn(self) -> bool:
-        """Stall a node's next turn with messages, after it has read the clock.
+    def _stall_iteration(self) -> bool:
+        """Stall a node's next iteration with messages, after it has read the clock.
 
         It does not aim at the leader, since followers give the promises.
         """
@@ -396,14 +396,14 @@ class SimNemesis:
             if node.server is not None and node.server.replica.is_mid_entry:
                 if self._draws.chance(0.5):
                     self._scheduler.at(
-                        node.local_us, self._crash_after_turn, (node, node.incarnation)
+                        node.local_us, self._crash_after_iteration, (node, node.incarnation)
                     )
                 else:
                     self._inject_kind(self._draws.weighted(self._plan.faults))
                 return
         self._scheduler.after(POLL_US, self._hit_long_entry, polls - 1)
 
-    def _crash_after_turn(self, target: tuple[SimNode, int]) -> None:
+    def _crash_after_iteration(self, target: tuple[SimNode, int]) -> None:
         node, incarnation = target
         if self.active and node.incarnation == incarnation:
             node.crash(power=self._draws.chance(0.5))
@@ -428,7 +428,7 @@ class SimNemesis:
         node.clock.jump(ahead_us)
         node.overshoot_us += ahead_us
         self._note(f"clock-jump {node.member_id} {ahead_us}us")
-        node.maybe_turn()
+        node.maybe_iteration()
         return True
 
     def _wrong_hint(self) -> bool:
@@ -452,7 +452,7 @@ class SimNemesis:
         assert server is not None
         self._note(f"campaign {node.member_id}")
         server.campaign(now_ms=node.clock.local_ms(self._scheduler.now_us))
-        node.maybe_turn()
+        node.maybe_iteration()
         return True
 
     def _step_down(self) -> bool:
@@ -463,7 +463,7 @@ class SimNemesis:
         assert server is not None
         self._note(f"step-down {leader.member_id}")
         server.step_down(now_ms=leader.clock.local_ms(self._scheduler.now_us))
-        leader.maybe_turn()
+        leader.maybe_iteration()
         return True
 
     def _transfer(self) -> bool:
@@ -497,5 +497,5 @@ class SimNemesis:
         self._note(f"transfer {leader.member_id} to={target}")
         now_ms = leader.clock.local_ms(self._scheduler.now_us)
         begun = server.transfer(target, now_ms=now_ms) is None
-        leader.maybe_turn()
+        leader.maybe_iteration()
         return begun

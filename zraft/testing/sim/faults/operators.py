@@ -114,7 +114,7 @@ class Operators:
         else:
             self.begun += 1
             self._restart_outdated(steps)
-        leader.maybe_turn()
+        leader.maybe_iteration()
 
     def _restart_outdated(self, steps: list[MemberChange]) -> None:
         """Give a former member that is added again the installed code, as a new member has."""
@@ -148,7 +148,7 @@ class Operators:
         self._scene.reach("told_removed")
         self._scene.note(f"told-removed {removed} index={index}")
         node.raft.on_told_removed(index, now_ms=node.clock.local_ms(now_us))
-        node.maybe_turn()
+        node.maybe_iteration()
 
 
 def draw_steps(

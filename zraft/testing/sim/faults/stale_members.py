@@ -126,7 +126,7 @@ class StaleMembers:
         if not leader.paused and leader.busy_us <= now_us:
             newcomers = [m for m in self._members.newest.voters if m not in self._old_members]
             leader.server.transfer(newcomers[0], now_ms=leader.clock.local_ms(now_us))
-            leader.maybe_turn()
+            leader.maybe_iteration()
         return False
 
     def wake(self) -> None:

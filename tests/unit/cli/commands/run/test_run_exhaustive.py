@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from zraft import clock
-from zraft.call_faults.injection_points import Place
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injection_points import InjectionPoint
+from zraft.call_faults.injections import Injection
 from zraft.call_faults.records import CallRecord
 from zraft.cli.commands.run import run
 from zraft.cli.main import main
@@ -25,7 +25,9 @@ from zraft.wrapping.child import ExitStatus
 
 NUMBERS = range(1, 9)
 PLACES = [
-    Place(Strike("lose-reply", number, "writes", 1, 7, number), "put", [b"line/%d" % number])
+    InjectionPoint(
+        Injection("lose-reply", number, "writes", 1, 7, number), "put", [b"line/%d" % number]
+    )
     for number in NUMBERS
 ]
 
@@ -187,8 +189,8 @@ def test_a_budget_that_is_too_small_names_a_larger_one(program, capsys):
 
 
 def test_a_lost_lease_names_its_write_and_has_its_advice_beside_it(program, capsys):
-    strike = Strike("expire", 1, "writes", 1, 7, 1)
-    program.places = [Place(strike, "put", [b"balance"], holder=b"wallet"), PLACES[1]]
+    strike = Injection("expire", 1, "writes", 1, 7, 1)
+    program.places = [InjectionPoint(strike, "put", [b"balance"], holder=b"wallet"), PLACES[1]]
     program.code = lambda place: int(place > 0)
     lease, reply = told(capsys, 1).split("One fault is enough:")[1:]
     assert 'the place: expire at put on "balance", under "wallet"' in lease

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injections import Injection
 from zraft.cli.commands.run import run
 from zraft.cli.main import main
 from zraft.errors import SupervisorError
@@ -19,7 +19,7 @@ from zraft.testing.live.run.results import Result
 from zraft.testing.live.run.shrink import Shrinker
 from zraft.wrapping.child import ExitStatus
 
-FAULTS = [Strike("lose-reply" if number % 4 else "expire", number) for number in range(120)]
+FAULTS = [Injection("lose-reply" if number % 4 else "expire", number) for number in range(120)]
 WORDS = "run --nemesis client --seed 1 --shrink".split()
 
 

@@ -13,7 +13,7 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.conftest import processes_left
 from zraft.call_faults.call import LeasedKey, ProgramCall
-from zraft.call_faults.injections import Strike
+from zraft.call_faults.injections import Injection
 from zraft.call_faults.records import RecordWriter, read_calls
 from zraft.system.processes import read_stat
 from zraft.testing.live.run import holders, pauses
@@ -134,12 +134,12 @@ def test_a_paused_process_continues_when_zraft_is_killed(command):
 
 
 def test_a_shrunk_plan_leaves_other_pauses_out(command, world):
-    fault = pauses_in(world, only=[Strike("pause-program", 1)])
+    fault = pauses_in(world, only=[Injection("pause-program", 1)])
     world.calls = 10**6
     for _ in range(10):
         fault.step(command[0])
         world.now_ms += pauses.LONGEST_MS[-1]
-    assert (fault.struck, len(fault.done)) == ([Strike("pause-program", 1)], 1)
+    assert (fault.struck, len(fault.done)) == ([Injection("pause-program", 1)], 1)
 
 
 class Election:

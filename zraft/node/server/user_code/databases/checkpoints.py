@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from zraft.node.server.user_code.databases.scans import TableScans
 
 COMMIT_MS = 50
-"""The longest that a group stays open. No reply waits for a commit, which costs a full turn."""
+"""The longest life of a group. No reply waits for a commit, which costs a full iteration."""
 
 FREQUENCY = 8
 """How many checkpoints are taken in `min_log_bytes`. They are cheap, and keep a start short."""
@@ -70,7 +70,7 @@ class Checkpointer(SettledSnapshotter):
         env: Environment,
         replica: Replica,
         sending: SnapshotSender,
-        settler: ResultVerifier,
+        verifier: ResultVerifier,
         *,
         scans: TableScans | None,
         spare_bytes: Callable[[], int],
@@ -98,7 +98,7 @@ class Checkpointer(SettledSnapshotter):
         self._now_ms = 0
         self._commit_ms = FAR_MS
         self._durables.check_within(env.raft.last_id.index)
-        super().__init__(env, replica, sending, settler)
+        super().__init__(env, replica, sending, verifier)
         if replica.is_from_checkpoint:
             self._checkpoint = self._store.newest
             self.limit_bytes = self._next_limit()
@@ -154,7 +154,9 @@ class Checkpointer(SettledSnapshotter):
         if self._is_settled():
             super().on_entries(size_bytes + self._durables.commit_full_groups())
             if self._commit_ms == FAR_MS and self._durables.has_open_groups:
-                self._commit_ms = self._raft.state.now_ms + COMMIT_MS  # a quick turn skips `work`
+                self._commit_ms = (
+                    self._raft.state.now_ms + COMMIT_MS
+                )  # a quick iteration skips `work`
         else:
             super().on_entries(size_bytes)
             self.owed_bytes = 0  # no snapshot can advance before more entries are applied

@@ -82,7 +82,7 @@ class LongQueries:
         """`between_runs` gets the time, when the state is settled and no file is pinned."""
         assert replica.durables is not None, "only a node with a database has a worker"
         self.blocks_entries = False
-        """Whether entries have to wait in this turn, because the running query's pin is full."""
+        """Whether entries have to wait for now, because the running query's pin is full."""
         self._st = st
         self._replica = replica
         self._worker = worker
@@ -91,7 +91,7 @@ class LongQueries:
         self._is_settled = is_settled
         self._between_runs = between_runs
         self._queue: dict[_Query, _Asked] = {}  # in order of arrival
-        self._refused: list[QueryWaiter] = []  # for lack of room, since the last turn
+        self._refused: list[QueryWaiter] = []  # for lack of room, since the last iteration
         self._interrupted: deque[int] = deque(maxlen=MAX_QUEUED)  # hashes of those not added yet
         self._gave_way_ms: dict[_Query, int] = {}
         self._run: _Run | None = None
@@ -139,10 +139,10 @@ class LongQueries:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a query waits or runs. Only full turns advance it."""
+        """Whether a query waits or runs. Only full iterations advance it."""
         return bool(self._queue or self._refused or self._run)
 
-    def begin_turn(self, now_ms: int) -> None:
+    def begin_iteration(self, now_ms: int) -> None:
         """Pass on the worker's answer, and start the next run.
 
         Call this before entries are applied. While the members' builds differ, each slice of
@@ -167,7 +167,7 @@ class LongQueries:
             self._begin_next(now_ms)
         self.blocks_entries = self._run is not None and self._is_full(self._run)
 
-    def end_turn(self, now_ms: int) -> bool:
+    def end_iteration(self, now_ms: int) -> bool:
         """Without a worker, run one query in the node. Return whether another turn is due."""
         if not self._queue:
             return False

@@ -51,7 +51,7 @@ IDLE_POLL_MS = 1_000  # the same, while it only lacks an answer
 CALLS_MS = 1_000  # for how long after a call a leader announces each commit at once
 
 
-class SettlingPorts(NamedTuple):
+class VerificationPorts(NamedTuple):
     """What a node with a user's code needs in order to settle."""
 
     build: Build
@@ -66,13 +66,13 @@ class SettlingPorts(NamedTuple):
 
 
 class ResultVerifier:
-    """Settles one node's entries, around each turn and each slice. Implements `ApplyGate`."""
+    """Settles one node's entries, around each iteration and each slice. Implements `ApplyGate`."""
 
     def __init__(
         self,
         env: Environment,
         replica: Replica,
-        code: SettlingPorts,
+        code: VerificationPorts,
         *,
         awaiting_snapshot: Callable[[], Iterable[MemberId]],
     ) -> None:
@@ -99,7 +99,7 @@ class ResultVerifier:
         self.is_damaged = False
         """Whether a scan has proved this node's tables damaged."""
         self.due_ms = st.now_ms
-        """When `end_turn` has a question to send."""
+        """When `end_iteration` has a question to send."""
         self._awaiting_snapshot = awaiting_snapshot
         self._raft = raft
         self._replica = replica
@@ -166,7 +166,7 @@ class ResultVerifier:
 
     @property
     def is_idle(self) -> bool:
-        """Whether quick turns will do."""
+        """Whether quick iterations will do."""
         is_waiting = self._stalled_polls > 1 or self.early.polls
         return not (self.is_starting or is_waiting or self.repairs.cause)
 
@@ -269,7 +269,7 @@ class ResultVerifier:
         """Make the verified digest durable."""
         self._recorder.on_stop()
 
-    # Around a slice of entries, and a turn
+    # Around a slice of entries, and an iteration
 
     def begin_slice(self) -> bool:
         """Return whether entries may be applied now. If so, `end_slice` must follow."""
@@ -295,7 +295,7 @@ class ResultVerifier:
         if self._replica.applied.index != self._compared_index:
             self._compare(now_ms)
 
-    def begin_turn(self, now_ms: int) -> None:
+    def begin_iteration(self, now_ms: int) -> None:
         """Settle what can be, also under a new leader; ChangedResultError, StorageError."""
         self.processes.note_leader()
         if self._recorder.vote.index > self.settled_index:
@@ -305,13 +305,13 @@ class ResultVerifier:
             return
         if self.repairs.cause is None and self._claims.must_give_way():
             self._give_way(now_ms)
-        if self.repairs.cause is not None:  # a long entry may have ended since the last turn
+        if self.repairs.cause is not None:  # a long entry may have ended since the last iteration
             index = self._replica.applied.index
             if self._replica.is_mid_entry and not self._replica.is_mid_call:
                 index += 1  # an entry in slices is applied to its end, even during the restore
             self._raft.want_snapshot(max(index, self.last_call_index))
 
-    def end_turn(self, now_ms: int) -> None:
+    def end_iteration(self, now_ms: int) -> None:
         """Count the time that this node has waited, and ask the peers if that is long."""
         self.processes.check_build()
         st, applied, reports = self._st, self._replica.applied, self.reports
@@ -351,7 +351,7 @@ class ResultVerifier:
         self.repairs.count_poll(self._awaiting_snapshot(), now_ms)
 
     def send_reports(self) -> None:
-        """Tell the peers what they wait for. Call this after each turn's replies have left."""
+        """Tell the peers what they wait for. Call this after each iteration's replies have left."""
         self.reports.send(self._position())
 
     def _position(self) -> Position:
@@ -400,7 +400,7 @@ class ResultVerifier:
         if claims.ahead:
             self._stalled_polls = 0
         if claims.objection is not None and claims.must_give_way():
-            self.due_ms = now_ms  # only a full turn may stop the node
+            self.due_ms = now_ms  # only a full iteration may stop the node
         if self._call_index > self.settled_index and not claims.forbid_votes:
             if self._st.leadership is None:
                 target_index = self._votes.cast(self.settled_index)

@@ -1,4 +1,4 @@
-"""`UserCode`: what the part for the user's code does at each point of a turn.
+"""`UserCode`: what the part for the user's code does at each point of an iteration.
 
 `zraft.node.server.hooks` describes those points. This file only fixes the order of the parts.
 """
@@ -15,7 +15,7 @@ from zraft.core.messages import DigestReport, LatencyProbe, TableScan
 from zraft.machine.build import TAG_VARIABLE
 from zraft.machine.replica import Replica
 from zraft.node.server.applying import Applier
-from zraft.node.server.hooks import TurnHooks
+from zraft.node.server.hooks import IterationHooks
 from zraft.node.server.routing import RequestRouter
 from zraft.node.server.server import Server
 from zraft.node.server.user_code.busy_followers import BusyFollowers
@@ -24,7 +24,7 @@ from zraft.node.server.user_code.class_versions import ClassUpgrader
 from zraft.node.server.user_code.code_ahead import CodeAhead
 from zraft.node.server.user_code.early_renewals import EarlyRenewals
 from zraft.node.server.user_code.holds import Holds
-from zraft.node.server.user_code.inner_turns import InnerTurns
+from zraft.node.server.user_code.inner_iterations import InnerIterations
 from zraft.node.server.user_code.query_queue import QueryQueue
 from zraft.node.server.user_code.snapshots import SettledSnapshotter
 from zraft.node.server.user_code.verification.verifier import ResultVerifier
@@ -35,71 +35,71 @@ if TYPE_CHECKING:
     from zraft.node.server.user_code.databases.scans import TableScans
 
 MAX_COPIES_FIRST_MS = 1_000
-"""No inner turn can copy the state, so a series of long calls would leave a copy no time. After
+"""No inner iteration can copy the state, so many long calls would leave a copy no time. After
 each, entries wait for a copy for as long as the call has taken, but no longer than this."""
 
 
 @dataclass(slots=True, kw_only=True)
-class UserCode(TurnHooks):
+class UserCode(IterationHooks):
     """The parts that a node has for the user's code. Those for databases may be None."""
 
     replica: Replica
     routing: RequestRouter
     applier: Applier
     clock_ns: Callable[[], int]
-    settler: ResultVerifier
+    verifier: ResultVerifier
     snapshots: SettledSnapshotter
     versions: ClassUpgrader
     holds: Holds
     code_ahead: CodeAhead
     query_queue: QueryQueue
     class_queries: ClassQueries
-    inner_turns: InnerTurns
+    inner_iterations: InnerIterations
     busy_followers: BusyFollowers
     early_renewals: EarlyRenewals | None
     scans: TableScans | None
     long_queries: LongQueries | None
 
     _is_stopping: bool = False
-    _began: tuple[int, int] = 0, 0  # this turn's flush, on the loop's clock and on `clock_ns`
+    _began: tuple[int, int] = 0, 0  # this iteration's flush, on the loop's clock and on `clock_ns`
     _copies_first_until_ms: int = 0
-    _were_queries_behind: bool = False  # before this turn's reads
+    _were_queries_behind: bool = False  # before this iteration's reads
 
     # State
 
     def settled_index(self) -> int:
         """Return the last index whose result this node may answer from."""
-        return self.settler.settled_index
+        return self.verifier.settled_index
 
     def is_settled(self) -> bool:
         """Return whether all applied entries are settled."""
-        return self.settler.is_settled()
+        return self.verifier.is_settled()
 
     def is_idle(self) -> bool:
         """Return whether this node waits for no peer for long, and no query is long."""
         has_long_query = self.long_queries is not None and self.long_queries.is_busy
-        return self.settler.is_idle and not (has_long_query or self.class_queries.waiting)
+        return self.verifier.is_idle and not (has_long_query or self.class_queries.waiting)
 
     def may_owe_vote(self, now_ms: int) -> bool:
         """Return whether the user's code has run lately."""
-        return now_ms < self.settler.calls_until_ms
+        return now_ms < self.verifier.calls_until_ms
 
-    def needs_full_turn(self) -> bool:
+    def needs_full_iteration(self) -> bool:
         """Return whether queries wait, or results are late."""
         return self.query_queue.is_behind or not self.is_idle()
 
     def next_deadline_ms(self) -> int:
         """Return when `upkeep` has something to do."""
-        due_ms = min(self.holds.compaction.due_ms, self.settler.due_ms)
+        due_ms = min(self.holds.compaction.due_ms, self.verifier.due_ms)
         return due_ms if self.scans is None else min(due_ms, self.scans.due_ms)
 
     def build_parts(self) -> dict[str, str]:
         """Return the parts of the build that this node runs."""
-        return {**self.settler.build.parts}
+        return {**self.verifier.build.parts}
 
     def extend_status(self, status: NodeStatus, now_ms: int) -> NodeStatus:
         """Add the classes, their build, and what they are busy with."""
-        replica, versions, settler = self.replica, self.versions, self.settler
+        replica, versions, verifier = self.replica, self.versions, self.verifier
         loaded = replica.objects.loaded
         databases = [] if replica.durables is None else replica.durables.databases
         failed = [database.failed_migration for database in databases if database.failed_migration]
@@ -107,12 +107,12 @@ class UserCode(TurnHooks):
         scan = None if self.scans is None else self.scans.preparation(now_ms, is_awaited=is_awaited)
         return msgspec.structs.replace(
             status,
-            build=f"{settler.build.fingerprint:014x}",
-            build_tag=settler.build.parts.get(TAG_VARIABLE, ""),
-            awaited_voters=[*map(settler.name_of, settler.awaited_voters)],
-            dispute=settler.dispute,
-            odd_result=settler.findings.odd_result,
-            code_warnings=settler.warnings,
+            build=f"{verifier.build.fingerprint:014x}",
+            build_tag=verifier.build.parts.get(TAG_VARIABLE, ""),
+            awaited_voters=[*map(verifier.name_of, verifier.awaited_voters)],
+            dispute=verifier.dispute,
+            odd_result=verifier.findings.odd_result,
+            code_warnings=verifier.warnings,
             class_version=versions.class_version,
             newest_class_version=versions.newest_version,
             objects={**replica.objects.versions},
@@ -123,7 +123,7 @@ class UserCode(TurnHooks):
             hold=self.holds.status(now_ms),
             waiting_classes=self.code_ahead.waiting_classes(now_ms),
             snapshot_warning=self.snapshots.warning,
-            running_entry=self.inner_turns.running_entry(),
+            running_entry=self.inner_iterations.running_entry(),
             preparation=scan or status.preparation,
         )
 
@@ -135,7 +135,7 @@ class UserCode(TurnHooks):
             case LatencyProbe():
                 self.busy_followers.on_message(message, now_ms)
             case DigestReport():
-                self.settler.on_report(message, now_ms)
+                self.verifier.on_report(message, now_ms)
                 self._use_settled_state(now_ms)
             case TableScan():
                 if self.scans is not None:
@@ -145,41 +145,41 @@ class UserCode(TurnHooks):
         """Stop scanning and checking the present state."""
         if self.scans is not None:
             self.scans.cancel()
-        self.settler.on_replaced()
+        self.verifier.on_replaced()
 
-    # The flush of a full turn
+    # The flush of a full iteration
 
     def before_applying(self, now_ms: int, now_ns: int) -> None:
         """Settle what the peers have confirmed, and do what needs settled state."""
         self._began = now_ms, now_ns
-        settler = self.settler
-        settler.is_stopping = self._is_stopping and not self.routing.undecided
-        settler.begin_turn(now_ms)
+        verifier = self.verifier
+        verifier.is_stopping = self._is_stopping and not self.routing.undecided
+        verifier.begin_iteration(now_ms)
         self._use_settled_state(now_ms)
         self.applier.is_blocked = now_ms < self._copies_first_until_ms and self._is_copying()
         if self.long_queries is not None:
-            self.long_queries.begin_turn(now_ms)
+            self.long_queries.begin_iteration(now_ms)
             self.applier.is_blocked |= self.long_queries.blocks_entries
 
     def _use_settled_state(self, now_ms: int) -> None:
         """Do what has waited for that. The next entries would defer it again."""
-        settler = self.settler
-        if settler.was_unsettled and settler.is_settled() and not self.replica.is_mid_call:
-            settler.was_unsettled = False
+        verifier = self.verifier
+        if verifier.was_unsettled and verifier.is_settled() and not self.replica.is_mid_call:
+            verifier.was_unsettled = False
             self.snapshots.on_settled(now_ms)
             if self.scans is not None:
                 self.scans.on_settled(now_ms)
 
     def send_claim(self) -> None:
         """Send the report that a burst has deferred, if there is one."""
-        if self.settler.reports.has_news:
-            self.settler.send_reports()
+        if self.verifier.reports.has_news:
+            self.verifier.send_reports()
 
     def send_reports(self, now_ms: int) -> None:
         """Send this node's digests or its vote."""
-        if self.settler.reports.has_news:
-            self.settler.send_reports()
-        if self.settler.was_unsettled:
+        if self.verifier.reports.has_news:
+            self.verifier.send_reports()
+        if self.verifier.was_unsettled:
             self._use_settled_state(now_ms)
 
     def _is_copying(self) -> bool:
@@ -197,10 +197,10 @@ class UserCode(TurnHooks):
         self._were_queries_behind = self.query_queue.is_behind
 
     def after_reads(self) -> bool:
-        """Give the waiting queries a time slice, unless this turn's reads have had it."""
+        """Give the waiting queries a time slice, unless this iteration's reads have had it."""
         if self._were_queries_behind:
             began_ms, began_ns = self._began
-            # Deadlines may have passed during this turn's sync, or a long entry.
+            # Deadlines may have passed during this iteration's sync, or a long entry.
             now_ms = began_ms + (self.clock_ns() - began_ns) // 1_000_000
             for ticket in self.query_queue.next_slice(now_ms):
                 self.routing.reads.answer(ticket, now_ms)
@@ -208,36 +208,38 @@ class UserCode(TurnHooks):
 
     def upkeep(self, now_ms: int) -> bool:
         """Report digests, advance a deploy and scan tables; return True if it has proposed."""
-        self.settler.end_turn(now_ms)
-        self.snapshots.sending.on_repairs(self.settler.repairs.wanted_by_followers())
+        self.verifier.end_iteration(now_ms)
+        self.snapshots.sending.on_repairs(self.verifier.repairs.wanted_by_followers())
         has_proposed = self.holds.work(now_ms)
         if self.scans is not None and now_ms >= self.scans.due_ms:
             self.scans.work(now_ms, refuse_clients=self.routing.refuse_all)
-            self.settler.is_damaged = self.scans.is_damaged
+            self.verifier.is_damaged = self.scans.is_damaged
         if self.busy_followers.in_entry_until_ms:
             self.busy_followers.limit_writes(now_ms)
         return has_proposed
 
-    def end_turn(self, now_ms: int) -> bool:
+    def end_iteration(self, now_ms: int) -> bool:
         """Run a long query of a class here, and one of a database if the node has no worker."""
-        has_run = not self._is_stopping and self.class_queries.end_turn(now_ms)
-        return (self.long_queries is not None and self.long_queries.end_turn(now_ms)) or has_run
+        has_run = not self._is_stopping and self.class_queries.end_iteration(now_ms)
+        return (
+            self.long_queries is not None and self.long_queries.end_iteration(now_ms)
+        ) or has_run
 
-    # Inner turns
+    # Inner iterations
 
-    def begin_inner_turn(self, server: Server, now_ms: int) -> None:
+    def begin_inner_iteration(self, server: Server, now_ms: int) -> None:
         """Finish what the interrupted turn had left for later."""
-        self.inner_turns.begin(server, now_ms)
-        calls = self.inner_turns.calls
+        self.inner_iterations.begin(server, now_ms)
+        calls = self.inner_iterations.calls
         self._copies_first_until_ms = now_ms + min(calls.elapsed_ms, MAX_COPIES_FIRST_MS)
 
-    def flush_inner_turn(self, server: Server, now_ms: int) -> None:
+    def flush_inner_iteration(self, server: Server, now_ms: int) -> None:
         """Replicate, but neither apply nor read."""
-        self.inner_turns.flush(server, now_ms)
+        self.inner_iterations.flush(server, now_ms)
 
     def on_call_abandoned(self) -> None:
         """Report the entry that a graceful stop gives up on."""
-        self.inner_turns.on_abandoned()
+        self.inner_iterations.on_abandoned()
 
     # A graceful stop
 
@@ -249,7 +251,7 @@ class UserCode(TurnHooks):
         """Send the callers of long queries to other nodes, and sync the verified digest."""
         if self.long_queries is not None:
             self.long_queries.stop(now_ms)
-        self.settler.on_stop()
+        self.verifier.on_stop()
 
     def wants_last_snapshot(self) -> bool:
         """Return whether the user's code has run since the newest snapshot, and has returned."""

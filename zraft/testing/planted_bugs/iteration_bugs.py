@@ -1,4 +1,4 @@
-"""Planted bugs in a node's turns: outdated input, and passes skipped although there is work.
+"""Planted bugs in a node's iterations: outdated input, and passes skipped although there is work.
 
 `zraft.testing.planted_bugs.catalog` names them.
 """
@@ -9,15 +9,15 @@ from typing import Any, cast
 
 from zraft.core.model import MemberId
 from zraft.core.raft import Raft
-from zraft.node.server.turn import Turn
+from zraft.node.server.iteration import Iteration
 from zraft.transport.base import Peers
 
 _on_applied = Raft.on_applied
-_run = Turn.run
-_run_quickly = Turn.run_quickly
+_run = Iteration.run
+_run_quickly = Iteration.run_quickly
 
 
-def take_messages_at_the_old_time(self: Turn, now_ms: int) -> int:
+def take_messages_at_the_old_time(self: Iteration, now_ms: int) -> int:
     """Handle the peers' messages with the time that was read before they were received."""
     messages = self._peers.receive(self._inbox_frames)
     for message in messages:
@@ -39,7 +39,7 @@ class _PeersWithoutIncarnations:
         return 0
 
 
-def run_with_any_hint(self: Turn) -> bool:
+def run_with_any_hint(self: Iteration) -> bool:
     """Pass every peer-down hint to the core, even if a later incarnation was heard."""
     peers = self._peers
     self._peers = cast("Peers", _PeersWithoutIncarnations(peers))
@@ -56,8 +56,8 @@ def apply_without_another_pass(self: Raft, index: int) -> None:
     self.has_work = had_work
 
 
-def run_with_the_old_deadline(self: Turn, now_ms: int, **inputs: bool) -> None:
-    """Keep the time of the next full turn, whatever timers this turn has set."""
+def run_with_the_old_deadline(self: Iteration, now_ms: int, **inputs: bool) -> None:
+    """Keep the time of the next full iteration, whatever timers this iteration has set."""
     planned = self.quick_until_ms, self._wake_ms
     _run_quickly(self, now_ms, **inputs)
     if min(self._wake_ms, *planned) > now_ms:

@@ -1,4 +1,4 @@
-"""Checks that a quick turn leaves nothing behind that a client or a peer waits for."""
+"""Checks that a quick iteration leaves nothing behind that a client or a peer waits for."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ if TYPE_CHECKING:
 
 
 def check_skipped_passes(node: SimNode, *, now_ms: int, wake_ms: int) -> None:
-    """Run the passes that a quick turn may have skipped; they must find nothing.
+    """Run the passes that a quick iteration may have skipped; they must find nothing.
 
-    `now_ms` is the time of that turn, not of its end: after a sync, a pass could find a watch that
-    has timed out since. `wake_ms` is when the node will run its next turn at the latest.
+    `now_ms` is the time of that iteration, not of its end: after a sync, a pass could find a watch
+    that has timed out since. `wake_ms` is when the node will run its next iteration at the latest.
     """
     server = node.server
     assert server is not None
     if wake_ms <= now_ms:
-        return  # that turn follows at once
+        return  # that iteration follows at once
     name, routing = node.member_id, server.routing
     if server.next_deadline_ms() < wake_ms:
         raise Violation(f"{name}: a quick turn sleeps through a deadline")

@@ -1,8 +1,8 @@
-"""The hook through which a long call lets its node take a turn of the loop.
+"""The hook through which a long call lets its node take an iteration of the loop.
 
-A machine calls `inner_turns.offer()` often while it works. A `Database` does so from SQLite's
+A machine calls `inner_iterations.offer()` often while it works. A `Database` does so from SQLite's
 progress handler, and before each statement. For Python's loops, a timer does
-(`zraft.machine.objects.long_loops`). The node decides whether a turn is due
+(`zraft.machine.objects.long_loops`). The node decides whether an iteration is due
 (`zraft.node.server.user_code.long_calls`). Outside a node, an offer does nothing.
 
 No result may depend on when turns are taken. So an offer changes no replicated state, and
@@ -18,8 +18,8 @@ from typing import Protocol
 from zraft.machine.interruptions import interrupter
 from zraft.machine.limits import query_timer
 
-TURN_FRAMES = 1000
-"""The stack of an inner turn, on top of whatever the call has used."""
+ITERATION_FRAMES = 1000
+"""The stack of an inner iteration, on top of whatever the call has used."""
 
 
 class Host(Protocol):
@@ -27,26 +27,26 @@ class Host(Protocol):
 
     clock_ns: Callable[[], int]
     due_ns: int
-    """When it wants its next turn."""
+    """When it wants its next iteration."""
     failure: BaseException | None
-    """What a turn has raised. The host raises it again, in place of the call's result."""
+    """What an iteration has raised. The host raises it again, in place of the call's result."""
 
-    def take_turn(self) -> None:
-        """Run one inner turn, and set `due_ns`."""
+    def offer_iteration(self) -> None:
+        """Run one inner iteration, and set `due_ns`."""
         ...
 
 
-class InnerTurns:
+class InnerIterations:
     """Connects the running call with its node."""
 
     __slots__ = ("host",)
 
     def __init__(self) -> None:
         self.host: Host | None = None
-        """Set only while a call runs that may be interrupted by turns."""
+        """Set only while a call runs that may be interrupted by iterations."""
 
     def offer(self) -> bool:
-        """Let the node take a turn if one is due; return True if the call must be abandoned."""
+        """Run the node's loop once if that is due; return True if the call must be abandoned."""
         if interrupter.reason:
             interrupter.strike()
         host = self.host
@@ -60,9 +60,9 @@ class InnerTurns:
         try:
             query_timer.is_running = False  # its exception must not strike the node's own code
             self.host = None
-            sys.setrecursionlimit(limit + TURN_FRAMES if limit < 2**30 else limit)
+            sys.setrecursionlimit(limit + ITERATION_FRAMES if limit < 2**30 else limit)
             if host.failure is None:
-                host.take_turn()
+                host.offer_iteration()
         except BaseException as error:  # noqa: BLE001  # sqlite3 would drop it; see `Host.failure`
             host.failure = error
         finally:
@@ -72,5 +72,5 @@ class InnerTurns:
         return host.failure is not None
 
 
-inner_turns = InnerTurns()
+inner_iterations = InnerIterations()
 """The hook of this process."""

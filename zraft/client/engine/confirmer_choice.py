@@ -36,7 +36,7 @@ class _Surveyed(NamedTuple):
     follows: tuple[int, int]  # leader and term
 
 
-class WitnessChoice:
+class ConfirmerChoice:
     """The results of the surveys, and the confirming voters that follow from them."""
 
     def __init__(self, nodes: NodeTable) -> None:
@@ -50,7 +50,7 @@ class WitnessChoice:
         self._pause_ms = FIRST_PAUSE_MS
         self._due_ms = 0
 
-    def witnesses(self, leader: Node, voters: Voters, now_ms: int) -> list[Node] | None:
+    def confirmers(self, leader: Node, voters: Voters, now_ms: int) -> list[Node] | None:
         """Return connected nodes that make a majority with `leader`; None if there are too few."""
         for node in self._chosen or ():
             if node.state is not _UP:
@@ -91,7 +91,7 @@ class WitnessChoice:
             self._surveyed.pop(node, None)  # if it is chosen now, it stays so for this round
             is_idle = node is not server and node.state is _UP and node in self._nodes.ring
             if is_idle and now_ms - since_ms >= RECONNECT_MS:
-                self._nodes.on_missing_witness(node, now_ms)
+                self._nodes.on_missing_confirmer(node, now_ms)
         asked = []
         for node in self._nodes.ring:
             may_vote = node.key < 0 or node.key in voters.ids or node in (self._chosen or ())
@@ -117,9 +117,9 @@ class WitnessChoice:
             self._nodes.on_full(node, reply.delay_ms, now_ms)
         self.drop(node)
 
-    def keep_only(self, witnesses: Sequence[Node], agreed: Collection[int] | None) -> None:
-        """Drop those of `witnesses` whose member ids are not among the ones that `agreed`."""
-        for node in witnesses:
+    def keep_only(self, confirmers: Sequence[Node], agreed: Collection[int] | None) -> None:
+        """Drop the `confirmers` whose member ids are not among the ones that `agreed`."""
+        for node in confirmers:
             answer = self._surveyed.get(node)
             if answer is None or answer.member_id not in (agreed or ()):
                 self.drop(node)

@@ -1,4 +1,4 @@
-"""What a turn does in the middle of a long call (`zraft.node.server.user_code.long_calls`).
+"""What an iteration does in the middle of a long call (`zraft.node.server.user_code.long_calls`).
 
 It votes, replicates, accepts writes and sends snapshots. **It neither applies nor reads, and must
 never call SQLite,** because the state is half changed.
@@ -20,7 +20,7 @@ from zraft.protocol.entries import decode_entry
 from zraft.protocol.node import RunningEntry
 
 
-class InnerTurns:
+class InnerIterations:
     """Takes the place of `Server.flush` while `Replica.is_mid_call`."""
 
     def __init__(
@@ -30,7 +30,7 @@ class InnerTurns:
         applier: Applier,
         report: EventReporter,
         *,
-        settler: ResultVerifier,
+        verifier: ResultVerifier,
         early_renewals: EarlyRenewals | None,
         busy_followers: BusyFollowers,
     ) -> None:
@@ -38,13 +38,13 @@ class InnerTurns:
         self._replica = replica
         self._applier = applier
         self._report = report
-        self._settler = settler
+        self._verifier = verifier
         self._early_renewals = early_renewals
         self._busy_followers = busy_followers
         self._reported = 0, 0  # the last long entry, and its age in that report
 
     def running_entry(self) -> RunningEntry | None:
-        """During an inner turn of an entry, return that entry."""
+        """During an inner iteration of an entry, return that entry."""
         committed = self._applier.committed
         if committed is None or not (self._replica.is_mid_call and self.calls.is_entry):
             return None
@@ -56,7 +56,7 @@ class InnerTurns:
         """Do what the interrupted turn had left for after its entries, before any new input."""
         server.interrupt_flush(now_ms)
         self._applier.answer_batch_so_far()
-        self._settler.end_slice(now_ms)  # the replies to earlier entries leave in this turn
+        self._verifier.end_slice(now_ms)  # the replies to earlier entries leave in this iteration
         elapsed_ms = self.calls.elapsed_ms
         if elapsed_ms > server.raft.state.settings.election_min_ms:
             # Also for a query: it may be about to count the table that it has just walked.
@@ -75,12 +75,12 @@ class InnerTurns:
 
     def flush(self, server: Server, now_ms: int) -> None:
         """Do the steps of `Server.flush` that leave the state machine alone."""
-        self._settler.begin_turn(now_ms)
+        self._verifier.begin_iteration(now_ms)
         server.routing.reading.prune()
         server.replicate(now_ms)
         if self._early_renewals is not None:
             self._early_renewals.answer(server.settled_index, now_ms)
-        self._settler.end_turn(now_ms)
+        self._verifier.end_iteration(now_ms)
         server.snapshots.sending.work(now_ms)
         # The leader counts only bodies, and admits more renewals.
         server.backlog.limit(now_ms, factor=RENEWAL_FACTOR)

@@ -21,12 +21,12 @@ paused too, so the inbox may still look empty; the grace of the stall guard cove
 
 Most turns bring one message or request, or send a heartbeat. A steady node runs these as *quick*
 turns (ADR 21): steps 1, 3 and 4, a leader's timers in the core, and step 7 without the
-upkeep. Each one ends by finding the next deadline, and any other than those gets a full turn on
-time. Upkeep that has no deadline gets one at intervals, which are shorter the more happens.
+upkeep. Each one ends by finding the next deadline, and any other than those gets a full iteration
+on time. Upkeep that has no deadline gets one at intervals, which are shorter the more happens.
 
 During a long call of the user's code, *inner* turns run inside step 7 of another turn
-(`zraft.node.server.user_code.inner_turns`). They are full turns without step 5, whose flush applies
-nothing.
+(`zraft.node.server.user_code.inner_iterations`). They are full iterations without step 5, whose
+flush applies nothing.
 
 Nothing here blocks, and all sockets, files and clocks are injected.
 """
@@ -40,32 +40,32 @@ from zraft.node.server.ports import ClientPort
 from zraft.node.server.server import Server
 from zraft.transport.base import Bulk, Peers
 
-INBOX_FRAMES = 512  # from peers, per turn; then clients, timers and the disk get their turn
-BULK_FRAMES = 4  # chunks per turn, each up to 256 KiB that must be written
-BUSY_INPUTS = 32  # messages, requests and entries since the last full turn
-BUSY_MS = 20  # between two full turns, with that many
-ACTIVE_MS = 100  # between two full turns, until the log has stood still for `SETTLE_MS`
+INBOX_FRAMES = 512  # from peers, per iteration; then clients, timers and the disk get their turn
+BULK_FRAMES = 4  # chunks per iteration, each up to 256 KiB that must be written
+BUSY_INPUTS = 32  # messages, requests and entries since the last full iteration
+BUSY_MS = 20  # between two full iterations, with that many
+ACTIVE_MS = 100  # between two full iterations, until the log has stood still for `SETTLE_MS`
 SETTLE_MS = 500  # the upkeep of an entry takes several steps: watermarks are shared, then saved
-IDLE_MS = 450  # between two full turns otherwise
-SLACK_MS = 50  # each of these intervals may wait this long for a turn that runs anyway
+IDLE_MS = 450  # between two full iterations otherwise
+SLACK_MS = 50  # each of these intervals may wait this long for an iteration that runs anyway
 MIN_STALL_MS = 20
 HAND_OVER_TIMEOUT_MS = 1000
 DRAIN_TIMEOUT_MS = 500
 STOP_QUIET_MS = 20  # without a request before the sockets close: then none is in flight
-INNER_TURN_MS = 20
+INNER_ITERATION_MS = 20
 
 
-def inner_turn_ms(heartbeat_ms: int) -> int:
-    """Return the interval between two inner turns."""
-    return max(1, min(INNER_TURN_MS, heartbeat_ms // 2))
+def inner_iteration_ms(heartbeat_ms: int) -> int:
+    """Return the interval between two inner iterations."""
+    return max(1, min(INNER_ITERATION_MS, heartbeat_ms // 2))
 
 
 class CallAbandoned(BaseException):
     """A graceful stop has given up on a long call. The log still has its entry."""
 
 
-class Turn:
-    """Feeds a `Server` its input and flushes it, one turn at a time. `now_ms` is the clock."""
+class Iteration:
+    """Feeds a `Server` its input and flushes it, one iteration at a time. `now_ms` is the clock."""
 
     def __init__(
         self,
@@ -79,18 +79,18 @@ class Turn:
         stall_grace: bool = True,
         inbox_frames: int = INBOX_FRAMES,
     ) -> None:
-        """The ports are the server's own. `inbox_frames` limits the peer messages per turn."""
+        """The ports are the server's own. `inbox_frames` limits the peer messages per iteration."""
         self.inputs = 0
         """How many messages and requests have arrived so far."""
         self.has_stopped = False
         """Whether a graceful stop is complete: only the sockets are left to close."""
         self.quick_until_ms = 0
-        """A turn that starts earlier may be quick; 0 unless the node is steady."""
-        self.inner_turn_ms = inner_turn_ms(heartbeat_ms)
+        """An iteration that starts earlier may be quick; 0 unless the node is steady."""
+        self.inner_iteration_ms = inner_iteration_ms(heartbeat_ms)
         self._wake_ms = 0  # of a steady node, even if nothing arrives
         self._leader_timer_ms = FAR_MS  # the core's next deadline, if this node leads
         self._caller_ms = 0  # the caller's next deadline
-        self._full_ms = 0  # when the last full turn ended
+        self._full_ms = 0  # when the last full iteration ended
         self._interval_ms = IDLE_MS  # from then to the next one
         self._busy_count = 0  # the inputs and entries at which that becomes `BUSY_MS`
         self._position = self._moved_ms = 0  # of the log, and when it last changed
@@ -104,7 +104,7 @@ class Turn:
         self._stall_grace = stall_grace
         self._inbox_frames = inbox_frames
         self._stop: GracefulStop | None = None
-        self._ended_ms = 0  # when the last turn of a stop ended
+        self._ended_ms = 0  # when the last iteration of a stop ended
 
     def use_clients(self, clients: ClientPort) -> None:
         """Take requests from another port from now on, and let it send the replies."""
@@ -123,7 +123,7 @@ class Turn:
         return True
 
     def run(self) -> bool:
-        """Run a full or an inner turn; return True if another should follow without waiting.
+        """Run a full or an inner iteration; return True if another should follow without waiting.
 
         Raises:
             CallAbandoned: a graceful stop has ended in the middle of a long call.
@@ -131,7 +131,7 @@ class Turn:
         interrupted = self._server.user_code if self._server.replica.is_mid_call else None
         is_inner = interrupted is not None
         if interrupted is not None:
-            interrupted.begin_inner_turn(self._server, self._now_ms())
+            interrupted.begin_inner_iteration(self._server, self._now_ms())
         self.quick_until_ms = 0
         now_ms = self._take_messages(self._now_ms())
         for down in self._peers.downs():
@@ -160,19 +160,20 @@ class Turn:
             raise CallAbandoned
         return more
 
-    def allow_quick_turns(self, now_ms: int, *, until_ms: int) -> None:
-        """Let quick turns follow the last full turn, if this node is steady.
+    def allow_quick_iterations(self, now_ms: int, *, until_ms: int) -> None:
+        """Let quick iterations follow the last full iteration, if this node is steady.
 
-        `until_ms` is the first deadline of the caller. Do not call this if that turn left work.
+        `until_ms` is the first deadline of the caller. Do not call this if that iteration left
+        work.
         """
-        if self._stop is None and self._server.allow_quick_turns():
+        if self._stop is None and self._server.allow_quick_iterations():
             self._full_ms, self._caller_ms = now_ms, until_ms
             self._interval_ms = ACTIVE_MS if now_ms - self._moved_ms < SETTLE_MS else IDLE_MS
             self._busy_count = self.inputs + self._server.steady.position + BUSY_INPUTS
             self._plan(now_ms)
 
     def run_quickly(self, now_ms: int, *, has_messages: bool, has_requests: bool) -> None:
-        """Run a quick turn. It must be before `quick_until_ms`, and no other input may wait."""
+        """Run a quick iteration. It must be before `quick_until_ms`, with no other input due."""
         server = self._server
         is_timer_due = now_ms >= self._leader_timer_ms  # by the time that the stall guard has seen
         if has_messages:
@@ -195,8 +196,8 @@ class Turn:
             self._position, self._moved_ms, self._interval_ms = position, now_ms, ACTIVE_MS
         is_busy = self.inputs + position >= self._busy_count
         upkeep_ms = self._full_ms + (BUSY_MS if is_busy else self._interval_ms)
-        due_ms, core_ms = server.full_turn_due_ms(now_ms), server.raft.next_deadline_ms()
-        if server.raft.state.leadership is None:  # an election needs a full turn
+        due_ms, core_ms = server.full_iteration_due_ms(now_ms), server.raft.next_deadline_ms()
+        if server.raft.state.leadership is None:  # an election needs a full iteration
             self._leader_timer_ms, due_ms = FAR_MS, min(due_ms, core_ms)
         else:
             self._leader_timer_ms = core_ms
@@ -204,7 +205,7 @@ class Turn:
         self._wake_ms = min(due_ms, self._caller_ms, upkeep_ms + SLACK_MS, core_ms)
 
     def next_deadline_ms(self) -> int:
-        """Return when the next turn is due even if nothing arrives."""
+        """Return when the next iteration is due even if nothing arrives."""
         if self.quick_until_ms:
             deadline_ms = self._wake_ms
         else:
@@ -255,7 +256,7 @@ class Turn:
                     server.on_forward_lost(leader, now_ms=now_ms)
 
     def _take_chunks(self) -> None:
-        """Handle a few chunks; the rest follows in the next turn, which starts immediately."""
+        """Handle a few chunks; the rest follows in the next iteration, which starts immediately."""
         chunks = self._bulk.receive(BULK_FRAMES)
         if chunks:
             now_ms = self._now_ms()
@@ -281,7 +282,7 @@ class Turn:
 
 
 class GracefulStop:
-    """A graceful stop in progress. Requests and messages are still handled, turn by turn.
+    """A graceful stop in progress. Requests and messages are still handled, turn by iteration.
 
     transfers    writes wait for the next leader                   a second at most
     refuses      new requests, until none has come for 20 ms and   half a second at most
@@ -321,7 +322,7 @@ class GracefulStop:
     def is_over(self, now_ms: int, *, polled_ms: int) -> bool:
         """Go to the next step if it is time; return whether the node may end now.
 
-        This turn has read everything that arrived by `polled_ms`. On a busy machine that
+        This iteration has read everything that arrived by `polled_ms`. On a busy machine that
         can be long ago, and requests may have come since: the quiet period counts only up to then.
         """
         server = self._server
