@@ -101,7 +101,7 @@ def pip_install(*arguments: str) -> str:
 EXTRAS = {
     "web": ("starlette>=0.40", "uvicorn>=0.30", "prometheus-client>=0.21"),
     "etcd": ("hpack>=4.1,<5", "h11>=0.16", "protobuf>=6.33", "cryptography>=42"),
-    "sqlite": ("apsw>=3.55.0.0",),
+    "sqlite": ("apsw>=3.55.0.0", "isal>=1.9"),
     "s3": ("obstore>=0.12.1",),
     "dask": ("distributed>=2025.1",),
 }

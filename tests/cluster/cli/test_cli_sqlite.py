@@ -225,7 +225,7 @@ def test_without_apsw_help_and_zraft_sql_work_and_each_verb_says_what_to_install
 def test_each_verb_looks_for_apsw_first(zraft, monkeypatch, line):
     monkeypatch.setitem(sys.modules, "apsw", None)
     monkeypatch.delitem(sys.modules, "zraft.sqlite", raising=False)
-    assert "needs the library APSW" in zraft("sqlite", *line.split(), expect=78)
+    assert "needs the libraries APSW" in zraft("sqlite", *line.split(), expect=78)
 
 
 @pytest.mark.thorough

@@ -17,9 +17,10 @@ def python(program):
     )
 
 
-def test_without_apsw_the_import_says_what_to_install():
-    done = python("import sys; sys.modules['apsw'] = None; import zraft.sqlite")
-    assert "pip install apsw" in done.stderr.splitlines()[-1]
+@pytest.mark.parametrize("library", ["apsw", "isal"])
+def test_without_a_library_the_import_says_what_to_install(library):
+    done = python(f"import sys; sys.modules[{library!r}] = None; import zraft.sqlite")
+    assert "pip install apsw isal" in done.stderr.splitlines()[-1]
 
 
 def test_with_apsw_the_import_works():

@@ -27,10 +27,10 @@ def need_apsw() -> None:
     try:
         importlib.import_module("zraft.sqlite")
     except ModuleNotFoundError as error:
-        if error.name != "apsw":
+        if error.name not in {"apsw", "isal"}:
             raise
         raise ConfigError(
-            "zraft sqlite needs the library APSW",
+            "zraft sqlite needs the libraries APSW and isal",
             why="this zraft was installed without its extra `sqlite`",
             try_=install_hint("sqlite"),
         ) from None
