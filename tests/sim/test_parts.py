@@ -176,7 +176,7 @@ def test_no_second_disk_is_lost_before_the_first_member_is_replaced() -> None:
 
 
 def lose_every_disk(world: World) -> None:
-    """Injection all voters, though nobody may."""
+    """Strike all voters, though nobody may."""
     for voter in world.members.newest.voters:
         world.wipes.inject(world.nodes[voter])
 

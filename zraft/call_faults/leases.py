@@ -50,7 +50,7 @@ class EarlyExpiry:
         self._finish = finish
 
     async def before(self, fault: CallFault, call: ProgramCall) -> None:
-        """Injection at a write that a holder is likely to have sent."""
+        """Strike at a write that a holder is likely to have sent."""
         written = fault.counters.value("written")
         with suppress(ZraftError):
             if (due := await self._due_at_write(fault, call)) is None:
@@ -77,7 +77,7 @@ class EarlyExpiry:
         return None
 
     async def after(self, fault: CallFault, call: ProgramCall) -> None:
-        """Injection at a call that has made its client a holder."""
+        """Strike at a call that has made its client a holder."""
         if call.applied and _holder_if_protected(fault, call) is not None:
             fault.counters.add("written")
         with suppress(ZraftError):

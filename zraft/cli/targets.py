@@ -8,28 +8,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated
 
-import typer
-
 from zraft.cli.options import CommandContext
+from zraft.cli.parameters import argument, option
 from zraft.cluster.connect.targets import ResolvedTargets as ResolvedTargets  # noqa: PLC0414
 from zraft.cluster.connect.targets import select
 
 Targets = Annotated[
     list[str],
-    typer.Argument(
-        metavar="TARGET...",
-        help="Nodes by name or role: n1,n3 · leader · followers · down · random:2 · all …",
+    argument(
+        "TARGET...", "Nodes by name or role: n1,n3 · leader · followers · down · random:2 · all …"
     ),
 ]
 ExpectTerm = Annotated[
-    int | None,
-    typer.Option(
-        "--expect-term", metavar="N", help="Act only if this is the current term; otherwise exit 5."
-    ),
+    int | None, option("N", "Act only if this is the current term; otherwise exit 5.")
 ]
-Seed = Annotated[
-    int | None, typer.Option("--seed", metavar="N", help="Choose the same random targets again.")
-]
+Seed = Annotated[int | None, option("N", "Choose the same random targets again.")]
 
 
 def resolve_targets(

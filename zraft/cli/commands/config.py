@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import tomli_w
-import typer
 
 from zraft.advice import suggest
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural
+from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.settings import Settings
 from zraft.inputs.text import escape_controls_in_json
@@ -44,11 +43,11 @@ def _settings_path(text: str) -> Path:
 
 ConfigFile = Annotated[
     Path | None,
-    typer.Option(
-        "--config",
-        metavar="FILE",
+    option(
+        "FILE",
+        "Settings: a TOML file, classroom, dev or wan.",
+        names="--config",
         parser=_settings_path,
-        help="Settings: a TOML file, classroom, dev or wan.",
     ),
 ]
 
@@ -191,11 +190,9 @@ def effective_settings(run: CommandContext, file: Path | None) -> EffectiveSetti
 )
 def show(
     run: CommandContext,
-    origin: Annotated[
-        bool, typer.Option("--origin", help="Show where each value comes from.")
-    ] = False,
+    origin: bool = switch("Show where each value comes from."),
     file: ConfigFile = None,
-) -> int:
+) -> None:
     """Show all settings with their effective values.
 
     Flags override the environment, and that overrides ./zraft.toml, or else the settings that the
@@ -215,7 +212,6 @@ def show(
             _print_toml(run, tomli_w.dumps(result.settings))
 
     run.out.result(result, human)
-    return EXIT_OK
 
 
 class Written(Result, tag="zraft.config.init/1"):
@@ -232,18 +228,17 @@ class Written(Result, tag="zraft.config.init/1"):
 )
 def init(
     run: CommandContext,
-    file: Annotated[
-        Path | None,
-        typer.Argument(metavar="[FILE]", help="The file to write (default: zraft.toml)."),
-    ] = None,
-    source: Annotated[
-        str,
-        typer.Option(
-            "--from", metavar="KIND", help="Settings to start from: default, dev, classroom or wan."
-        ),
-    ] = "default",
-    force: Annotated[bool, typer.Option("--force", help="Replace the file if it exists.")] = False,
-) -> int:
+    file: Path | None = argument(
+        "[FILE]", "The file to write (default: zraft.toml).", default=None
+    ),
+    source: str = option(
+        "KIND",
+        "Settings to start from: default, dev, classroom or wan.",
+        default="default",
+        names="--from",
+    ),
+    force: bool = switch("Replace the file if it exists."),
+) -> None:
     """Write a settings file that explains every key. zraft cluster up reads ./zraft.toml.
 
     All keys of the default file are commented out, so that you keep getting the defaults of newer
@@ -275,7 +270,6 @@ def init(
     result = Written(str(path), source)
     line = f"wrote {path}; edit it, then run: " + suggest("config validate", path)
     run.out.result(result, lambda: run.out.line(line))
-    return EXIT_OK
 
 
 def _commented(line: str) -> str:
@@ -297,13 +291,10 @@ class Valid(Result, tag="zraft.config.validate/1"):
 )
 def validate(
     run: CommandContext,
-    file: Annotated[
-        Path | None,
-        typer.Argument(
-            metavar="[FILE]", parser=_settings_path, help="The file to check (default: zraft.toml)."
-        ),
-    ] = None,
-) -> int:
+    file: Path | None = argument(
+        "[FILE]", "The file to check (default: zraft.toml).", default=None, parser=_settings_path
+    ),
+) -> None:
     """Check a settings file without the environment. Exit 78 if it is invalid."""
     from zraft.cluster.checks.settings import by_key
     from zraft.cluster.settings_resolver import Resolved, find_machine
@@ -326,7 +317,6 @@ def validate(
         run.out.message(f"{path} is valid; it sets {plural(len(given), 'key')}")
 
     run.out.result(result, human)
-    return EXIT_OK
 
 
 def _print_toml(run: CommandContext, text: str) -> None:

@@ -19,8 +19,8 @@ from zraft.advice import suggest
 from zraft.cli.commands.sim.options import COUNTEREXAMPLE
 from zraft.cli.commands.sim.verbs import DEFAULT_TIME, Break, Nodes, Time, simulate
 from zraft.cli.durations import parse_duration_ms
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, GroupWithDefault, command, noun
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.stdout import STDOUT_PATHS, make_file_private
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
 from zraft.inputs.text import install_hint, printable
@@ -114,11 +114,8 @@ def _last_error(directory: Path) -> str:
 @command(app, "dashboard open", examples=["zraft dashboard", "zraft dashboard --read-only -C exp1"])
 def open_(
     run: CommandContext,
-    read_only: Annotated[
-        bool,
-        typer.Option("--read-only", help="Print a link that allows viewing but no actions."),
-    ] = False,
-) -> int:
+    read_only: bool = switch("Print a link that allows viewing but no actions."),
+) -> None:
     """Print a link to the live page. It is valid until the cluster is down.
 
     Any user of this machine who has the link can use the page's controls.
@@ -143,7 +140,6 @@ def open_(
         url = page_url(run, "look" if read_only else "act")
     document = {"schema": "zraft.dashboard/1", "ok": True, "url": url, "read_only": read_only}
     run.out.result(document, lambda: run.out.line(url))
-    return EXIT_OK
 
 
 @command(
@@ -158,23 +154,14 @@ def open_(
 )
 def export(
     run: CommandContext,
-    file: Annotated[
-        str, typer.Argument(metavar="FILE", help="The HTML file to write; - is stdout.")
-    ],
-    from_: Annotated[
-        str | None,
-        typer.Option(
-            "--from",
-            metavar="WHAT",
-            help="Record this instead of the cluster: a log directory, the directory of a"
-            " `zraft run` or `zraft check run`, a seed of `zraft sim run`, or a file of"
-            " `zraft sim explore`.",
-        ),
-    ] = None,
-    since: Annotated[
-        str | None,
-        typer.Option("--since", metavar="TIME", help="Record only the last 30s, 5m …"),
-    ] = None,
+    file: str = argument("FILE", "The HTML file to write; - is stdout."),
+    from_: str | None = option(
+        "WHAT",
+        "Record this instead of the cluster: a log directory, the directory of a"
+        " `zraft run` or `zraft check run`, a seed of `zraft sim run`, or a file of"
+        " `zraft sim explore`.",
+    ),
+    since: str | None = option("TIME", "Record only the last 30s, 5m …"),
     values: Annotated[
         bool | None,
         typer.Option(
@@ -186,7 +173,7 @@ def export(
     time: Time = DEFAULT_TIME,
     nodes: Nodes = None,
     broken: Break = None,
-) -> int:
+) -> None:
     """Export a recording as one HTML file, which needs no server and no network.
 
     It is built from logs, so the cluster may be stopped. The page's URL holds the current position
@@ -213,7 +200,6 @@ def export(
     if values is False:
         recording.drop_values()
     _write_page(run, file, recording, is_private=bool(values))
-    return EXIT_OK
 
 
 def _write_page(

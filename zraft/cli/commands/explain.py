@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from importlib import import_module
 from itertools import pairwise
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
 import typer
@@ -24,6 +24,7 @@ from zraft import errors
 from zraft.advice import Advisor
 from zraft.cli.errors import EXIT_INTERNAL, EXIT_OK, OTHER_EXIT_CODES
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import argument
 from zraft.cli.render.prose import WIDTH, wrap
 from zraft.cli.shared.language import Language, chosen_language
 from zraft.cluster.health.problems.codes import CODES
@@ -86,10 +87,9 @@ class Topics(Result, tag="zraft.explain/1", kw_only=True):
 )
 def explain(
     run: CommandContext,
-    words: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="[TOPIC]", help="An idea, a problem, an event or an error code."),
-    ] = None,
+    words: list[str] | None = argument(
+        "[TOPIC]", "An idea, a problem, an event or an error code.", default=None
+    ),
     lang: Language = None,
 ) -> int:
     """Explain an idea, problem, event, error code or exit code. Without TOPIC, list the ideas."""

@@ -5,15 +5,15 @@ from __future__ import annotations
 import sys
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING
 
-import typer
 from msgspec import UNSET, UnsetType
 
 from zraft.advice import quoted, suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
+from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import printable
 from zraft.protocol.results import Result
@@ -42,10 +42,8 @@ class Installed(Result, tag="zraft.host.install/1"):
 @command(app, "host install", examples=["zraft host install", "zraft host install --print"])
 def install(
     run: CommandContext,
-    only_print: Annotated[
-        bool, typer.Option("--print", help="Show the systemd unit and change nothing.")
-    ] = False,
-) -> int:
+    only_print: bool = switch("Show the systemd unit and change nothing.", names="--print"),
+) -> None:
     """Have systemd start this machine's nodes at boot. It runs as you and needs no root."""
     from zraft.cluster.provision.service import install as install_unit
     from zraft.cluster.provision.service import unit_for
@@ -71,7 +69,6 @@ def install(
         run.out.line(f"After an upgrade: systemctl --user reload {service}")
 
     run.out.result(result, human)
-    return EXIT_OK
 
 
 @command(
@@ -81,33 +78,13 @@ def install(
 )
 def run_(
     run: CommandContext,
-    host: Annotated[
-        str | None,
-        typer.Option(
-            "--host",
-            metavar="ADDR",
-            help="This machine's current address, if it can change.",
-        ),
-    ] = None,
-    http: Annotated[
-        str | None,
-        typer.Option(
-            "--http", metavar="[ADDR:]PORT", help="Address for /live, /ready and /metrics."
-        ),
-    ] = None,
-    hosts: Annotated[
-        Path | None,
-        typer.Option(
-            "--hosts",
-            metavar="FILE",
-            help="Join the cluster of the hosts in this file as soon as there is one"
-            " (env: ZRAFT_HOSTS).",
-        ),
-    ] = None,
-    no_create: Annotated[
-        bool,
-        typer.Option("--no-create", help="Wait for a restore, even if the hosts file is new."),
-    ] = False,
+    host: str | None = option("ADDR", "This machine's current address, if it can change."),
+    http: str | None = option("[ADDR:]PORT", "Address for /live, /ready and /metrics."),
+    hosts: Path | None = option(
+        "FILE",
+        "Join the cluster of the hosts in this file as soon as there is one (env: ZRAFT_HOSTS).",
+    ),
+    no_create: bool = switch("Wait for a restore, even if the hosts file is new."),
 ) -> int:
     """Start this machine's nodes and supervise them in the foreground.
 
@@ -157,7 +134,7 @@ class Reloaded(Result, tag="zraft.host.reload/1"):
 
 
 @command(app, "host reload", examples=["zraft host reload"])
-def reload(run: CommandContext) -> int:
+def reload(run: CommandContext) -> None:
     """Replace the supervisor of a systemd service, and wait for the new one.
 
     This is the ExecReload= of the unit: run systemctl reload zraft. The nodes keep running.
@@ -166,7 +143,6 @@ def reload(run: CommandContext) -> int:
 
     result = Reloaded(reload_service(run.environ))
     run.out.result(result, lambda: None)  # the service's log has only JSON lines
-    return EXIT_OK
 
 
 @command(
@@ -176,14 +152,10 @@ def reload(run: CommandContext) -> int:
 )
 def find_(
     run: CommandContext,
-    addresses: Annotated[
-        list[str],
-        typer.Argument(
-            metavar="ADDR...",
-            help="The current address of another host, with :PORT if its first port has changed.",
-        ),
-    ],
-) -> int:
+    addresses: list[str] = argument(
+        "ADDR...", "The current address of another host, with :PORT if its first port has changed."
+    ),
+) -> None:
     """Reconnect this machine after the addresses of all hosts have changed.
 
     It works on a host, and with an access file. A host that is found passes on the addresses that
@@ -222,7 +194,6 @@ def find_(
             run.out.line("If it has moved too: " + suggest("host find ADDRESS"))
 
     run.out.result(result, human)
-    return EXIT_OK
 
 
 class Code(Result, tag="zraft.host.code/1"):
@@ -233,7 +204,7 @@ class Code(Result, tag="zraft.host.code/1"):
 
 
 @command(app, "host code", examples=["zraft host code", "zraft host code --field code"])
-def code(run: CommandContext) -> int:
+def code(run: CommandContext) -> None:
     """Print the command that renews an outdated access file or member list on another machine.
 
     The code holds this host's address and public key. It is no secret, and grants nothing.
@@ -249,7 +220,6 @@ def code(run: CommandContext) -> int:
         run.out.line("  " + suggest("cluster renew", text))
 
     run.out.result(result, human)
-    return EXIT_OK
 
 
 class HostKeys(Result, tag="zraft.host.keys/1"):
@@ -273,23 +243,11 @@ class HostKeys(Result, tag="zraft.host.keys/1"):
 )
 def keys(
     run: CommandContext,
-    names: Annotated[
-        list[str],
-        typer.Argument(
-            metavar="NAME...", help="Names or addresses at which hosts will be reached."
-        ),
-    ],
-    add: Annotated[
-        Path | None, typer.Option("--add", metavar="FILE", help="Keep the hosts of this file.")
-    ] = None,
-    into: Annotated[
-        Path | None,
-        typer.Option(
-            "--into",
-            metavar="DIR",
-            help="Write hosts.toml, app.zraft and admin.zraft into this new directory.",
-        ),
-    ] = None,
+    names: list[str] = argument("NAME...", "Names or addresses at which hosts will be reached."),
+    add: Path | None = option("FILE", "Keep the hosts of this file."),
+    into: Path | None = option(
+        "DIR", "Write hosts.toml, app.zraft and admin.zraft into this new directory."
+    ),
 ) -> int:
     """Print a hosts file: keys for machines that do not exist yet.
 
@@ -339,7 +297,7 @@ def _write_keys(run: CommandContext, file: HostsFile, directory: Path) -> int:
 
 
 @command(app, "host rekey", examples=["zraft host rekey"])
-def rekey(run: CommandContext) -> int:
+def rekey(run: CommandContext) -> None:
     """Replace this machine's key, for example because it may have leaked.
 
     Its nodes restart once. It refuses if too few of the other hosts are up. If it is interrupted,
@@ -362,4 +320,3 @@ def rekey(run: CommandContext) -> int:
         run.out.hint("invitations of this machine name the old key: " + invite)
 
     run.out.result(result, human)
-    return EXIT_OK

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
-
-import typer
 
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.stdout import make_file_private
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
@@ -54,34 +52,16 @@ class AddedKey(Result, tag="zraft.key.add/1"):
 )
 def add(
     run: CommandContext,
-    label: Annotated[str, typer.Argument(metavar="LABEL", help="A name for the key.")],
-    role: Annotated[
-        str,
-        typer.Option("--role", metavar="ROLE", help="client, reader, or admin: all commands."),
-    ] = "client",
-    etcd_password: Annotated[
-        bool,
-        typer.Option("--etcd-password", help="Print a password for the etcd API instead."),
-    ] = False,
-    etcd_certificate: Annotated[
-        Path | None,
-        typer.Option(
-            "--etcd-certificate",
-            metavar="FILE",
-            help="Accept this client certificate at the etcd API instead.",
-        ),
-    ] = None,
-    etcd_common_name: Annotated[
-        str | None,
-        typer.Option(
-            "--etcd-common-name",
-            metavar="NAME",
-            help="Accept every certificate of --etcd-ca with this common name instead.",
-        ),
-    ] = None,
-    user: Annotated[
-        str | None, typer.Option("--user", metavar="USER", help="Limit it to this user's rights.")
-    ] = None,
+    label: str = argument("LABEL", "A name for the key."),
+    role: str = option("ROLE", "client, reader, or admin: all commands.", default="client"),
+    etcd_password: bool = switch("Print a password for the etcd API instead."),
+    etcd_certificate: Path | None = option(
+        "FILE", "Accept this client certificate at the etcd API instead."
+    ),
+    etcd_common_name: str | None = option(
+        "NAME", "Accept every certificate of --etcd-ca with this common name instead."
+    ),
+    user: str | None = option("USER", "Limit it to this user's rights."),
 ) -> int:
     """Create a key and print the file that gives access with it.
 
@@ -168,7 +148,7 @@ def _add_for_etcd(
 
 
 @command(app, "key list", examples=["zraft key list", "zraft key list --json"])
-def list_(run: CommandContext) -> int:
+def list_(run: CommandContext) -> None:
     """List the keys that have access: hosts, machines, invitations."""
     from zraft.cli.shared.users import named_roles
     from zraft.cluster.control import Cluster
@@ -186,7 +166,6 @@ def list_(run: CommandContext) -> int:
         run.out.table(("LABEL", "ROLE", "KEY", "NODES"), rows)
 
     run.out.result(result, human)
-    return EXIT_OK
 
 
 class Revoked(Result, tag="zraft.key.revoke/1"):
@@ -198,11 +177,8 @@ class Revoked(Result, tag="zraft.key.revoke/1"):
 @command(app, "key revoke", examples=["zraft key revoke laptop", "zraft key revoke 3f9a01c2d4"])
 def revoke(
     run: CommandContext,
-    which: Annotated[
-        str,
-        typer.Argument(metavar="LABEL", help="The label, or the first digits of a key."),
-    ],
-) -> int:
+    which: str = argument("LABEL", "The label, or the first digits of a key."),
+) -> None:
     """Refuse a key from now on, on all nodes. It can't be undone, but you can add a new one."""
     from zraft.cli.shared.users import named_roles
     from zraft.cluster.control import Cluster
@@ -219,4 +195,3 @@ def revoke(
         run.out.line(f"revoked {gone[0].label} ({roles}{count})")
 
     run.out.result(result, human)
-    return EXIT_OK

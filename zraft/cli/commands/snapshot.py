@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING
 
 import msgspec
-import typer
 
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Output, join_and
+from zraft.cli.parameters import argument, option
 from zraft.cluster.connect.targets import select
 from zraft.errors import EXIT_DATA, Unavailable
 from zraft.protocol.results import Result
@@ -96,10 +96,10 @@ class Shown(Result, tag="zraft.snapshot.show/1", kw_only=True):
 @command(app, "snapshot take", examples=["zraft snapshot take leader", "zraft snapshot take all"])
 def take(
     run: CommandContext,
-    target: Annotated[
-        str, typer.Argument(metavar="TARGET", help="Nodes by name or role: n2 · leader · all …")
-    ] = "leader",
-) -> int:
+    target: str = argument(
+        "TARGET", "Nodes by name or role: n2 · leader · all …", default="leader"
+    ),
+) -> None:
     """Take a snapshot now and wait until its file is complete."""
     from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
     from zraft.cluster.control import Cluster
@@ -119,16 +119,14 @@ def take(
         for one in files
     )
     run.out.result(taken, lambda: run.out.lines(lines))
-    return EXIT_OK
 
 
 @command(app, "snapshot list", examples=["zraft snapshot list", "zraft snapshot list n1"])
 def list_(
     run: CommandContext,
-    nodes: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="[NAME...]", help="List only the snapshots of these nodes."),
-    ] = None,
+    nodes: list[str] | None = argument(
+        "[NAME...]", "List only the snapshots of these nodes.", default=None
+    ),
 ) -> int:
     """List the snapshots on the disks of all nodes. Exit 65 if one is damaged."""
     from zraft.cluster.backup.snapshots import snapshots_of
@@ -160,15 +158,8 @@ def list_(
 @command(app, "snapshot show", examples=["zraft snapshot show n1", "zraft snapshot show n1 --json"])
 def show(
     run: CommandContext,
-    node: Annotated[
-        str, typer.Argument(metavar="NAME", help="Show the newest snapshot of this node.")
-    ],
-    index: Annotated[
-        int | None,
-        typer.Option(
-            "--index", metavar="N", help="Show the snapshot that ends at this index instead."
-        ),
-    ] = None,
+    node: str = argument("NAME", "Show the newest snapshot of this node."),
+    index: int | None = option("N", "Show the snapshot that ends at this index instead."),
 ) -> int:
     """Show what a snapshot holds, and check every byte of it. Exit 65 if it is damaged."""
     return show_snapshot(run, node, index)

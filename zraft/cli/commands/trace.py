@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from itertools import groupby
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
 import typer
@@ -17,9 +17,9 @@ import typer
 from zraft.advice import suggest
 from zraft.cli.commands.logs.printer import time_of
 from zraft.cli.commands.logs.verbs import open_files, report_gaps
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
+from zraft.cli.parameters import argument
 from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.cluster.logs.request_search import RequestSearch, find_request, line_time
 from zraft.cluster.logs.request_trace import RequestStep, request_steps
@@ -49,10 +49,8 @@ CODES = {
 @command(app, "trace", examples=["zraft trace 1f-3", "zraft trace 1f-3 --json"])
 def trace(
     run: CommandContext,
-    request: Annotated[
-        str, typer.Argument(metavar="REQUEST", help="Its id, e.g. 1f-3, as in errors and logs.")
-    ],
-) -> int:
+    request: str = argument("REQUEST", "Its id, e.g. 1f-3, as in errors and logs."),
+) -> None:
     """Show the path of one request through all nodes, step by step.
 
     The nodes must have traced it: see logging.trace.
@@ -66,12 +64,11 @@ def trace(
     steps = read_steps(run, request)
     if not run.out.machine:
         run.out.lines(timeline(request, steps, run.out.paint))
-        return EXIT_OK
+        return
     for step in steps:
         document = msgspec.to_builtins(step)
         value = document if run.out.field is None else document.get(run.out.field, "")
         run.out.value(value if isinstance(value, str) else to_json(value))
-    return EXIT_OK
 
 
 # ------------------------------------------------------------------------------------- reading

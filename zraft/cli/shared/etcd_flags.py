@@ -7,40 +7,23 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
-import typer
-
+from zraft.cli.parameters import option, switch
 from zraft.errors import ControlError
 from zraft.inputs.settings import TLS_FILES
 from zraft.inputs.text import printable
 
 Etcd = Annotated[
     str | None,
-    typer.Option(
-        "--etcd",
-        metavar="[[ADDR:]PORT]",
-        help="Serve etcd's API, one port per node (default: 127.0.0.1:2379; 0: free ports; off).",
+    option(
+        "[[ADDR:]PORT]",
+        "Serve etcd's API, one port per node (default: 127.0.0.1:2379; 0: free ports; off).",
     ),
 ]
-EtcdCert = Annotated[
-    Path | None,
-    typer.Option("--etcd-cert", metavar="FILE", help="Serve it over TLS, with this certificate."),
-]
-EtcdKey = Annotated[
-    Path | None,
-    typer.Option("--etcd-key", metavar="FILE", help="The private key of that certificate."),
-]
-EtcdCa = Annotated[
-    Path | None,
-    typer.Option(
-        "--etcd-ca", metavar="FILE", help="Require a password, or a certificate of this CA."
-    ),
-]
+EtcdCert = Annotated[Path | None, option("FILE", "Serve it over TLS, with this certificate.")]
+EtcdKey = Annotated[Path | None, option("FILE", "The private key of that certificate.")]
+EtcdCa = Annotated[Path | None, option("FILE", "Require a password, or a certificate of this CA.")]
 EtcdInsecure = Annotated[
-    bool,
-    typer.Option(
-        "--etcd-insecure",
-        help="Give all rights to everyone who reaches the plain port, on any address.",
-    ),
+    bool, switch("Give all rights to everyone who reaches the plain port, on any address.")
 ]
 
 

@@ -42,7 +42,7 @@ def striking(is_due):
 
 
 def at_start_of_call(name):
-    """Injection before the first line of the call from SQLite to a function."""
+    """Strike before the first line of the call from SQLite to a function."""
 
     def is_due(frame):
         function = frame.f_locals.get("function") if frame.f_code.co_name == "_run" else None

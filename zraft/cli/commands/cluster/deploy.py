@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
-
-import typer
+from typing import TYPE_CHECKING
 
 from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import app
@@ -14,6 +12,7 @@ from zraft.cli.commands.cluster.restart import LONG_WAIT_MS, TIMEOUT_MS, show_re
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import switch
 from zraft.errors import ConfigError, ControlError
 from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals
@@ -38,20 +37,10 @@ FINISH_MS = IdleTimeout(600_000)
 )
 def deploy(
     run: CommandContext,
-    hold: Annotated[
-        bool,
-        typer.Option("--hold", help="Only hold the commands, for a restart or a deploy to follow."),
-    ] = False,
-    check: Annotated[
-        bool, typer.Option("--check", help="In a new image: only check it, and try its migrations.")
-    ] = False,
-    prepare: Annotated[
-        bool,
-        typer.Option("--prepare", help="In a new image: check it, and hold the commands for it."),
-    ] = False,
-    finish: Annotated[
-        bool, typer.Option("--finish", help="In a new image: wait until the cluster runs it.")
-    ] = False,
+    hold: bool = switch("Only hold the commands, for a restart or a deploy to follow."),
+    check: bool = switch("In a new image: only check it, and try its migrations."),
+    prepare: bool = switch("In a new image: check it, and hold the commands for it."),
+    finish: bool = switch("In a new image: wait until the cluster runs it."),
 ) -> int:
     """Switch the cluster to the installed code of your classes. Past results stay as they are.
 

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
-
 from zraft.cli.options import noun
+from zraft.cli.parameters import option
 from zraft.errors import ControlError
 from zraft.transport.deadlines import IdleTimeout
 
@@ -21,12 +20,7 @@ app = noun(
 )
 
 Listen = Annotated[
-    str | None,
-    typer.Option(
-        "--listen",
-        metavar="ADDR",
-        help="Address to bind if --host is behind NAT (0.0.0.0: all interfaces).",
-    ),
+    str | None, option("ADDR", "Address to bind if --host is behind NAT (0.0.0.0: all interfaces).")
 ]
 
 UP_TIMEOUT_MS = IdleTimeout(30_000)

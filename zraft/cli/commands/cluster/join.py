@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
-
-import typer
+from typing import TYPE_CHECKING
 
 from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import Listen, app, parse_host_flags
 from zraft.cli.durations import format_ms, parse_duration_ms
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and, plural
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.render.up import join_command
 from zraft.cli.stdout import make_file_private
 from zraft.cluster.health.voters import may_fail
@@ -53,20 +51,11 @@ class Invitation(Result, tag="zraft.cluster.invite/1"):
 )
 def invite(
     run: CommandContext,
-    lasts: Annotated[
-        str, typer.Option("--for", metavar="TIME", help="Validity of the code (default: 1h).")
-    ] = "1h",
-    uses: Annotated[
-        int | None,
-        typer.Option(
-            "--uses",
-            metavar="N",
-            min=1,
-            max=MAX_USES,
-            help="Number of machines that may use the code (default: unlimited).",
-        ),
-    ] = None,
-) -> int:
+    lasts: str = option("TIME", "Validity of the code (default: 1h).", default="1h", names="--for"),
+    uses: int | None = option(
+        "N", "Number of machines that may use the code (default: unlimited).", min=1, max=MAX_USES
+    ),
+) -> None:
     """Print the command with which another machine joins the cluster.
 
     The code is all that a machine needs to join: treat it like a password.
@@ -87,7 +76,6 @@ def invite(
 
     make_file_private(run.out.stdout)
     run.out.result(Invitation(run.cluster, code, for_ms, uses), human)
-    return EXIT_OK
 
 
 @command(
@@ -100,29 +88,19 @@ def invite(
 )
 def join(
     run: CommandContext,
-    code: Annotated[
-        list[str],
-        typer.Argument(
-            metavar="CODE",
-            help="- reads the code of zraft cluster invite from stdin. As an argument, other users"
-            " can see it in ps.",
-        ),
-    ],
-    host: Annotated[
-        str | None,
-        typer.Option(
-            "--host",
-            metavar="ADDR[:PORT]",
-            help="Address to advertise (default: that of zraft host run, or the one that routes"
-            " to the cluster).",
-        ),
-    ] = None,
+    code: list[str] = argument(
+        "CODE",
+        "- reads the code of zraft cluster invite from stdin. As an argument, other users"
+        " can see it in ps.",
+    ),
+    host: str | None = option(
+        "ADDR[:PORT]",
+        "Address to advertise (default: that of zraft host run, or the one that routes"
+        " to the cluster).",
+    ),
     listen: Listen = None,
-    replace: Annotated[
-        str | None,
-        typer.Option("--replace", metavar="NAME", help="Replace this lost node."),
-    ] = None,
-) -> int:
+    replace: str | None = option("NAME", "Replace this lost node."),
+) -> None:
     """Make this machine a host of a cluster, with a node that votes.
 
     It takes the settings of the host that invited it. If it is interrupted, run the same
@@ -170,7 +148,6 @@ def join(
     ):
         run.out.warning(warning)
     run.out.result(result, lambda: run.out.lines(joined_lines(result, run.out.paint("✓", "green"))))
-    return EXIT_OK
 
 
 def _without_cluster_flag(run: CommandContext, text: str) -> str:
@@ -219,11 +196,8 @@ class Context(Result, tag="zraft.cluster.use/1"):
 )
 def use(
     run: CommandContext,
-    file: Annotated[
-        str,
-        typer.Argument(metavar="FILE", help="An access file from zraft key add; - reads stdin."),
-    ],
-) -> int:
+    file: str = argument("FILE", "An access file from zraft key add; - reads stdin."),
+) -> None:
     """Install an access file, to reach a cluster that runs elsewhere.
 
     On this machine, the cluster is then named after the file: -C prod for prod.zraft.
@@ -245,7 +219,6 @@ def use(
         run.out.hint("try it: " + suggest("kv get hello", cluster=name))
 
     run.out.result(result, human)
-    return EXIT_OK
 
 
 def _name_after(file: str) -> str:
@@ -281,20 +254,10 @@ def _read(file: str, what: str) -> str:
 )
 def renew(
     run: CommandContext,
-    code: Annotated[
-        list[str], typer.Argument(metavar="CODE", help="The code from zraft host code.")
-    ],
-    file: Annotated[
-        Path | None,
-        typer.Option(
-            "--file", metavar="FILE", help="Rewrite this access file, not the installed one."
-        ),
-    ] = None,
-    restored: Annotated[
-        bool,
-        typer.Option("--restored", help="Switch to a cluster that was restored from a backup."),
-    ] = False,
-) -> int:
+    code: list[str] = argument("CODE", "The code from zraft host code."),
+    file: Path | None = option("FILE", "Rewrite this access file, not the installed one."),
+    restored: bool = switch("Switch to a cluster that was restored from a backup."),
+) -> None:
     """Learn the hosts' current keys and addresses, if all that this machine knows are outdated.
 
     It works for an access file, and for a host that was off for long. The machine keeps its own
@@ -322,4 +285,3 @@ def renew(
             run.out.line("This is a new cluster: restart the programs that used the old one.")
 
     run.out.result(result, human)
-    return EXIT_OK

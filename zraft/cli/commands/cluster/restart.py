@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
-
-import typer
+from typing import TYPE_CHECKING
 
 from zraft.advice import Text, suggest
 from zraft.cli.commands.cluster.group import app
 from zraft.cli.commands.node.lifecycle import raise_failures
 from zraft.cli.durations import format_ms
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import switch
 from zraft.errors import ControlError
 from zraft.transport.deadlines import IdleTimeout
 
@@ -30,20 +28,11 @@ LONG_WAIT_MS = 3_000  # longer than an election
 )
 def restart(
     run: CommandContext,
-    rolling: Annotated[
-        bool,
-        typer.Option(
-            "--rolling", help="Restart one node after the other, the leader last (default)."
-        ),
-    ] = False,
-    at_once: Annotated[
-        bool,
-        typer.Option(
-            "--all-at-once",
-            help="Kill all nodes with SIGKILL, then start them: a test of durability.",
-        ),
-    ] = False,
-) -> int:
+    rolling: bool = switch("Restart one node after the other, the leader last (default)."),
+    at_once: bool = switch(
+        "Kill all nodes with SIGKILL, then start them: a test of durability.", names="--all-at-once"
+    ),
+) -> None:
     """Restart all nodes while the cluster keeps serving requests.
 
     They restart one after the other: each must have caught up before the next one stops. The leader
@@ -74,7 +63,6 @@ def restart(
         *environments.other_python_warnings(cluster.supervisor()),
     ):
         run.out.warning(warning)
-    return EXIT_OK
 
 
 def _rolling(run: CommandContext, cluster: Cluster) -> RestartResult:

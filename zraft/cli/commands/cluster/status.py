@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
-from typing import Annotated
-
-import typer
 
 from zraft import clock
 from zraft.advice import suggest
@@ -14,6 +11,7 @@ from zraft.cli.commands.cluster.group import app
 from zraft.cli.errors import EXIT_DEGRADED, EXIT_NO_QUORUM, EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output
+from zraft.cli.parameters import switch
 from zraft.errors import NotRunning, ZraftError
 from zraft.protocol.results import Result
 
@@ -56,16 +54,9 @@ def short_status(name: str, environ: Mapping[str, str]) -> str:
 )
 def status(
     run: CommandContext,
-    exit_code: Annotated[
-        bool,
-        typer.Option(
-            "--exit-code", help="Exit 10 if the cluster is degraded, 11 if it has no quorum."
-        ),
-    ] = False,
-    watch: Annotated[bool, typer.Option("--watch", help="Repeat every second.")] = False,
-    etcd_urls: Annotated[
-        bool, typer.Option("--etcd-urls", help="Print only the etcd API's URLs, with commas.")
-    ] = False,
+    exit_code: bool = switch("Exit 10 if the cluster is degraded, 11 if it has no quorum."),
+    watch: bool = switch("Repeat every second."),
+    etcd_urls: bool = switch("Print only the etcd API's URLs, with commas."),
 ) -> int:
     """Show the state of every node, and the cluster's problems."""
     from zraft.cli.shared.status import observe, print_status

@@ -25,6 +25,7 @@ from zraft.cli.commands.cluster.group import (
 from zraft.cli.commands.config import ConfigFile, cluster_settings
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import option, switch
 from zraft.cli.render.up import print_changes, print_up, show_progress
 from zraft.cli.shared.etcd_flags import (
     Etcd,
@@ -49,50 +50,43 @@ if TYPE_CHECKING:
 
 INVITE_TIMEOUT_MS = 10_000
 
-Nodes = Annotated[
-    int | None, typer.Option("--nodes", "-n", metavar="N", help="Number of nodes (default: 5).")
-]
+Nodes = Annotated[int | None, option("N", "Number of nodes (default: 5).", names="-n")]
 Directory = Annotated[
-    str | None,
-    typer.Option("--dir", metavar="DIR", help="Keep the cluster's data in this directory."),
+    str | None, option("DIR", "Keep the cluster's data in this directory.", names="--dir")
 ]
 Machine = Annotated[
     str | None,
-    typer.Option(
-        "--state-machine",
-        metavar="MODULE:CLASS",
-        help="Replicate this state machine instead of the key-value store.",
+    option(
+        "MODULE:CLASS",
+        "Replicate this state machine instead of the key-value store.",
+        names="--state-machine",
     ),
 ]
 Objects = Annotated[
     list[str] | None,
-    typer.Option(
-        "--object",
-        metavar="MODULE:CLASS",
-        help="Add this replicated class beside the key-value store. Repeat it for several.",
+    option(
+        "MODULE:CLASS",
+        "Add this replicated class beside the key-value store. Repeat it for several.",
+        names="--object",
     ),
 ]
 Host = Annotated[
     str | None,
-    typer.Option(
-        "--host",
-        metavar="ADDR[:PORT]",
-        help="Advertise this address, so that other machines can join (encrypted; default: -n 1).",
+    option(
+        "ADDR[:PORT]",
+        "Advertise this address, so that other machines can join (encrypted; default: -n 1).",
+        names="--host",
     ),
 ]
 Http = Annotated[
     str | None,
-    typer.Option(
-        "--http",
-        metavar="[ADDR:]PORT",
-        help="Address for /live, /ready and /metrics, or off (default: 127.0.0.1 with tcp).",
+    option(
+        "[ADDR:]PORT",
+        "Address for /live, /ready and /metrics, or off (default: 127.0.0.1 with tcp).",
     ),
 ]
 Absent = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--absent", metavar="NAME", help="Bootstrap without this host, which never existed."
-    ),
+    list[str] | None, option("NAME", "Bootstrap without this host, which never existed.")
 ]
 
 
@@ -124,40 +118,19 @@ def up(
     file: ConfigFile = None,
     objects: Objects = None,
     machine: Machine = None,
-    transport: Annotated[
-        str | None,
-        typer.Option(
-            "--transport", metavar="KIND", help="Transport between nodes: ipc (default) or tcp."
-        ),
-    ] = None,
+    transport: str | None = option("KIND", "Transport between nodes: ipc (default) or tcp."),
     host: Host = None,
     listen: Listen = None,
     http: Http = None,
-    hosts: Annotated[
-        Path | None,
-        typer.Option(
-            "--hosts",
-            metavar="FILE",
-            help="Bootstrap a cluster of the hosts in this file, unless it exists"
-            " (env: ZRAFT_HOSTS).",
-        ),
-    ] = None,
+    hosts: Path | None = option(
+        "FILE",
+        "Bootstrap a cluster of the hosts in this file, unless it exists (env: ZRAFT_HOSTS).",
+    ),
     absent: Absent = None,
-    dashboard: Annotated[
-        bool, typer.Option("--dashboard", help="Also print a link to the web dashboard.")
-    ] = False,
-    foreground: Annotated[
-        bool, typer.Option("--foreground", "-F", help="Keep running, and stop the nodes on Ctrl-C.")
-    ] = False,
-    no_restart: Annotated[
-        bool, typer.Option("--no-restart", help="Do not restart nodes that crash.")
-    ] = False,
-    ephemeral: Annotated[
-        bool,
-        typer.Option(
-            "--ephemeral", help="Keep the data in a temporary directory, deleted by cluster down."
-        ),
-    ] = False,
+    dashboard: bool = switch("Also print a link to the web dashboard."),
+    foreground: bool = switch("Keep running, and stop the nodes on Ctrl-C.", names="-F"),
+    no_restart: bool = switch("Do not restart nodes that crash."),
+    ephemeral: bool = switch("Keep the data in a temporary directory, deleted by cluster down."),
     faults: Annotated[
         bool | None,
         typer.Option("--faults/--no-faults", help="Allow or forbid zraft fault (default: allow)."),
@@ -167,13 +140,9 @@ def up(
     etcd_key: EtcdKey = None,
     etcd_ca: EtcdCa = None,
     etcd_insecure: EtcdInsecure = False,
-    accept_replay: Annotated[
-        bool,
-        typer.Option(
-            "--accept-replay",
-            help="Let stopped nodes replay their logs with edited code. Past results may change.",
-        ),
-    ] = False,
+    accept_replay: bool = switch(
+        "Let stopped nodes replay their logs with edited code. Past results may change."
+    ),
 ) -> int:
     """Start a cluster and wait until it has a leader. Create the cluster if there is none.
 

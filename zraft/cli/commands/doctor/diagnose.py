@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING
 
 import typer
 
@@ -19,6 +19,7 @@ from zraft.advice import Text, suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, join_and
+from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
 
 if TYPE_CHECKING:
@@ -44,45 +45,19 @@ MARKS = {"ok": ("✓", "green"), "warn": ("!", "yellow"), "error": ("✗", "red"
 )
 def doctor(
     run: CommandContext,
-    directories: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="[DIR...]", help="Data directories of a cluster that lost its quorum."
-        ),
-    ] = None,
-    new_cluster: Annotated[
-        str | None,
-        typer.Option(
-            "--new-cluster",
-            metavar="NAME",
-            help="Create a new cluster from the longest log in DIR…",
-        ),
-    ] = None,
-    nodes: Annotated[
-        int | None,
-        typer.Option(
-            "--nodes", "-n", metavar="N", help="Number of nodes of the new cluster (default: 5)."
-        ),
-    ] = None,
-    accept_loss: Annotated[
-        bool,
-        typer.Option("--accept-loss", help="Create it even if acknowledged writes may be lost."),
-    ] = False,
-    replay: Annotated[
-        bool,
-        typer.Option(
-            "--replay", help="Replay the log in DIR…, and name the entries that stop the nodes."
-        ),
-    ] = False,
-    skip: Annotated[
-        list[int] | None,
-        typer.Option(
-            "--skip-entry",
-            metavar="INDEX",
-            min=1,
-            help="Leave this command or migration out of the new cluster; may be repeated.",
-        ),
-    ] = None,
+    directories: list[str] | None = argument(
+        "[DIR...]", "Data directories of a cluster that lost its quorum.", default=None
+    ),
+    new_cluster: str | None = option("NAME", "Create a new cluster from the longest log in DIR…"),
+    nodes: int | None = option("N", "Number of nodes of the new cluster (default: 5).", names="-n"),
+    accept_loss: bool = switch("Create it even if acknowledged writes may be lost."),
+    replay: bool = switch("Replay the log in DIR…, and name the entries that stop the nodes."),
+    skip: list[int] | None = option(
+        "INDEX",
+        "Leave this command or migration out of the new cluster; may be repeated.",
+        names="--skip-entry",
+        min=1,
+    ),
 ) -> int:
     """Check this machine and your clusters. With DIR…, examine what is left of a lost cluster.
 

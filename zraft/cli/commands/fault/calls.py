@@ -28,9 +28,9 @@ Prefix = Annotated[str | None, option("PREFIX", "Count only keys with this prefi
 Call = Annotated[
     str | None, option("CALLS", "Count only these: put, txn, range, keepalive, …", names="--call")
 ]
-Nth = Annotated[int | None, option("N", "Injection the Nth from now on (default: 1).")]
-Times = Annotated[int | None, option("N", "Injection N times; 0: until healed.")]
-Seed = Annotated[int | None, option("N", "Injection now and then, as N chooses.")]
+Nth = Annotated[int | None, option("N", "Strike the Nth from now on (default: 1).")]
+Times = Annotated[int | None, option("N", "Strike N times; 0: until healed.")]
+Seed = Annotated[int | None, option("N", "Strike now and then, as N chooses.")]
 
 
 def _prepare(

@@ -13,17 +13,16 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from typing import Annotated
 
-import typer
-
 from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.commands.logs.printer import LogPrinter, name_width, time_of
 from zraft.cli.commands.logs.story import StoryPrinter
 from zraft.cli.durations import parse_duration_ms
-from zraft.cli.errors import EXIT_OK, usage_error
+from zraft.cli.errors import usage_error
 from zraft.cli.guesses import equivalent
 from zraft.cli.options import GLOBAL_FLAGS, CommandContext, GroupWithDefault, command, noun
 from zraft.cli.output import Output
+from zraft.cli.parameters import argument, option, switch
 from zraft.cli.words import items
 from zraft.cluster.logs.blocks import read_new
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles
@@ -82,56 +81,17 @@ WAIT_TIMEOUT_MS = 30_000
 
 Processes = Annotated[
     list[str] | None,
-    typer.Argument(
-        metavar="[TARGET]...", help="Nodes by name or role, or supervisor (default: all)."
-    ),
-]
-Follow = Annotated[
-    bool,
-    typer.Option(
-        "--follow", "-f", help="Keep printing new lines, also of restarted and new nodes."
-    ),
-]
-Lines = Annotated[
-    int | None,
-    typer.Option("--lines", "-n", metavar="N", min=0, help="Show the last N lines (default: 40)."),
+    argument("[TARGET]...", "Nodes by name or role, or supervisor (default: all)."),
 ]
 Level = Annotated[
     str | None,
-    typer.Option(
-        "--level",
-        "-l",
-        metavar="LEVEL",
-        help="Lowest level: debug or trace (with messages), info, warning, error.",
+    option(
+        "LEVEL",
+        "Lowest level: debug or trace (with messages), info, warning, error.",
+        names="--level -l",
     ),
 ]
-Events = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--event", "-e", metavar="GLOBS", help="Show only these events, e.g. 'election.*'."
-    ),
-]
-NotEvents = Annotated[
-    list[str] | None, typer.Option("--not-event", metavar="GLOBS", help="Hide these events.")
-]
-Term = Annotated[
-    int | None, typer.Option("--term", metavar="N", min=0, help="Show only lines of this term.")
-]
-Since = Annotated[
-    str | None,
-    typer.Option("--since", metavar="TIME", help="Show only lines from the last 30s, 5m …"),
-]
-Where = Annotated[
-    str | None,
-    typer.Option("--where", metavar="EXPR", help='Condition on the fields, e.g. role == "leader".'),
-]
-ShowHeartbeats = Annotated[
-    bool, typer.Option("--heartbeats", help="Show heartbeats, too; with -f, every one.")
-]
-TellStory = Annotated[
-    bool,
-    typer.Option("--story", help="Show the main events, also with a target, --json or --field."),
-]
+Where = Annotated[str | None, option("EXPR", 'Condition on the fields, e.g. role == "leader".')]
 
 
 class NotSeen(ZraftError):
@@ -160,17 +120,19 @@ class NotSeen(ZraftError):
 def tail(
     run: CommandContext,
     targets: Processes = None,
-    follow: Follow = False,
-    lines: Lines = None,
+    follow: bool = switch("Keep printing new lines, also of restarted and new nodes.", names="-f"),
+    lines: int | None = option("N", "Show the last N lines (default: 40).", names="-n", min=0),
     level: Level = None,
-    event: Events = None,
-    not_event: NotEvents = None,
-    term: Term = None,
-    since: Since = None,
+    event: list[str] | None = option(
+        "GLOBS", "Show only these events, e.g. 'election.*'.", names="-e"
+    ),
+    not_event: list[str] | None = option("GLOBS", "Hide these events."),
+    term: int | None = option("N", "Show only lines of this term.", min=0),
+    since: str | None = option("TIME", "Show only lines from the last 30s, 5m …"),
     where: Where = None,
-    heartbeats: ShowHeartbeats = False,
-    story: TellStory = False,
-) -> int:
+    heartbeats: bool = switch("Show heartbeats, too; with -f, every one."),
+    story: bool = switch("Show the main events, also with a target, --json or --field."),
+) -> None:
     """Show who died, who voted, who leads, what was committed, and what went wrong.
 
     With a target, a filter, --json or --field, print every line that matches instead, in order. A
@@ -215,7 +177,7 @@ def tail(
         )
         with closing(files):
             _tell_story(run, files, lines, teller, since_ns, follow=follow)
-        return EXIT_OK
+        return
     printer = LogPrinter(run.out, filters, heartbeats=heartbeats, width=name_width(names))
     count = DEFAULT_LINES if lines is None and since is None else lines
     is_plain = lines is None and filters == Filters(level)
@@ -237,7 +199,6 @@ def tail(
         report_gaps(run, files)
         if merger is not None:
             _follow(run, files, merger, traces, printer.follow)
-    return EXIT_OK
 
 
 def _tell_story(
@@ -327,25 +288,14 @@ def _polls(out: Output, files: LogFiles) -> Iterator[None]:
 )
 def wait(
     run: CommandContext,
-    event: Annotated[
-        str,
-        typer.Argument(
-            metavar="EVENT", help="The event, e.g. election.won, or patterns: 'election.*,vote.*'."
-        ),
-    ],
+    event: str = argument(
+        "EVENT", "The event, e.g. election.won, or patterns: 'election.*,vote.*'."
+    ),
     targets: Processes = None,
     where: Where = None,
-    term: Annotated[
-        int | None,
-        typer.Option("--term", metavar="N", min=0, help="Accept the event only in this term."),
-    ] = None,
-    since: Annotated[
-        str | None,
-        typer.Option(
-            "--since", metavar="TIME", help="Accept an event from the last 30s, 5m …, too."
-        ),
-    ] = None,
-) -> int:
+    term: int | None = option("N", "Accept the event only in this term.", min=0),
+    since: str | None = option("TIME", "Accept an event from the last 30s, 5m …, too."),
+) -> None:
     """Wait until an event happens, and print it. Exit 6 if it does not happen in time."""
     _check_field(run)
     since_ns = clock.monotonic_ns() if since is None else _ago_ns(since)
@@ -376,7 +326,6 @@ def wait(
             try_=suggest("logs tail -l info") + ", or --since 1m if the event was earlier",
         )
     LogPrinter(run.out, filters, heartbeats=True, width=name_width(names)).show([line])
-    return EXIT_OK
 
 
 def _wants_any(filters: Filters, events: Sequence[str]) -> bool:

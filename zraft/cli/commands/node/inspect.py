@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
-
-import typer
+from typing import TYPE_CHECKING
 
 from zraft.advice import suggest
 from zraft.cli.commands.node.lifecycle import app
@@ -12,6 +10,7 @@ from zraft.cli.commands.snapshot import print_labelled, show_snapshot
 from zraft.cli.errors import usage_error
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, join_and
+from zraft.cli.parameters import argument, option
 from zraft.cli.render.tables import print_fitted
 from zraft.cluster.connect.targets import select
 from zraft.errors import ControlError
@@ -35,19 +34,10 @@ PARTS = ("meta", "wal", "snapshot")
 )
 def inspect(
     run: CommandContext,
-    target: Annotated[str, typer.Argument(metavar="TARGET", help="One node, by name or role.")],
-    part: Annotated[
-        str, typer.Argument(metavar="PART", help="What to show: meta, wal or snapshot.")
-    ] = "meta",
-    last: Annotated[
-        int | None,
-        typer.Option(
-            "--last", metavar="N", help="With wal: show the last N entries (default: 20)."
-        ),
-    ] = None,
-    index: Annotated[
-        str | None, typer.Option("--index", metavar="A..B", help="With wal: show these entries.")
-    ] = None,
+    target: str = argument("TARGET", "One node, by name or role."),
+    part: str = argument("PART", "What to show: meta, wal or snapshot.", default="meta"),
+    last: int | None = option("N", "With wal: show the last N entries (default: 20)."),
+    index: str | None = option("A..B", "With wal: show these entries."),
 ) -> int:
     """Show what a node has on disk. Changes nothing.
 

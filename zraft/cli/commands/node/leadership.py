@@ -10,13 +10,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
-import typer
-
 from zraft.advice import suggest
 from zraft.cli.commands.node.lifecycle import app
 from zraft.cli.commands.node.membership import one
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.parameters import option, switch
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
 from zraft.cluster.members.actions import NodeAction, Outcome
 
@@ -29,8 +28,7 @@ Verb = Callable[..., "LeadershipChange"]
 """A method of `Cluster` that takes `wait` and `timeout_ms`."""
 
 WaitHere = Annotated[
-    bool,
-    typer.Option("--wait/--no-wait", help="Wait for the next leader and report how long it took."),
+    bool, switch("Wait for the next leader and report how long it took.", names="--wait/--no-wait")
 ]
 
 
@@ -41,18 +39,13 @@ WaitHere = Annotated[
 )
 def transfer_leadership(
     run: CommandContext,
-    to: Annotated[
-        str | None,
-        typer.Option(
-            "--to",
-            metavar="TARGET",
-            help="The next leader (default: the follower with the longest log).",
-        ),
-    ] = None,
+    to: str | None = option(
+        "TARGET", "The next leader (default: the follower with the longest log)."
+    ),
     wait: WaitHere = True,
     expect_term: ExpectTerm = None,
     seed: Seed = None,
-) -> int:
+) -> None:
     """Hand leadership over to another node.
 
     This needs no election timeout: the leader brings the other node up to date, then tells it to
@@ -67,7 +60,6 @@ def transfer_leadership(
     if wait:
         done.resolved = [change.leader] if change.leader else []
     run.out.result(done, lambda: run.out.paragraph(_change_text(change, done, wait=wait)))
-    return EXIT_OK
 
 
 @command(app, "node step-down", examples=["zraft node step-down leader --wait"])

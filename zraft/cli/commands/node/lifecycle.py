@@ -11,13 +11,13 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
-import typer
 
 from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.parameters import option, switch
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
 from zraft.cluster.members.actions import Leader, NodeAction
 from zraft.errors import ControlError
@@ -44,12 +44,9 @@ ACTION_TIMEOUT_MS = IdleTimeout(30_000)
 FAILOVER_TIMEOUT_MS = 10_000
 CAUGHT_UP_TIMEOUT_MS = IdleTimeout(10_000)
 
-Wait = Annotated[
-    bool, typer.Option("--wait", help="Wait for the failover and report how long it took.")
-]
+Wait = Annotated[bool, switch("Wait for the failover and report how long it took.")]
 For = Annotated[
-    str | None,
-    typer.Option("--for", metavar="TIME", help="Undo this after the given time, e.g. 3s."),
+    str | None, option("TIME", "Undo this after the given time, e.g. 3s.", names="--for")
 ]
 
 
@@ -77,7 +74,7 @@ def raise_failures(results: Sequence[ActionResult]) -> None:
 
 
 @command(app, "node list", examples=["zraft node list", "zraft node list -o wide"])
-def list_(run: CommandContext) -> int:
+def list_(run: CommandContext) -> None:
     """List the nodes with their state, and why one is down."""
     from zraft.cli.shared.status import observe, print_nodes
     from zraft.cluster.control import Cluster
@@ -87,7 +84,6 @@ def list_(run: CommandContext) -> int:
         cluster=run.cluster, leader=status.leader, term=status.term, nodes=status.nodes
     )
     run.out.result(found, lambda: print_nodes(found.nodes, run.out))
-    return EXIT_OK
 
 
 # ------------------------------------------------------------------- kill, stop, pause: break it
@@ -107,14 +103,8 @@ def kill(
     run: CommandContext,
     targets: Targets,
     wait: Wait = False,
-    signal: Annotated[
-        str | None,
-        typer.Option("--signal", metavar="NAME", help="Signal to send (default: SIGKILL)."),
-    ] = None,
-    power_cut: Annotated[
-        bool,
-        typer.Option("--power-cut", help="Also lose, reorder or tear the writes not yet synced."),
-    ] = False,
+    signal: str | None = option("NAME", "Signal to send (default: SIGKILL)."),
+    power_cut: bool = switch("Also lose, reorder or tear the writes not yet synced."),
     undo_after: For = None,
     expect_term: ExpectTerm = None,
     seed: Seed = None,

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated
 
-import typer
-
 from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.commands.node.lifecycle import app
@@ -18,6 +16,7 @@ from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
+from zraft.cli.parameters import argument, switch
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, resolve_targets
 from zraft.cluster.health.quorum import minority
 from zraft.cluster.members.actions import NodeAction
@@ -30,20 +29,13 @@ if TYPE_CHECKING:
 TIMEOUT_MS = IdleTimeout(120_000)
 PRINT_EVERY_MS = 1_000
 
-Target = Annotated[
-    str, typer.Argument(metavar="TARGET", help="One node, by name or role: n3 · leader · down …")
-]
+Target = Annotated[str, argument("TARGET", "One node, by name or role: n3 · leader · down …")]
 Waits = Annotated[
     bool,
-    typer.Option(
-        "--wait/--no-wait",
-        help="Wait until the node is a voter. It becomes one either way.",
-    ),
+    switch("Wait until the node is a voter. It becomes one either way.", names="--wait/--no-wait"),
 ]
-Force = Annotated[
-    bool, typer.Option("--force", help="Do it even if the remaining voters have no quorum.")
-]
-Yes = Annotated[bool, typer.Option("--yes", help="Do it without asking.")]
+Force = Annotated[bool, switch("Do it even if the remaining voters have no quorum.")]
+Yes = Annotated[bool, switch("Do it without asking.")]
 
 
 def one(goal: ResolvedTargets) -> str:
@@ -155,15 +147,10 @@ def _show(run: CommandContext, result: MemberResult, target: str) -> int:
 )
 def add(
     run: CommandContext,
-    name: Annotated[
-        str | None,
-        typer.Argument(
-            metavar="[NAME]", help="Name of the node (default: the first free one of n1, n2 …)."
-        ),
-    ] = None,
-    learner: Annotated[
-        bool, typer.Option("--learner", help="Add a learner: it receives the log and never votes.")
-    ] = False,
+    name: str | None = argument(
+        "[NAME]", "Name of the node (default: the first free one of n1, n2 …).", default=None
+    ),
+    learner: bool = switch("Add a learner: it receives the log and never votes."),
     wait: Waits = True,
 ) -> int:
     """Add a node. It joins as a learner and becomes a voter once it has caught up.
@@ -201,9 +188,7 @@ def add(
 def remove(
     run: CommandContext,
     target: Target,
-    purge: Annotated[
-        bool, typer.Option("--purge", help="Delete the data of the node, too.")
-    ] = False,
+    purge: bool = switch("Delete the data of the node, too."),
     force: Force = False,
     yes: Yes = False,
     expect_term: ExpectTerm = None,
