@@ -39,6 +39,7 @@ from zraft.call_faults.counters import Counters, remove_counters
 from zraft.call_faults.records import remove_records
 from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.errors import ControlError, NotFound, StorageError
+from zraft.faults.kinds import check
 from zraft.faults.node_faults import (
     AT_START,
     LEASE_MS,
@@ -221,8 +222,6 @@ class FaultRegistry:
         elif request.kind in NODE_FAULTS:
             check_node_fault(request)
         else:
-            from zraft.faults.kinds import check  # slow: it knows all messages of the nodes
-
             check(request)
         if request.owner_pid:
             self._watch(request.owner_pid)

@@ -14,6 +14,7 @@ from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, R
 from zraft.core.model import Command, Entries, EntryType
 from zraft.errors import DecodeError
 from zraft.faults.kinds import (
+    MESSAGE_KINDS,
     REORDER_MS,
     Corrupt,
     Delay,
@@ -200,3 +201,9 @@ def test_a_damaged_frame_is_refused_by_filter_or_codec(message: Message, seed: i
             return
         raise AssertionError("a damaged frame was read as a message")
     assert receiver.heard(ME) == 0
+
+
+def test_the_kinds_of_messages_have_their_numbers_on_the_wire():
+    requests = {"append": "APPEND_ENTRIES", "vote": "REQUEST_VOTE", "snapshot": "INSTALL_SNAPSHOT"}
+    names = requests | {f"{word}-reply": f"{name}_RESPONSE" for word, name in requests.items()}
+    assert {word: getattr(wire, f"KIND_{name}") for word, name in names.items()} == MESSAGE_KINDS

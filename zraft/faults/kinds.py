@@ -21,25 +21,16 @@ from zraft.core.model import MemberId, Random
 from zraft.errors import ControlError, DecodeError, VersionError
 from zraft.faults.links import Delivery, LinkFault
 from zraft.protocol.node import FaultKind, FaultRule, FaultSpec
-from zraft.protocol.wire import (
-    KIND_APPEND_ENTRIES,
-    KIND_APPEND_ENTRIES_RESPONSE,
-    KIND_HEARD,
-    KIND_INSTALL_SNAPSHOT,
-    KIND_INSTALL_SNAPSHOT_RESPONSE,
-    KIND_REQUEST_VOTE,
-    KIND_REQUEST_VOTE_RESPONSE,
-    decode_header,
-    decode_message,
-)
 
+# The numbers of `zraft.protocol.wire`. A running supervisor of the last release imports this module
+# after an upgrade, and its own messages do not fit the new `wire`.
 MESSAGE_KINDS: Final = {
-    "append": KIND_APPEND_ENTRIES,
-    "append-reply": KIND_APPEND_ENTRIES_RESPONSE,
-    "vote": KIND_REQUEST_VOTE,
-    "vote-reply": KIND_REQUEST_VOTE_RESPONSE,
-    "snapshot": KIND_INSTALL_SNAPSHOT,
-    "snapshot-reply": KIND_INSTALL_SNAPSHOT_RESPONSE,
+    "append": 3,
+    "append-reply": 4,
+    "vote": 1,
+    "vote-reply": 2,
+    "snapshot": 5,
+    "snapshot-reply": 6,
 }
 """Names of the message kinds that a rule may be limited to. Heartbeats are appends, pre-votes are
 votes, and a snapshot is sent as many chunks, each a message."""
@@ -260,6 +251,8 @@ def damage(frame: bytes, random: Random) -> bytes:
 
 def could_be_read(damaged: bytes, frame: bytes) -> bool:
     """Return whether a receiver might accept a corrupted frame as valid."""
+    from zraft.protocol.wire import KIND_HEARD, decode_header, decode_message  # see `MESSAGE_KINDS`
+
     try:
         header, fields = decode_header(damaged)
         original, _ = decode_header(frame)
