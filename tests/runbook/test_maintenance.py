@@ -160,7 +160,7 @@ def check_purges(site):
     with seen_from(site.a) as stale:  # as if the hosts had another cluster by now
         stale.file = msgspec.structs.replace(stale.file, cluster_id="0" * 16)
         failures = stale.down(purge=True).failures.values()
-        assert ["is another cluster" in text for text in failures] == [True] * 3
+        assert ["is another cluster" in one.message for one in failures] == [True] * 3
     assert site.b.sh("zraft kv get hello --timeout 30s") == "world\n"
 
     site.a.sh("zraft cluster down --here")

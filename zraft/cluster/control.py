@@ -25,7 +25,7 @@ from msgspec import field
 from zraft import clock
 from zraft._version import __version__
 from zraft.advice import suggest
-from zraft.cluster.checks.refusals import check_platform
+from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform
 from zraft.cluster.code.holding import DeployEvent
 from zraft.cluster.code.preflight import check_restart
 from zraft.cluster.code.rolling_deploy import Deploy, DeployResult
@@ -42,7 +42,7 @@ from zraft.cluster.connect.supervisors.remote import Host, ask_hosts, host_of, o
 from zraft.cluster.connect.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.cluster.faults.faults import TRACK_MS, Faults
 from zraft.cluster.faults.renewal import stop_renewing
-from zraft.cluster.health.conditions import leadership
+from zraft.cluster.health.conditions import Leadership, check_conditions, leadership
 from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.health.problems.codes import Problem
 from zraft.cluster.lifecycle import aliases
@@ -52,7 +52,8 @@ from zraft.cluster.lifecycle.environments import (
     new_supervisor_warnings,
     temporary_warnings,
 )
-from zraft.cluster.lifecycle.up import UpEvent, UpFailed, UpOperation, UpResult, UpSpec
+from zraft.cluster.lifecycle.listing import ClusterSummary, list_clusters
+from zraft.cluster.lifecycle.up import Foreground, UpEvent, UpFailed, UpOperation, UpResult, UpSpec
 from zraft.cluster.members.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.members.membership import MemberEvent, MemberResult, MembershipOperation
 from zraft.cluster.restart.lost_files import check_files, stop_warnings
@@ -98,11 +99,15 @@ from zraft.transport.control import SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, with_margin
 
 __all__ = [
+    "DEFAULT_NODES",
     "DEFAULT_TIMEOUT_MS",
     "Cluster",
+    "ClusterSummary",
     "DeployEvent",
     "DeployResult",
     "DownResult",
+    "Foreground",
+    "Leadership",
     "LeadershipChange",
     "MemberEvent",
     "MemberResult",
@@ -115,7 +120,9 @@ __all__ = [
     "UpResult",
     "UpSpec",
     "WaitResult",
+    "check_conditions",
     "leadership",
+    "list_clusters",
 ]
 
 MEMBERS_TIMEOUT_MS = IdleTimeout(120_000)
@@ -137,10 +144,11 @@ class DownResult(Result, tag="zraft.cluster.down/1", kw_only=True, dict=True):
     purged: bool = False
     alias_of: str | None = None  # the name was only an alias of this cluster, and was removed
     warnings: list[str] = field(default_factory=list)  # what a purge left alone, and what is lost
-    failures: dict[str, str] = field(default_factory=dict)  # by host: not known to have stopped
+    messages: dict[str, str] = field(default_factory=dict, name="failures")  # of `failures`
     elapsed_ms: int = 0
 
-    first_failure = cast("ControlFailure | None", None)  # with its advice; no field, so not in JSON
+    # The hosts where stopping failed or was not confirmed. It is no field, so not in JSON.
+    failures = cast("Mapping[str, ControlFailure]", {})
 
 
 def clean_up(link: Path, *, purge: bool) -> DownResult | None:
@@ -606,11 +614,11 @@ class Cluster(ClusterView):
             foreign=[name for reply in done for name in reply.foreign],
             purged=bool(done) and all(reply.purged for reply in done),
             elapsed_ms=clock.now_ms() - began_ms,
-            failures={host: failure.message for host, failure in failures.items()},
+            messages={host: failure.message for host, failure in failures.items()},
             warnings=[*warnings, *lost.values()],
             lost=[*lost],
         )
-        result.first_failure = next(iter(failures.values()), None)
+        result.failures = failures
         return result
 
     def _why_a_copy(self, timeout_ms: int) -> str:

@@ -151,8 +151,7 @@ def test_up_waits_for_a_host_that_comes_up_meanwhile(hosts, monkeypatch):
         cluster.act("stop", ["n3"])
     monkeypatch.setattr("zraft.cluster.lifecycle.up.ask_hosts", too_early)
     result = Cluster.up(UpSpec(name="default"), hosts[0].environ)
-    assert result.started == ["n3"]
-    assert "does not answer" not in "".join(result.warnings)
+    assert (result.started, result.silent) == (["n3"], [])
 
 
 def test_nodes_are_added_replaced_and_removed_on_any_host(hosts: list[Machine]) -> None:

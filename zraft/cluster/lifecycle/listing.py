@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Literal
+from typing import Literal, cast
 
 import msgspec
 
 from zraft.cluster.connect.supervisors.ownership import find_owner
+from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.health.conditions import leadership
 from zraft.errors import ControlError, NotRunning, ZraftError
@@ -26,7 +27,7 @@ from zraft.topology.paths import (
 ClusterState = Literal["running", "degraded", "stopped", "elsewhere", "broken"]
 
 
-class ClusterSummary(msgspec.Struct, kw_only=True):
+class ClusterSummary(msgspec.Struct, kw_only=True, dict=True):
     """One line of `cluster list`. `up` counts running processes, by their locks."""
 
     name: str
@@ -35,8 +36,18 @@ class ClusterSummary(msgspec.Struct, kw_only=True):
     term: int | None = None
     up: int = 0
     state: ClusterState  # running: all · degraded: some · stopped: none · elsewhere: on other hosts
-    dir: str
+    directory: str = msgspec.field(name="dir")
     error: str = ""  # why it is broken
+
+    supervisor_pid = cast("int | None", None)  # no field, so not in JSON
+
+    def with_other_hosts(self, answering: Sequence[bool]) -> ClusterSummary:
+        """Add the nodes of other hosts to those that run here, given which of them answer."""
+        nodes, up = self.nodes + len(answering), self.up + sum(answering)
+        state = "running" if up == nodes else "degraded"
+        summary = msgspec.structs.replace(self, nodes=nodes, up=up, state=state)
+        summary.supervisor_pid = self.supervisor_pid
+        return summary
 
 
 class ClusterList(Result, tag="zraft.cluster.list/1"):
@@ -48,14 +59,15 @@ class ClusterList(Result, tag="zraft.cluster.list/1"):
 def survey_clusters(environ: Mapping[str, str]) -> ClusterList:
     """Return `list_clusters`, with the leaders and the other hosts' nodes of those that run."""
     clusters = list_clusters(environ)
-    for one in (one for one in clusters if one.up):
+    for position, one in enumerate(clusters):
+        if not one.up:
+            continue
         with contextlib.closing(ClusterView.open(one.name, environ)) as view:
             statuses = view.statuses(timeout_ms=500)
         if found := leadership(statuses):
             one.leader, one.term = found.leader, found.term
-        one.nodes += len(view.file.elsewhere)
-        one.up += sum(statuses.get(node.name) is not None for node in view.file.elsewhere)
-        one.state = "running" if one.up == one.nodes else "degraded"
+        answering = [statuses.get(node.name) is not None for node in view.file.elsewhere]
+        clusters[position] = one.with_other_hosts(answering)
     return ClusterList(clusters)
 
 
@@ -80,10 +92,13 @@ def _summary(name: str, environ: Mapping[str, str]) -> ClusterSummary:
     except NotRunning:
         raise
     except ZraftError as error:
-        return ClusterSummary(name=name, dir=str(directory), state="broken", error=error.what)
+        return ClusterSummary(name=name, directory=str(directory), state="broken", error=error.what)
     up = sum(find_owner(directory / node).kind == "ours" for node in cluster.names)
     state: ClusterState = "degraded" if up else "stopped"
     if up == len(cluster.members):
         state = "running" if up else "elsewhere"
     nodes = len(cluster.members or read_cluster(link).names)
-    return ClusterSummary(name=name, dir=str(directory), nodes=nodes, up=up, state=state)
+    summary = ClusterSummary(name=name, directory=str(directory), nodes=nodes, up=up, state=state)
+    if (holder := find_supervisor(directory)) is not None:
+        summary.supervisor_pid = holder.pid
+    return summary

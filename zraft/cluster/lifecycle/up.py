@@ -11,10 +11,10 @@ import contextlib
 import os
 import signal
 import subprocess
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import FrameType
-from typing import Literal, NamedTuple, cast
+from typing import Literal, cast
 
 import msgspec
 
@@ -105,18 +105,21 @@ UpStep = Literal[
     "recovering",  # node `name` loads its data; `message` says how far
     "ready",  # node `name` is ready
     "failed",  # node `name` failed permanently; `message` has the reason
-    "leader",  # `name` leads
+    "leader",  # `name` leads `term`
     "warning",  # `message`
 ]
 
 
-class UpEvent(NamedTuple):
-    """A progress event of `up`."""
+class UpEvent(msgspec.Struct, frozen=True):
+    """A progress event of `up`. `elapsed_ms` counts from the call."""
 
     kind: UpStep
     name: str = ""
     pid: int | None = None
     message: str = ""
+    term: int | None = None
+    elected_ms: int | None = None
+    elapsed_ms: int = 0
 
 
 class NodePid(msgspec.Struct):
@@ -152,6 +155,7 @@ class UpResult(Result, tag="zraft.cluster.up/1", kw_only=True, dict=True):
 
     # Without annotations these are no fields, so neither JSON nor a pickle has them.
     upgraded_from = ""  # the version of an older supervisor that this call has replaced
+    silent = cast("Sequence[str]", ())  # the hosts whose supervisors do not answer
     foreground = cast("Foreground | None", None)
 
     @property
@@ -246,7 +250,7 @@ class UpOperation:
         check_platform()
         self._spec = spec
         self._environ = environ
-        self._report = progress or (lambda _event: None)
+        self._progress = progress or (lambda _event: None)
         self._owned = spec.owned or spec.foreground
         self._deadline = Deadline(spec.timeout_ms)
         self._link = cluster_dir(spec.name, environ)
@@ -476,6 +480,9 @@ class UpOperation:
                 rows = view.table() if leader is None else view.supervisor_table() or {}
                 failed = [row for row in rows.values() if has_failed(row)]
         result = self._result(cluster, reply, leader)
+        result.silent = self._silent
+        for warning in result.warnings:
+            self._report(UpEvent("warning", message=warning))
         if failed:
             raise self._some_failed(result, failed)
         if leader is None:
@@ -490,7 +497,9 @@ class UpOperation:
                     exit_code=failure.exit_code,
                 )
         if not result.already_running:
-            self._report(UpEvent("leader", leader.name))
+            self._report(
+                UpEvent("leader", leader.name, term=leader.term, elected_ms=result.elected_ms)
+            )
         return result
 
     def _wait_until_serving(
@@ -591,6 +600,9 @@ class UpOperation:
             try_=(*there, suggest("cluster status"), suggest("logs tail")),
             exit_code=6,
         )
+
+    def _report(self, event: UpEvent) -> None:
+        self._progress(msgspec.structs.replace(event, elapsed_ms=self._deadline.elapsed_ms))
 
     def _on_progress(self, progress: Progress) -> None:
         self._deadline.on_progress()

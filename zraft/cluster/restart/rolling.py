@@ -59,6 +59,7 @@ class RestartEvent(msgspec.Struct, frozen=True, kw_only=True):
     leader: str | None = None
     term: int | None = None
     handover_ms: int | None = None
+    entries: int | None = None
     elapsed_ms: int = 0
     message: str = ""
 

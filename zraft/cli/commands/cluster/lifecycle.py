@@ -46,7 +46,7 @@ def list_(run: CommandContext) -> int:
                 str(one.term or "–"),
                 "–" if one.state == "elsewhere" else f"{one.up}/{one.nodes}",
                 one.state + (f": {one.error}" if one.error else ""),
-                home_short(one.dir),
+                home_short(one.directory),
             ]
             for one in result.clusters
         ]
@@ -173,6 +173,6 @@ def _print_down(run: CommandContext, result: DownResult, delete: Advice, *, now:
     run.out.result(result, human)
     for warning in result.warnings if result.lost else ():  # also with --quiet or --json
         run.out.warning(warning)
-    if result.first_failure is not None:
-        raise error_of(result.first_failure)
+    if result.failures:
+        raise error_of(next(iter(result.failures.values())))
     return EXIT_OK
