@@ -192,6 +192,19 @@ def test_a_large_commit_that_fills_the_store_is_undone(site):
     assert one(db) == 0
 
 
+def test_a_store_that_is_full_after_a_large_commit_is_still_tidied(site):
+    site.connect().execute("UPDATE t SET v = zeroblob(700000)")
+    process = site.process()
+
+    def fill(request):
+        site.limit(max_bytes=100_000)
+        return request.send()
+
+    process.at(lambda request: request.state == State.OVERLAY, fill, nth=2)
+    process.connect().execute("UPDATE t SET v = randomblob(700000)")
+    assert_tidy(site)
+
+
 @pytest.mark.parametrize("length", [100_000, 700_000])
 def test_a_file_that_shrinks_leaves_no_blocks(site, length):
     db = site.connect()
