@@ -122,6 +122,12 @@ def test_executemany_of_a_list_counts_its_rows_and_stops_at_an_error(db):
     assert db.execute("SELECT group_concat(a) FROM log").fetchone() == ("1,2,3,4,5,6",)
 
 
+def test_executemany_stores_all_rows_although_each_write_returns_one(db):
+    db.executescript("PRAGMA count_changes = 1; CREATE TABLE u (a)")
+    db.executemany("INSERT INTO u VALUES (?)", [(1,), (2,), (3,), (4,)])
+    assert db.execute("SELECT count(*) FROM u").fetchone() == (4,)
+
+
 def test_executemany_refuses_the_rows_of_its_own_cursor(db):
     cursor = db.execute("SELECT a + 3 FROM t")
     with pytest.raises(sqlite3.ProgrammingError, match="Recursive"):
