@@ -150,7 +150,10 @@ class QueryTimer:
             signal.setitimer(signal.ITIMER_VIRTUAL, TICK_S * is_on, TICK_S)
 
     def _interrupt(self, _number: int, frame: FrameType | None) -> None:
-        self.on_tick(frame)
+        try:
+            self.on_tick(frame)
+        except RecursionError:  # the call has used up its stack, so a later tick must do
+            return
         if not self.is_running or (now_ns := clock.thread_time_ns()) < self._due_ns:
             return
         self._due_ns = now_ns + int(GRACE_S * 1e9)

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from traceback import walk_stack
 from types import FrameType
 
@@ -40,21 +39,18 @@ class LongLoops:
         self._long: set[str] = set()  # the queries that were long the last time, and get no trial
 
     def on_tick(self, frame: FrameType | None) -> None:
-        """Call this from the signal's handler."""
+        """Call this from the signal's handler, which ignores a RecursionError."""
         self._ticks += 1
-        with suppress(RecursionError):  # the call has used up its stack, so a later tick must do
-            # An iteration may import too, and must not find half a module.
-            files = (running.f_code.co_filename for running, _ in walk_stack(frame))
-            if not self.is_in_method or any(one.startswith("<frozen importlib") for one in files):
-                return
-            if self.is_on_trial and self._ticks >= TRIAL_TICKS:
-                sys.setprofile(self._strike)
-                if self._ticks == OVERRUN_TICKS:
-                    self.on_overrun()
-            elif (
-                inner_iterations.host and not interrupter.reason
-            ):  # `offer` would raise that right here
-                inner_iterations.offer()
+        # An iteration may import too, and must not find half a module.
+        files = (running.f_code.co_filename for running, _ in walk_stack(frame))
+        if not self.is_in_method or any(one.startswith("<frozen importlib") for one in files):
+            return
+        if self.is_on_trial and self._ticks >= TRIAL_TICKS:
+            sys.setprofile(self._strike)
+            if self._ticks == OVERRUN_TICKS:
+                self.on_overrun()
+        elif inner_iterations.host and not interrupter.reason:  # `offer` would raise it here
+            inner_iterations.offer()
 
     def run_query(self, name: str, query: Callable[[], bytes]) -> bytes:
         """Return a query's result, or raise `CommandError(LONG_QUERY)`."""

@@ -11,6 +11,7 @@ from tests.support.objects import Hosted
 from zraft.machine.apply import LONG_QUERY
 from zraft.machine.base import CommandError
 from zraft.machine.inner_iterations import inner_iterations
+from zraft.machine.limits import QueryTimer
 from zraft.machine.objects.long_loops import OVERRUN_TICKS, TRIAL_TICKS, long_loops
 
 steps = []
@@ -87,6 +88,22 @@ def test_no_turn_runs_during_an_import(counts, monkeypatch, tmp_path):
     __import__("ticking")
     del sys.modules["ticking"]
     assert turns == []
+
+
+def test_a_tick_needs_only_one_frame_of_a_commands_stack(monkeypatch):
+    monkeypatch.setattr(long_loops, "is_in_method", True)
+    take_turns(monkeypatch)
+    timer = QueryTimer()
+    timer.on_tick = long_loops.on_tick
+
+    def deepest(handler, depth=0):
+        try:
+            handler(0, None)
+            return deepest(handler, depth + 1)
+        except RecursionError:
+            return depth
+
+    assert deepest(timer._interrupt) == deepest(lambda _number, _frame: None)
 
 
 def test_a_long_query_gets_no_second_trial_until_it_was_short(counts, monkeypatch):
