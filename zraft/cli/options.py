@@ -25,7 +25,7 @@ from zraft.cli.errors import usage_error
 from zraft.cli.guesses import by_spelling, equivalent, for_flag
 from zraft.cli.held_warnings import why_with_warnings
 from zraft.cli.output import MODES, Output
-from zraft.cli.parameters import add_parsers, convert_directly, option, switch
+from zraft.cli.parameters import convert_directly, for_typer, option, switch
 from zraft.cli.stdout import STDOUT_PATHS, make_file_private, reserved_stdout
 from zraft.cli.words import flags_behind_program, switch_before, with_lists_joined
 from zraft.errors import ControlError, Unavailable, ZraftError
@@ -60,11 +60,10 @@ def _global_flags(
     """Declare the global flags. Nothing calls this."""
 
 
-def _parameters(function: Callable[..., None]) -> list[Any]:
+def _parameters(function: Callable[..., object]) -> list[Any]:
     """Return what typer makes of a function's parameters."""
     app = typer.Typer(add_completion=False)
-    add_parsers(function)
-    app.command()(function)
+    app.command()(function := for_typer(function))
     parameters = list(get_command(app).params)
     convert_directly(parameters, function)
     return parameters
@@ -497,7 +496,7 @@ def command(
     def add(
         function: Callable[Concatenate[CommandContext, P], Code],
     ) -> Callable[Concatenate[CommandContext, P], Code]:
-        add_parsers(function)
-        return register(function)
+        register(for_typer(function))
+        return function
 
     return add

@@ -3,6 +3,7 @@
     def wait(run: CommandContext, node: str = argument("NODE", "Which one."), at: At = None): ...
 
 A declaration is the parameter's default. One that several verbs share is an `Annotated` type.
+Flags that travel together are the fields of a `NamedTuple`, which a verb takes as one parameter.
 
 Verbs declare plain `int` and `str` parameters, and the metavar chooses the rest. BYTES takes
 `64 KiB`, PERCENT takes `90%`, and any other number takes `10k`. Where a verb gives no bound, a
@@ -16,11 +17,11 @@ long as the rest of a command. `convert_directly` leaves it only the other types
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from copy import copy
 from functools import partial
-from inspect import signature, unwrap
+from inspect import Parameter, Signature, signature, unwrap
 from typing import Annotated, Any, NamedTuple, get_args, get_origin, get_type_hints
 
 import typer
@@ -65,22 +66,42 @@ def argument(metavar: str, text: str | None = None, *, default: object = ..., **
     return _Declared(default, None, {"metavar": metavar, "help": text, **more})
 
 
-def add_parsers(function: Callable[..., object]) -> None:
-    """Turn the declarations of a verb into the annotations that typer reads, with their parsers."""
-    hints, defaults = get_type_hints(function, include_extras=True), []
-    for name, parameter in signature(function).parameters.items():
-        default = parameter.default
+def for_typer(verb: Callable[..., object]) -> Callable[..., object]:
+    """Return a verb with the signature that typer reads: one annotated parameter for each flag."""
+    hints = get_type_hints(verb, include_extras=True)
+
+    def call(**values: object) -> object:
+        for name, hint in hints.items():
+            if _is_group(hint):
+                values[name] = hint(*map(values.pop, hint._fields))
+        return verb(**values)
+
+    parameters = [*_parameters(verb, hints)]
+    annotations = {one.name: one.annotation for one in parameters}
+    call.__doc__, call.__annotations__ = verb.__doc__, annotations
+    call.__signature__ = Signature(parameters)  # type: ignore[attr-defined]
+    return call
+
+
+def _parameters(owner: Callable[..., object], hints: dict[str, Any]) -> Iterator[Parameter]:
+    for name, parameter in signature(owner).parameters.items():
+        hint, default = hints[name], parameter.default
         if isinstance(default, _Declared):
-            hints[name], default = Annotated[hints[name], default], default.default
-        if default is not parameter.empty:
-            defaults.append(default)
-    function.__defaults__ = (*defaults,)
-    function.__annotations__ = {name: _with_parser(name, hint) for name, hint in hints.items()}
+            hint, default = Annotated[hint, default], default.default
+        if _is_group(hint):
+            yield from _parameters(hint, get_type_hints(hint, include_extras=True))
+        else:
+            hint = _with_parser(name, hint)
+            yield Parameter(name, Parameter.KEYWORD_ONLY, default=default, annotation=hint)
+
+
+def _is_group(hint: Any) -> bool:
+    return isinstance(hint, type) and issubclass(hint, tuple)
 
 
 def convert_directly(parameters: Iterable[Any], function: Callable[..., object]) -> None:
     """Let the parameters that typer has made of a verb convert plain values on their own."""
-    # From Python 3.14 on, typer's wrapper does not inherit the annotations that `add_parsers` set.
+    # From Python 3.14 on, typer's wrapper does not inherit the annotations that `for_typer` set.
     annotations = unwrap(function).__annotations__
     for parameter in parameters:
         kind, info = get_args(annotations[parameter.name])
@@ -104,7 +125,7 @@ def _with_parser(name: str, hint: Any) -> Any:
     if get_origin(hint) is not Annotated:
         return hint
     kind, declared = get_args(hint)
-    info = _for_typer(name, declared) if isinstance(declared, _Declared) else copy(declared)
+    info = _typer_info(name, declared) if isinstance(declared, _Declared) else copy(declared)
     declared = copy(info)
     if _is_integer(kind):
         info.parser = _number_parser(declared, _HIGHEST_SEED if name == "seed" else _HIGHEST)
@@ -116,7 +137,7 @@ def _with_parser(name: str, hint: Any) -> Any:
     return Annotated[kind, info]
 
 
-def _for_typer(name: str, declared: _Declared) -> Any:
+def _typer_info(name: str, declared: _Declared) -> Any:
     names = declared.names
     if names is None:
         return typer.Argument(**declared.settings)

@@ -2,6 +2,7 @@
 
 import re
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 import typer
@@ -9,7 +10,7 @@ import typer
 from zraft.cli.commands.fault.effects import parse_clock_rate
 from zraft.cli.main import NOUNS, VERBS, load_command, main
 from zraft.cli.options import GLOBAL_FLAGS
-from zraft.cli.parameters import convert_directly
+from zraft.cli.parameters import argument, convert_directly, for_typer, option, switch
 from zraft.cli.shared.etcd_flags import EtcdFlags
 from zraft.errors import ControlError
 from zraft.testing.live.faults.nemesis import parse_nemeses
@@ -143,3 +144,18 @@ def test_direct_conversion_gives_the_values_and_errors_of_typer(name):
 def test_nothing_private_of_typer_is_imported():
     sources = (Path(__file__).parents[3] / "zraft" / "cli").rglob("*.py")
     assert [path for path in sources if re.search(r"typer(\.| import )_", path.read_text())] == []
+
+
+def test_a_verb_gets_a_group_of_flags_as_one_value():
+    class Size(NamedTuple):
+        width: int = option("N", "Across.", default=1)
+        height: int = option("N", "Down.", default=2)
+
+    def draw(name: str = argument("NAME"), *, size: Size, fill: bool = switch("Fill it.")):
+        return name, size, fill
+
+    app = typer.Typer(add_completion=False)
+    app.command()(for_typer(draw))
+    verb = typer.main.get_command(app)
+    assert [one.name for one in verb.params] == ["name", "width", "height", "fill"]
+    assert verb(["box", "--height", "3k"], standalone_mode=False) == ("box", Size(1, 3000), False)
