@@ -7,7 +7,7 @@ from typing import NamedTuple
 import pytest
 import typer
 
-from zraft.cli.commands.fault.effects import parse_clock_rate
+from zraft.cli.commands.fault.nodes import parse_clock_rate
 from zraft.cli.main import NOUNS, VERBS, load_command, main
 from zraft.cli.options import GLOBAL_FLAGS
 from zraft.cli.parameters import argument, convert_directly, for_typer, option, switch

@@ -168,9 +168,9 @@ def _resolve_at(run: CommandContext, at: str, file: ClusterFile) -> str:
 
 def explain(run: CommandContext, error: Unavailable | OutcomeUnknown) -> None:
     """Add the cluster's current status to an error; a stopped cluster becomes NotRunning."""
-    from zraft.cli.render.faults import one_line
     from zraft.cli.shared.status import observe
     from zraft.cluster.control import Cluster
+    from zraft.cluster.faults.descriptions import one_line
     from zraft.cluster.health.quorum import count_text
 
     try:

@@ -5,11 +5,12 @@ from itertools import combinations
 
 import pytest
 from msgspec.structs import replace
+from tests.unit.cli.commands.test_fault_words import between, fault
 
 from tests.support.statuses import NAMES, answer
-from tests.unit.cli.render.test_fault_words import between, fault
-from zraft.cli.render.faults import cut_off, explain, fault_document
+from zraft.cli.commands.fault.effects import explain
 from zraft.cluster.connect.targets import resolve, views
+from zraft.cluster.faults.descriptions import cut_off, fault_document
 from zraft.cluster.health.conditions import leadership, lost_quorum, unmet
 from zraft.cluster.health.quorum import SEARCH_LIMIT, Electorate, assess_quorum, quorum_answers
 from zraft.cluster.health.voters import may_fail

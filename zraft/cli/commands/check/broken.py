@@ -8,10 +8,15 @@ from pathlib import Path
 from typing import Any
 
 from zraft.advice import suggest
+from zraft.cli.commands.check.verdict import (
+    EXIT_OF,
+    describe_operation,
+    verdict_document,
+    write_verdict,
+)
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output
-from zraft.cli.render.verdict import EXIT_OF, describe_operation, verdict_document, write_verdict
 from zraft.errors import ControlError, did_you_mean
 from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals

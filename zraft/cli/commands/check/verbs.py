@@ -99,7 +99,7 @@ def file(
     printed. Exit 9: undecided, because no operation succeeded, or because time (--timeout, default
     60s) or memory ran out.
     """
-    from zraft.cli.render.verdict import EXIT_OF, verdict_document
+    from zraft.cli.commands.check.verdict import EXIT_OF, verdict_document
 
     timeout_ms = run.timeout_ms(DEFAULT_TIMEOUT_MS)
     ends_ms = clock.now_ms() + timeout_ms
@@ -156,7 +156,7 @@ def _check(
 
 def _dissent(history: ParsedHistory, code: int, ends_ms: int) -> str:
     """Return the other model's verdict if it is the opposite one, and is found in time."""
-    from zraft.cli.render.verdict import EXIT_OF
+    from zraft.cli.commands.check.verdict import EXIT_OF
     from zraft.testing.checker.linearizability import check_history
 
     # Porcupine's model only adds conditions to Knossos's.
@@ -209,7 +209,7 @@ def _parse_initial(text: str) -> object:
 
 
 def _write_file(out: Output, result: CheckResult | StoreResult, history: ParsedHistory) -> None:
-    from zraft.cli.render.verdict import write_verdict
+    from zraft.cli.commands.check.verdict import write_verdict
 
     write_verdict(out, result)
     if history.assumptions:
@@ -332,7 +332,7 @@ def _counts_text(counts: Counts) -> str:
 
 
 def _exit_code(result: RunResult) -> int:
-    from zraft.cli.render.verdict import EXIT_OF
+    from zraft.cli.commands.check.verdict import EXIT_OF
 
     code = EXIT_OF[result.check.verdict]
     if result.crashes or result.stalls:
@@ -343,7 +343,7 @@ def _exit_code(result: RunResult) -> int:
 def _run_document(result: RunResult, directory: Path) -> dict[str, Any]:
     import msgspec
 
-    from zraft.cli.render.verdict import verdict_document
+    from zraft.cli.commands.check.verdict import verdict_document
 
     return {
         "schema": "zraft.check.run/1",
@@ -361,7 +361,7 @@ def _run_document(result: RunResult, directory: Path) -> dict[str, Any]:
 
 
 def _write_run(out: Output, result: RunResult, directory: Path) -> None:
-    from zraft.cli.render.verdict import write_verdict
+    from zraft.cli.commands.check.verdict import write_verdict
 
     faults = ", ".join(f"{result.faults[kind]} {kind}" for kind in result.spec.nemeses)
     out.line(

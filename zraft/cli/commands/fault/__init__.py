@@ -10,5 +10,5 @@ nodes    `fault disk-slow`, `disk-full`, `disk-error`, `disk-rot`, `track-writes
 calls    `fault lose-reply`, `expire`, `compact-watch` and the like
 active   `fault list` and `heal`
 crashes  `fault crash-at` and `crash-points`
-effects  the same for faults of disks and clocks
+effects  what to expect of the cluster under a fault
 """

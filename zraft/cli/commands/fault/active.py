@@ -2,28 +2,19 @@
 
 from __future__ import annotations
 
+import typing
 from typing import Any
 
 from zraft.advice import suggest
-from zraft.cli.commands.fault.group import (
-    SCHEMA,
-    SILENT_HOSTS,
-    app,
-)
+from zraft.cli.commands.fault.group import SCHEMA, SILENT_HOSTS, app
 from zraft.cli.durations import format_ms
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.render.faults import (
-    fault_document,
-    hits,
-    params,
-    parse_kind,
-    where,
-)
+from zraft.cluster.faults.descriptions import fault_document, hits, params, where
 from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError, Unavailable
-from zraft.protocol.node import Heal
+from zraft.protocol.node import FaultKind, Heal
 
 COLUMNS = ("ID", "KIND", "WHERE", "PARAMS", "BY", "AGE", "LEFT", "HITS")
 
@@ -124,3 +115,14 @@ def heal_own(cluster: Any) -> list[FaultView]:
     if own:
         cluster.ask_all(names, Heal())
     return own
+
+
+def parse_kind(text: str | None) -> FaultKind | None:
+    """Return the kind of `--kind`; ControlError for one that does not exist."""
+    kinds: tuple[FaultKind, ...] = typing.get_args(FaultKind)
+    if text is None:
+        return None
+    for kind in kinds:
+        if kind == text:
+            return kind
+    raise ControlError(f'--kind: no fault "{text}"', why=f"possible values: {', '.join(kinds)}")

@@ -11,12 +11,12 @@ from zraft.cli.commands.fault.group import (
     app,
     for_ms_of,
     lasting,
+    parse_ms,
     report_fault,
     resolve_running,
 )
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import option
-from zraft.cli.render.faults import parse_ms
 from zraft.cli.targets import ResolvedTargets
 from zraft.cluster.faults.call_faults import EventOptions
 from zraft.cluster.faults.faults import CLI

@@ -1,47 +1,18 @@
-"""Faults of disks and clocks on the command line: their flags, effects and losses, as text."""
+"""What to expect of a cluster under a fault, given its members and its leader."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
 
 from zraft.advice import Text, suggest
-from zraft.cli.durations import parse_duration_ms
 from zraft.cli.output import join_and
+from zraft.cluster.connect.targets import NodeView, electorate_of
+from zraft.cluster.faults.descriptions import percent, where
 from zraft.cluster.faults.views import FaultView
-from zraft.errors import ControlError
+from zraft.cluster.health.quorum import majority
 
-_FACTOR = re.compile(r"(\d+(?:\.\d+)?|\.\d+) ?([xX×%]?)")
-
-Choice = TypeVar("Choice", bound=str)
 Settings = Mapping[str, Mapping[str, Any]]
-
-
-def parse_choice(text: str, flag: str, choices: Sequence[Choice]) -> Choice:
-    """Return the choice that `text` names; ControlError if there is none."""
-    for choice in choices:
-        if choice == text:
-            return choice
-    raise ControlError(f'{flag}: no "{text}"', why=f"possible values: {', '.join(choices)}")
-
-
-def parse_clock_rate(text: str) -> float:
-    """Return the factor in `--rate 1.5`, `1.5x` or `150%`."""
-    if (match := _FACTOR.fullmatch(text.strip())) is None:
-        raise ControlError(
-            f'--rate: "{text}" is not the rate of a clock',
-            why="it is a factor above 0, and 1 is a sound clock",
-            try_="--rate 1.5   or   --rate 0.5",
-        )
-    return float(match[1]) / (100 if match[2] == "%" else 1)
-
-
-def parse_jump_ms(text: str) -> int:
-    """Return the milliseconds in `--jump 10s` or `--jump -10s`."""
-    sign = text[:1] if text.startswith(("+", "-")) else ""
-    jump_ms = parse_duration_ms(text.removeprefix(sign), "--jump")
-    return -jump_ms if sign == "-" else jump_ms
 
 
 def explain_node_fault(fault: FaultView, leader: str | None, settings: Settings) -> Sequence[Text]:
@@ -96,3 +67,157 @@ def _clock(fault: FaultView, *, has_lease_reads: bool) -> list[str]:
     else:
         lines.append("reads and writes stay linearizable, and fencing tokens stay in order")
     return lines
+
+
+def explain(
+    fault: FaultView,
+    nodes: Sequence[NodeView],
+    leader: str | None,
+    timing: Mapping[str, Any],
+) -> list[str]:
+    """Return what a fault means now: which nodes reach each other, and what to expect."""
+    low, high = timing.get("election_min_ms", 150), timing.get("election_max_ms", 300)
+    match fault.kind:
+        case "partition":
+            return _partition(fault, nodes, leader, f"{low}–{high}ms")
+        case "isolate":
+            return _isolate(fault, nodes, leader, f"{low}–{high}ms")
+        case "one-way":
+            return _one_way(fault, nodes, leader, f"{low}–{high}ms")
+        case "delay":
+            return _delay(fault, low)
+        case _:
+            return _some(fault)
+
+
+def _partition(
+    fault: FaultView, nodes: Sequence[NodeView], leader: str | None, election: str
+) -> list[str]:
+    electorate = electorate_of(nodes)
+    up = {node.name for node in nodes if node.up}
+    lines = [
+        " and ".join(
+            f"{listed(group)} {'is alone' if len(group) == 1 else 'reach only each other'}"
+            for group in fault.groups
+        )
+        + "; clients still reach every node"
+    ]
+    strong = next((group for group in fault.groups if electorate.is_quorum(up & {*group})), None)
+    if strong is None:
+        lines.append(f"no side has {_a_quorum(nodes)}, so no node accepts writes")
+    elif leader is None or leader not in strong:
+        old = "" if leader is None else f"; {leader} cannot commit"
+        where_is = "there is no leader" if leader is None else f"leader {leader} is in the minority"
+        lines.append(
+            f"{where_is}; expect a new leader among {listed(electorate.voting(strong))} "
+            f"in about {election}{old}"
+        )
+    else:
+        weak = [name for group in fault.groups if group is not strong for name in group]
+        verbs = ("refuses", "answers") if len(weak) == 1 else ("refuse", "answer")
+        lines.append(
+            f"leader {leader} keeps its quorum; {listed(weak)} {verbs[0]} writes, and "
+            f"{verbs[1]} only reads with --consistency stale"
+        )
+    return lines
+
+
+def _isolate(
+    fault: FaultView, nodes: Sequence[NodeView], leader: str | None, election: str
+) -> list[str]:
+    names = [name for group in fault.groups for name in group]
+    rest = [node.name for node in nodes if node.up and node.name not in names]
+    electorate = electorate_of(nodes)
+    them = "it" if len(names) == 1 else "them"
+    apart = f"{join_and(names)} cannot reach other nodes, nor be reached by them"
+    lines = [f"{apart}; clients still reach {them}"]
+    if not electorate.is_quorum(rest):
+        lines.append(
+            f"only {listed(rest)} can reach each other, too few for {_a_quorum(nodes)}: no writes"
+        )
+    elif leader in names:
+        lines.append(
+            f"leader {leader} cannot commit any more; expect a new leader among "
+            f"{listed(electorate.voting(rest))} in about {election}"
+        )
+    else:
+        stays = "" if leader is None else f"; leader {leader} stays"
+        lines.append(f"{listed(rest)} still have a quorum{stays}")
+    return lines
+
+
+def _one_way(
+    fault: FaultView, nodes: Sequence[NodeView], leader: str | None, election: str
+) -> list[str]:
+    sources = list(dict.fromkeys(one for one, _ in fault.links))
+    goals = list(dict.fromkeys(other for _, other in fault.links))
+    hear, them = ("hears", "it") if len(goals) == 1 else ("hear", "them")
+    still, senders = "hears" if len(sources) == 1 else "hear", listed(sources)
+    lines = [f"{listed(goals)} no longer {hear} {senders}; {senders} still {still} {them}"]
+    if leader is None:
+        return lines
+    electorate = electorate_of(nodes)
+    deaf = [one for one, other in fault.links if other == leader]
+    mute = [other for one, other in fault.links if one == leader]
+    names = {node.name for node in nodes}
+    if not electorate.is_quorum(names - {*mute}):
+        lines.append(
+            f"too few nodes hear leader {leader}: the others elect a new one in about {election}"
+        )
+    elif not electorate.is_quorum(names - {*deaf}):
+        lines.append(
+            f"leader {leader} gets responses from too few nodes: it steps down (check_quorum), "
+            f"and the nodes elect a new leader"
+        )
+    elif asking := electorate.voting(mute):
+        lines.append(f"{listed(asking)} will ask for votes; nodes that hear {leader} refuse")
+    return lines
+
+
+def _a_quorum(nodes: Sequence[NodeView]) -> str:
+    voters, outgoing = electorate_of(nodes)
+    if outgoing:
+        return "a quorum of both the old and the new voters"
+    return f"a quorum of {majority(voters)}" + ("" if len(voters) == len(nodes) else " voters")
+
+
+def _delay(fault: FaultView, election_min_ms: int) -> list[str]:
+    spread_ms = fault.jitter_ms * (3 if fault.normal else 1)
+    low_ms, high_ms = max(0, fault.delay_ms - spread_ms), fault.delay_ms + spread_ms
+    late = f"{high_ms}ms" if low_ms == high_ms else f"{low_ms}–{high_ms}ms"
+    lines = [f"{_share(fault)} on {where(fault)} arrive {late} late"]
+    if not _hits_appends(fault):
+        return lines
+    if high_ms - low_ms >= election_min_ms:
+        lines.append(
+            f"that varies by more than the shortest election timeout ({election_min_ms}ms): "
+            "followers may time out on a live leader; data stays correct, but writes may stall"
+        )
+    else:
+        lines.append("each write that needs these links takes that much longer")
+    return lines
+
+
+def _some(fault: FaultView) -> list[str]:
+    from zraft.faults.kinds import KINDS
+
+    kind = KINDS[fault.kind]
+    lines = [f"{_share(fault)} on {where(fault)} {kind.happens}", kind.means]
+    if kind.as_if_lost and fault.rate > 0.5 and _hits_appends(fault):
+        lines.append("so few heartbeats arrive that elections are likely")
+    return lines
+
+
+def _hits_appends(fault: FaultView) -> bool:
+    """Return whether a fault affects heartbeats and writes, or their responses."""
+    return not fault.messages or not {"append", "append-reply"}.isdisjoint(fault.messages)
+
+
+def _share(fault: FaultView) -> str:
+    kinds = f" ({', '.join(fault.messages)})" if fault.messages else ""
+    return ("all messages" if fault.rate == 1 else f"{percent(fault.rate)} of the messages") + kinds
+
+
+def listed(names: Collection[str]) -> str:
+    """Return names for a sentence."""
+    return " ".join(names) or "no node"

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, TypeVar
 
 from zraft.advice import suggest
-from zraft.cli.commands.fault.effects import explain_node_fault
+from zraft.cli.commands.fault.effects import explain, explain_node_fault
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, noun
 from zraft.cli.output import join_and
 from zraft.cli.parameters import option
-from zraft.cli.render.faults import (
-    explain,
-    fault_document,
-)
 from zraft.cli.targets import ResolvedTargets, resolve_targets
+from zraft.cluster.faults.descriptions import fault_document
 from zraft.cluster.faults.views import FaultView
-from zraft.errors import NotRunning
+from zraft.errors import ControlError, NotRunning
 
 app = noun(
     "fault",
@@ -37,6 +35,8 @@ SCHEMA = "zraft.faults/1"
 SILENT_HOSTS = "the supervisors there do not answer"
 EACH_HOST = "each host counts the calls that reach its own nodes"
 
+_RATE = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(%?)")
+Choice = TypeVar("Choice", bound=str)
 For = Annotated[
     str | None, option("TIME", "Heal the fault after this time, e.g. 10s.", names="--for")
 ]
@@ -106,3 +106,29 @@ def lasting(for_ms: int | None) -> str:
 def for_ms_of(text: str | None) -> int | None:
     """Return `--for` in milliseconds."""
     return None if text is None else parse_duration_ms(text, "--for")
+
+
+def parse_rate(text: str) -> float:
+    """Return the part that `30%` or `0.3` means: above 0, at most 1. ControlError otherwise."""
+    match = _RATE.fullmatch(text.strip())
+    rate = float(match[1]) / (100 if match[2] else 1) if match else 0.0
+    if not 0 < rate <= 1:
+        raise ControlError(
+            f'--rate: "{text}" is not a valid rate',
+            why="a rate is greater than 0 and at most 100%",
+            try_="--rate 30%   or   --rate 0.3",
+        )
+    return rate
+
+
+def parse_ms(text: str, flag: str) -> int:
+    """Return the milliseconds of `200` or of a duration, `200ms`: the flag's name has the unit."""
+    return int(text) if text.isdecimal() and len(text) < 10 else parse_duration_ms(text, flag)
+
+
+def parse_choice(text: str, flag: str, choices: Sequence[Choice]) -> Choice:
+    """Return the choice that `text` names; ControlError if there is none."""
+    for choice in choices:
+        if choice == text:
+            return choice
+    raise ControlError(f'{flag}: no "{text}"', why=f"possible values: {', '.join(choices)}")

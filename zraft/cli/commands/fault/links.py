@@ -7,6 +7,7 @@ retransmissions and reset connections.
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Sequence
 from typing import Annotated, Any
 
@@ -16,26 +17,25 @@ from zraft.cli.commands.fault.group import (
     app,
     for_ms_of,
     lasting,
+    parse_ms,
+    parse_rate,
     report_fault,
     resolve_running,
 )
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.render.faults import (
-    params,
-    parse_links,
-    parse_messages,
-    parse_ms,
-    parse_rate,
-    where,
-)
 from zraft.cli.targets import ExpectTerm, Seed, Targets
-from zraft.cluster.connect.targets import resolve
-from zraft.cluster.faults.faults import CLI
+from zraft.cluster.connect.targets import NodeView, resolve
+from zraft.cluster.faults.descriptions import params, where
+from zraft.cluster.faults.faults import CLI, Link
 from zraft.errors import ControlError
 from zraft.faults.kinds import KINDS, ProbabilisticFault
 from zraft.protocol.node import FaultKind
+
+_RANDOM = re.compile(r"random:(\d+)")
+RPCS = ("append", "vote", "snapshot")
+"""The three RPCs of the Raft paper, named as in `zraft.faults.kinds`."""
 
 Links = Annotated[
     list[str] | None, option("FROM:TO", "Links: n1:n2 · leader:followers · '*:n3' · '*'.")
@@ -45,6 +45,50 @@ Rpc = Annotated[str | None, option("KIND", "Only this RPC: append, vote or snaps
 Kind = Annotated[
     str | None, option("KIND", "Only requests (request) or responses (reply).", names="--kind")
 ]
+
+
+def parse_links(words: Sequence[str], nodes: Sequence[NodeView], rng: random.Random) -> list[Link]:
+    """Return the links that `FROM:TO` words mean, each once; both sides are targets, `*` is all.
+
+    Raises:
+        ControlError: not a link, or one from a node to itself only (exit 2).
+        Unavailable: a role that no node has now (exit 6).
+    """
+    found: list[Link] = []
+    for word in words:
+        if word == "*":
+            word = "*:*"
+        parts = [part.replace("#", ":") for part in _RANDOM.sub(r"random#\1", word).split(":")]
+        if len(parts) != 2 or not all(parts):
+            raise ControlError(
+                f'"{word}" is not a link',
+                why="a link is FROM:TO; each side is a node, a role or *",
+                try_="n1:n2   leader:followers   '*:n3'   '*'",
+            )
+        sides = [resolve([part], nodes, rng) for part in parts]
+        pairs = [(one, other) for one in sides[0] for other in sides[1] if one != other]
+        if not pairs:
+            raise ControlError(f'"{word}" does not link two different nodes')
+        found += [pair for pair in pairs if pair not in found]
+    return found
+
+
+def parse_messages(rpc: str | None, kind: str | None) -> list[str]:
+    """Return the messages that `--rpc` and `--kind` choose; none chosen means all of them."""
+    for flag, value, known in (
+        ("--rpc", rpc, RPCS),
+        ("--kind", kind, ("request", "reply")),
+    ):
+        if value is not None and value not in known:
+            raise ControlError(
+                f'{flag}: no "{value}"',
+                why="heartbeats count as append, pre-votes as vote",
+                try_=f"{flag} {'   or   '.join(known)}",
+            )
+    if rpc is None and kind is None:
+        return []
+    suffixes = {"request": [""], "reply": ["-reply"], None: ["", "-reply"]}[kind]
+    return [name + end for name in ([rpc] if rpc else RPCS) for end in suffixes]
 
 
 # --------------------------------------------------------------------------------------- cut links

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Annotated, get_args
 
 from zraft.advice import Text, suggest
-from zraft.cli.commands.fault.effects import parse_choice, parse_clock_rate, parse_jump_ms
 from zraft.cli.commands.fault.group import (
     For,
     app,
     for_ms_of,
     lasting,
+    parse_choice,
+    parse_ms,
+    parse_rate,
     report_fault,
     resolve_running,
 )
 from zraft.cli.confirm import confirm
+from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.render.faults import parse_ms, parse_rate
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
 from zraft.cluster.faults.faults import CLI, NodeOptions
 from zraft.cluster.faults.views import FaultView, check_allowed
@@ -30,6 +33,7 @@ from zraft.faults.node_faults import describe
 from zraft.protocol.node import ClockName, DiskOperation
 from zraft.protocol.supervisor import RottingFile, ShortenedLog
 
+_FACTOR = re.compile(r"(\d+(?:\.\d+)?|\.\d+) ?([xX×%]?)")
 On = Annotated[str, option("OPERATIONS", "sync, write or read; or several: write,sync.")]
 Share = Annotated[str, option("RATE", "Share of those operations, e.g. 30% or 0.3.")]
 
@@ -288,3 +292,21 @@ def clock(
     goal, options = _aim(run, targets, undo_after, expect_term, seed)
     fault = goal.cluster.faults.clock(goal.names, rate=factor, jump_ms=jump_ms, only=one, **options)
     return _report(run, goal, fault, options)
+
+
+def parse_clock_rate(text: str) -> float:
+    """Return the factor in `--rate 1.5`, `1.5x` or `150%`."""
+    if (match := _FACTOR.fullmatch(text.strip())) is None:
+        raise ControlError(
+            f'--rate: "{text}" is not the rate of a clock',
+            why="it is a factor above 0, and 1 is a sound clock",
+            try_="--rate 1.5   or   --rate 0.5",
+        )
+    return float(match[1]) / (100 if match[2] == "%" else 1)
+
+
+def parse_jump_ms(text: str) -> int:
+    """Return the milliseconds in `--jump 10s` or `--jump -10s`."""
+    sign = text[:1] if text.startswith(("+", "-")) else ""
+    jump_ms = parse_duration_ms(text.removeprefix(sign), "--jump")
+    return -jump_ms if sign == "-" else jump_ms

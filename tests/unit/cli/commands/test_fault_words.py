@@ -8,22 +8,20 @@ from typing import Any
 
 import pytest
 
-from zraft.cli.render.faults import (
+from zraft.cli.commands.fault.active import parse_kind
+from zraft.cli.commands.fault.effects import explain
+from zraft.cli.commands.fault.group import parse_ms, parse_rate
+from zraft.cli.commands.fault.links import parse_links, parse_messages
+from zraft.cluster.connect.targets import NodeView
+from zraft.cluster.faults.descriptions import (
     cut_off,
-    explain,
     fault_document,
     hits,
     one_line,
     params,
-    parse_kind,
-    parse_links,
-    parse_messages,
-    parse_ms,
-    parse_rate,
     sides,
     where,
 )
-from zraft.cluster.connect.targets import NodeView
 from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError
 from zraft.faults.kinds import KINDS, MESSAGE_KINDS
