@@ -1,4 +1,4 @@
-"""The part of `Cluster.faults` that strikes the calls of programs, through either API.
+"""The part of `Cluster.faults` that affects the calls of programs, through either API.
 
     cluster.faults.lose_reply(key="balance", nth=3)
     cluster.faults.expire(lock)
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
 import msgspec
 
@@ -27,10 +27,10 @@ Key = str | bytes
 
 
 class EventOptions(TypedDict, total=False):
-    """Which of the things that a fault counts it strikes, and how long it stays.
+    """Which of the matching calls or events a fault affects, and how long it lasts.
 
-    `prefix` stands instead of a key. The fault strikes `times` times (0: until healed), from the
-    `nth` on; both are 1 by default. With a `seed` instead of `nth`, it strikes now and then
+    `prefix` stands instead of a key. The fault fires `times` times (0: until healed), from the
+    `nth` on; both are 1 by default. With a `seed` instead of `nth`, it fires at random
     until it is healed. `for_ms` and `owner` mean what they do in `Faults.put`.
     """
 
@@ -55,17 +55,17 @@ class CallFaults(ABC):
 
     def lose_reply(self, key: Key | None = None, **options: Unpack[CallOptions]) -> FaultView:
         """Apply a write, and tell its client that it timed out. Only applied writes count."""
-        return self._choose("lose-reply", key, 0, **options)
+        return self._on_calls("lose-reply", key, 0, **options)
 
     def lose_request(self, key: Key | None = None, **options: Unpack[CallOptions]) -> FaultView:
         """Drop a write. Its client gets the same error as for a lost reply."""
-        return self._choose("lose-request", key, 0, **options)
+        return self._on_calls("lose-request", key, 0, **options)
 
     def late_reply(
         self, key: Key | None = None, *, delay_ms: int = LATE_MS, **options: Unpack[CallOptions]
     ) -> FaultView:
         """Apply a write, and answer `delay_ms` later. Only applied writes count."""
-        return self._choose("late-reply", key, delay_ms, **options)
+        return self._on_calls("late-reply", key, delay_ms, **options)
 
     def outage(
         self,
@@ -75,15 +75,15 @@ class CallFaults(ABC):
         **options: Unpack[CallOptions],
     ) -> FaultView:
         """Serve no call for `duration_ms`, from a call on. Reads count too."""
-        return self._choose("outage", key, duration_ms, **options)
+        return self._on_calls("outage", key, duration_ms, **options)
 
     def cut_watch(self, key: Key | None = None, **options: Unpack[EventOptions]) -> FaultView:
         """End a watch's stream instead of sending it an event."""
-        return self._choose("cut-watch", key, 0, **options)
+        return self._on_calls("cut-watch", key, 0, **options)
 
     def compact_watch(self, key: Key | None = None, **options: Unpack[EventOptions]) -> FaultView:
         """Hold an event back from a watch, and compact the store's history past that event."""
-        return self._choose("compact-watch", key, 0, **options)
+        return self._on_calls("compact-watch", key, 0, **options)
 
     def expire(self, target: object = None, **options: Unpack[EventOptions]) -> FaultView:
         """End a lease early, and so delete its keys.
@@ -105,7 +105,7 @@ class CallFaults(ABC):
                     "a later holder cannot be chosen by a lease",
                     try_="name the key or the lock, or leave out nth, times and seed",
                 )
-            return self._choose("expire", target, 0, **options)
+            return self._on_calls("expire", target, 0, **options)
         prefix = options.pop("prefix", None)
         if (target is None) == (prefix is None):
             raise ControlError(
@@ -116,14 +116,14 @@ class CallFaults(ABC):
         key, lease = find_lease(self._cluster, target, is_prefix=prefix is not None)
         for_ms, owner = options.get("for_ms"), options.get("owner", "script")
         calls = CallSelector(key=key, lease=lease)
-        view = self._put_on_calls("expire", calls, for_ms=for_ms, owner=owner)
+        view = self._inject("expire", calls=calls, for_ms=for_ms, owner=owner)
         revoke(self._cluster, view)
         return msgspec.structs.replace(view, hits=1)
 
     def plan_calls(
         self, kinds: Sequence[FaultKind], seed: int, *, owner: str = "script"
     ) -> list[FaultView]:
-        """Inject one fault of each kind, which strikes the calls that the seed chooses."""
+        """Inject one fault of each kind, which affects the calls that the seed chooses."""
         if unknown := [kind for kind in kinds if kind not in CALL_FAULTS]:
             raise ControlError(
                 f'"{unknown[0]}" is not a fault of calls', why=f"those are {', '.join(CALL_FAULTS)}"
@@ -131,11 +131,11 @@ class CallFaults(ABC):
         calls = CallSelector(times=0, seed=seed, is_alone=len({*kinds}) == 1)
         delays_ms = {"late-reply": PLANNED_LATE_MS, "outage": OUTAGE_MS}
         return [
-            self._put_on_calls(kind, calls, delay_ms=delays_ms.get(kind, 0), owner=owner)
+            self._inject(kind, calls=calls, delay_ms=delays_ms.get(kind, 0), owner=owner)
             for kind in dict.fromkeys(kinds)
         ]
 
-    def _choose(
+    def _on_calls(
         self,
         kind: FaultKind,
         key: Key | None,
@@ -164,19 +164,11 @@ class CallFaults(ABC):
             seed=seed,
             is_alone=True,
         )
-        return self._put_on_calls(kind, calls, delay_ms=delay_ms, for_ms=for_ms, owner=owner)
+        return self._inject(kind, calls=calls, delay_ms=delay_ms, for_ms=for_ms, owner=owner)
 
     @abstractmethod
-    def _put_on_calls(
-        self,
-        kind: FaultKind,
-        calls: CallSelector,
-        *,
-        delay_ms: int = 0,
-        for_ms: int | None = None,
-        owner: str = "script",
-    ) -> FaultView:
-        """Send the fault to the supervisors."""
+    def _inject(self, kind: FaultKind, *, owner: str, **fields: Any) -> FaultView:
+        """Check a fault with these fields of `PutFault`, and send it to the supervisors."""
 
 
 def _as_bytes(key: object) -> bytes:

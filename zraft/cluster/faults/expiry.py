@@ -41,7 +41,7 @@ Result = TypeVar("Result")
 def find_lease(cluster: Cluster, target: object, *, is_prefix: bool) -> tuple[bytes, int]:
     """Return the key of a target, if that is known, and its lease; NotFound if it has none."""
     check_allowed(cluster.file)
-    store = Store(_Asker(cluster).ask)
+    store = Store(_Requester(cluster).ask)
     if not isinstance(target, bytes):
         lease = _id_of(target)
         if not (lease and _run(store.has_lease(lease))):
@@ -64,7 +64,7 @@ def revoke(cluster: Cluster, fault: FaultView) -> None:
     assert fault.calls is not None, "it is a fault of calls"
     try:
         with suppress(InvalidCommand):  # it has ended meanwhile
-            _run(Store(_Asker(cluster).ask).revoke(fault.calls.lease))
+            _run(Store(_Requester(cluster).ask).revoke(fault.calls.lease))
     except ZraftError:
         cluster.faults.heal(fault.id)
         raise
@@ -76,7 +76,7 @@ class QuickLeases:
     """Finds holders and ends leases, for a caller that cannot wait: each request is tried once."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._store = Store(_Asker(cluster, RETRY_MS).ask)
+        self._store = Store(_Requester(cluster, RETRY_MS).ask)
 
     def current_holder(self, earlier: LeasedKey) -> LeasedKey | None:
         """Return the holder of the lock that this key holds, held or waits for."""
@@ -100,16 +100,16 @@ def _id_of(target: object) -> int:
 
 
 def _run(work: Coroutine[Any, Any, Result]) -> Result:
-    """Return the result of a coroutine that blocks instead of waiting."""
+    """Run a coroutine that never suspends, and return its result."""
     try:
         work.send(None)
     except StopIteration as end:
         result: Result = end.value
         return result
-    raise AssertionError("it has waited")
+    raise AssertionError("it has suspended")
 
 
-class _Asker:
+class _Requester:
     """Sends requests that may be repeated to one node after another."""
 
     def __init__(self, cluster: Cluster, timeout_ms: int = 0) -> None:

@@ -28,7 +28,6 @@ from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, Unpack
 
 import msgspec
 
-from zraft import clock
 from zraft.advice import suggest
 from zraft.call_faults.armed import calls_dir
 from zraft.call_faults.kinds import check_call_fault
@@ -43,12 +42,12 @@ from zraft.cluster.health.conditions import may_hold_data
 from zraft.errors import ControlError, NotFound
 from zraft.faults.node_faults import check_node_fault
 from zraft.protocol.node import (
-    CallSelector,
     ClockName,
     ControlFailure,
     DiskOperation,
     FaultKind,
     FaultStatus,
+    Heal,
     NodeStatus,
     PowerLoss,
 )
@@ -74,7 +73,7 @@ if TYPE_CHECKING:
 
 CLI = "cli"
 REQUEST_TIMEOUT_MS = 20_000
-TRACK_MS = 200  # how long a power cut tracks writes before it strikes
+TRACK_MS = 200  # how long a power cut tracks writes beforehand
 
 Link = tuple[str, str]
 Targets = str | Sequence[str]
@@ -87,21 +86,18 @@ Views = list[FaultView]
 Request = TypeVar("Request", PutFault, RotFile, ShortenLog)
 
 
-class Options(TypedDict, total=False):
-    """The arguments of `Faults.put` that apply to every kind of bad link."""
-
-    messages: Sequence[str]
-    seed: int
-    for_ms: int | None
-    owner: str
-
-
 class NodeOptions(TypedDict, total=False):
     """The arguments of every fault of disks or clocks; they mean what they do in `Faults.put`."""
 
     seed: int
     for_ms: int | None
     owner: str
+
+
+class Options(NodeOptions, total=False):
+    """The arguments of `Faults.put` that apply to every kind of bad link."""
+
+    messages: Sequence[str]
 
 
 @advising
@@ -213,15 +209,8 @@ class Faults(CallFaults):
         **options: Unpack[Options],
     ) -> FaultView:
         """Hold messages for `delay_ms` ± `jitter_ms`; see `put`."""
-        return self.put(
-            "delay",
-            links,
-            delay_ms=delay_ms,
-            jitter_ms=jitter_ms,
-            normal=normal,
-            rate=rate,
-            **options,
-        )
+        spread: dict[str, Any] = {"jitter_ms": jitter_ms, "normal": normal}
+        return self.put("delay", links, delay_ms=delay_ms, rate=rate, **spread, **options)
 
     # ---------------------------------------------------------------------------------- any fault
 
@@ -267,8 +256,8 @@ class Faults(CallFaults):
                 why="a link needs two different nodes",
                 try_="n1:n2",
             )
-        request = PutFault(
-            kind=kind,
+        return self._inject(
+            kind,
             links=pairs,
             groups=[list(group) for group in groups],
             rate=rate,
@@ -277,11 +266,21 @@ class Faults(CallFaults):
             normal=normal,
             messages=list(messages),
             seed=seed,
-            by=owner,
-            owner_pid=0 if owner == CLI else os.getpid(),
+            owner=owner,
             for_ms=for_ms,
             add=add,
         )
+
+    def _inject(
+        self, kind: FaultKind, *, owner: str, links: Sequence[Link] = (), **fields: Any
+    ) -> FaultView:
+        pid = 0 if owner == CLI else os.getpid()
+        request = PutFault(kind=kind, links=[*links], by=owner, owner_pid=pid, **fields)
+        if request.calls is not None:
+            check_call_fault(_valid(request))
+            check_allowed(self._cluster.file)
+        elif not links:
+            check_node_fault(_valid(request))
         (view,) = self._send(request)
         return view
 
@@ -385,7 +384,6 @@ class Faults(CallFaults):
             Conflict: the node is running (exit 5).
             NotFound: it has no such file (exit 4).
         """
-        self._check_names([node])
         request = _valid(RotFile(name=node, file=file, seed=seed, by=owner))
         again = f'faults.disk_rot("{node}", "{file}", confirmed=True)'
         reply = self._damage(request, file, confirmed=confirmed, again=again)
@@ -400,7 +398,6 @@ class Faults(CallFaults):
         The node then refuses to start. With `roll_back`, its whole directory looks like an older
         image instead, and only the other members can tell. Raises like `disk_rot`.
         """
-        self._check_names([node])
         request = _valid(ShortenLog(name=node, entries=entries, roll_back=roll_back))
         again = f'faults.shorten_log("{node}", {entries}, {roll_back=}, confirmed=True)'
         reply = self._damage(request, "wal", confirmed=confirmed, again=again)
@@ -411,7 +408,7 @@ class Faults(CallFaults):
         self, request: RotFile | ShortenLog, file: RottingFile, *, confirmed: bool, again: str
     ) -> object:
         node = request.name
-        host = host_of(self._cluster.file, node)
+        self._check_names([node])
         if not confirmed and may_hold_data(self._cluster.statuses()):
             check_allowed(self._cluster.file)  # a confirmation would not help then
             raise ControlError(
@@ -419,6 +416,9 @@ class Faults(CallFaults):
                 why=f'"{self._cluster.name}" may hold data',
                 try_=again,
             )
+        return self._ask(host_of(self._cluster.file, node), request)
+
+    def _ask(self, host: Host | None, request: SupervisorRequest) -> SupervisorReply:
         reply = self._ask_owners({host: request}, REQUEST_TIMEOUT_MS)[host]
         if isinstance(reply, ControlFailure):
             raise error_of(reply)
@@ -434,19 +434,8 @@ class Faults(CallFaults):
         for_ms: int | None = None,
         owner: str = "script",
     ) -> FaultView:
-        request = PutFault(
-            kind=kind,
-            links=[],
-            nodes=[*self._resolve(nodes, seed)],
-            seed=seed,
-            by=owner,
-            owner_pid=0 if owner == CLI else os.getpid(),
-            for_ms=for_ms,
-            **fields,
-        )
-        check_node_fault(_valid(request))
-        (view,) = self._send(request)
-        return view
+        names = [*self._resolve(nodes, seed)]
+        return self._inject(kind, nodes=names, seed=seed, for_ms=for_ms, owner=owner, **fields)
 
     def _resolve(self, nodes: Targets, seed: int) -> Sequence[str]:
         words, cluster = _listed(nodes), self._cluster
@@ -465,33 +454,8 @@ class Faults(CallFaults):
 
         `zraft.call_faults.records.read_calls` reads it.
         """
-        reply = self._ask_owners({None: RecordCalls()}, REQUEST_TIMEOUT_MS)[None]
-        if isinstance(reply, ControlFailure):
-            raise error_of(reply)
+        self._ask(None, RecordCalls())
         return calls_dir(supervisor_dir(self._cluster.directory))
-
-    def _put_on_calls(
-        self,
-        kind: FaultKind,
-        calls: CallSelector,
-        *,
-        delay_ms: int = 0,
-        for_ms: int | None = None,
-        owner: str = "script",
-    ) -> FaultView:
-        request = PutFault(
-            kind=kind,
-            links=[],
-            calls=calls,
-            delay_ms=delay_ms,
-            by=owner,
-            owner_pid=0 if owner == CLI else os.getpid(),
-            for_ms=for_ms,
-        )
-        check_call_fault(_valid(request))
-        check_allowed(self._cluster.file)
-        (view,) = self._send(request)
-        return view
 
     # --------------------------------------------------------------------------- heal and list
 
@@ -594,7 +558,7 @@ def _views(replies: Iterable[FaultsReply]) -> list[FaultView]:
     found: dict[str, FaultView] = {}
     for reply in replies:
         for fault in reply.all_faults:
-            view = _view(fault, reply)
+            view = _view(fault, reply.now_ms, [old.rule.id for old in reply.replaced])
             if (before := found.get(view.id)) is not None:
                 view = msgspec.structs.replace(
                     before,
@@ -606,15 +570,15 @@ def _views(replies: Iterable[FaultsReply]) -> list[FaultView]:
     return [msgspec.structs.replace(view, missed=missed) for view in found.values()]
 
 
-def _view(fault: HeldFault, reply: FaultsReply) -> FaultView:
-    rule, now_ms = fault.rule, reply.now_ms or clock.now_ms()
+def _view(fault: HeldFault, now_ms: int, replaced: list[str]) -> FaultView:
+    rule = fault.rule
     return FaultView(
         **rule.fields(),
         id=rule.id,
         age_ms=max(0, now_ms - rule.since_ms),
         left_ms=None if rule.until_ms is None else max(0, rule.until_ms - now_ms),
         hits=fault.hits,
-        replaced=[old.rule.id for old in reply.replaced],
+        replaced=replaced,
     )
 
 
@@ -629,10 +593,9 @@ def faults_of(statuses: dict[str, NodeStatus | None]) -> list[FaultView]:
             continue
         for fault in status.all_faults:
             if fault.rule is None:
-                view = _own_view(name, fault)
+                view = _direct_view(name, fault)
             else:
-                held = HeldFault(fault.rule, fault.hits)
-                view = _view(held, FaultsReply(faults=[], now_ms=status.now_ms))
+                view = _view(HeldFault(fault.rule, fault.hits), status.now_ms, [])
             before = found.get(view.id)
             earlier = 0 if before is None else before.hits
             hits = view.hits + earlier if view.calls is None else max(view.hits, earlier)
@@ -640,7 +603,15 @@ def faults_of(statuses: dict[str, NodeStatus | None]) -> list[FaultView]:
     return sorted(found.values(), key=lambda fault: (len(fault.id), fault.id))
 
 
-def _own_view(name: str, fault: FaultStatus) -> FaultView:
+def heal_direct_faults(cluster: Cluster) -> list[FaultView]:
+    """Heal the faults that were set on nodes directly, bypassing the supervisor; return them."""
+    statuses = cluster.statuses()
+    if direct := [fault for fault in faults_of(statuses) if fault.by == "control"]:
+        cluster.ask_all([name for name, one in statuses.items() if one and one.faults], Heal())
+    return direct
+
+
+def _direct_view(name: str, fault: FaultStatus) -> FaultView:
     """Return a fault set directly on this node, by `Isolate` on its control socket."""
     return FaultView(
         id=f"{name}-{fault.id}",

@@ -8,9 +8,8 @@ from typing import Any
 
 import pytest
 
-from zraft.cli.commands.fault.active import parse_kind
 from zraft.cli.commands.fault.effects import explain
-from zraft.cli.commands.fault.group import parse_ms, parse_rate
+from zraft.cli.commands.fault.group import parse_choice, parse_ms, parse_rate
 from zraft.cli.commands.fault.links import parse_links, parse_messages
 from zraft.cluster.connect.targets import NodeView
 from zraft.cluster.faults.descriptions import (
@@ -109,9 +108,9 @@ def test_messages_are_chosen_by_rpc_and_kind() -> None:
     assert {*parse_messages(None, "request"), *parse_messages(None, "reply")} == {*MESSAGE_KINDS}
     with pytest.raises(ControlError, match="heartbeet"):
         parse_messages("heartbeet", None)
-    assert parse_kind("delay") == "delay"
+    assert parse_choice("delay", "--kind", typing.get_args(FaultKind), "fault") == "delay"
     with pytest.raises(ControlError, match="dealy"):
-        parse_kind("dealy")
+        parse_choice("dealy", "--kind", typing.get_args(FaultKind), "fault")
 
 
 def test_a_fault_is_shown_as_published() -> None:

@@ -5,9 +5,9 @@ from itertools import combinations
 
 import pytest
 from msgspec.structs import replace
-from tests.unit.cli.commands.test_fault_words import between, fault
 
 from tests.support.statuses import NAMES, answer
+from tests.unit.cli.commands.test_fault_words import between, fault
 from zraft.cli.commands.fault.effects import explain
 from zraft.cluster.connect.targets import resolve, views
 from zraft.cluster.faults.descriptions import cut_off, fault_document

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import typing
-from typing import Any
+from typing import get_args
 
 from zraft.advice import suggest
-from zraft.cli.commands.fault.group import SCHEMA, SILENT_HOSTS, app
+from zraft.cli.commands.fault.group import SCHEMA, SILENT_HOSTS, app, parse_choice
 from zraft.cli.durations import format_ms
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
 from zraft.cli.parameters import argument, option, switch
+from zraft.cluster.control import Cluster
 from zraft.cluster.faults.descriptions import fault_document, hits, params, where
-from zraft.cluster.faults.views import FaultView
+from zraft.cluster.faults.faults import heal_direct_faults
 from zraft.errors import ControlError, Unavailable
-from zraft.protocol.node import FaultKind, Heal
+from zraft.protocol.node import FaultKind
 
 COLUMNS = ("ID", "KIND", "WHERE", "PARAMS", "BY", "AGE", "LEFT", "HITS")
 
@@ -22,8 +22,6 @@ COLUMNS = ("ID", "KIND", "WHERE", "PARAMS", "BY", "AGE", "LEFT", "HITS")
 @command(app, "fault list", examples=["zraft fault list", "zraft fault list --json"])
 def list_(run: CommandContext) -> None:
     """List the active faults and how many messages or operations each has hit."""
-    from zraft.cluster.control import Cluster
-
     faults = Cluster.open(run.cluster, run.environ).faults.list()
     document = {"schema": SCHEMA, "ok": True, "faults": [fault_document(f) for f in faults]}
     rows = [
@@ -61,8 +59,6 @@ def heal(
     kind: str | None = option("KIND", "Heal all faults of one kind, e.g. delay."),
 ) -> None:
     """Heal faults by id, by kind, or all of them."""
-    from zraft.cluster.control import Cluster
-
     if [bool(ids), everything, kind is not None].count(True) != 1:
         raise ControlError(
             "no faults given",
@@ -71,9 +67,10 @@ def heal(
         )
     cluster = Cluster.open(run.cluster, run.environ)
     wanted = [part for word in ids or [] for part in word.split(",") if part]
-    healed = cluster.faults.heal(*wanted, kind=parse_kind(kind))
+    chosen = None if kind is None else parse_choice(kind, "--kind", get_args(FaultKind), "fault")
+    healed = cluster.faults.heal(*wanted, kind=chosen)
     if everything:
-        healed += heal_own(cluster)
+        healed += heal_direct_faults(cluster)
     missed = healed[0].missed if healed else []
     silent = healed[0].silent if healed else []
     document = {
@@ -103,26 +100,3 @@ def heal(
             f"{join_and(missed)} did not answer and may keep the fault a little longer",
             try_=suggest("cluster status"),
         )
-
-
-def heal_own(cluster: Any) -> list[FaultView]:
-    """Heal faults that were set on nodes directly, bypassing the supervisor; return them."""
-    from zraft.cluster.faults.faults import faults_of
-
-    statuses = cluster.statuses()
-    own = [fault for fault in faults_of(statuses) if fault.by == "control"]
-    names = [name for name, status in statuses.items() if status is not None and status.faults]
-    if own:
-        cluster.ask_all(names, Heal())
-    return own
-
-
-def parse_kind(text: str | None) -> FaultKind | None:
-    """Return the kind of `--kind`; ControlError for one that does not exist."""
-    kinds: tuple[FaultKind, ...] = typing.get_args(FaultKind)
-    if text is None:
-        return None
-    for kind in kinds:
-        if kind == text:
-            return kind
-    raise ControlError(f'--kind: no fault "{text}"', why=f"possible values: {', '.join(kinds)}")

@@ -1,8 +1,9 @@
-"""The commands that strike the calls of programs, through etcd's API or zraft's own."""
+"""The commands that disturb the calls of programs, through etcd's API or zraft's own."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from collections.abc import Callable
+from typing import Annotated, NamedTuple
 
 from zraft.advice import suggest
 from zraft.call_faults.kinds import LATE_MS, OUTAGE_MS, describe
@@ -17,43 +18,47 @@ from zraft.cli.commands.fault.group import (
 )
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import option
-from zraft.cli.targets import ResolvedTargets
-from zraft.cluster.faults.call_faults import EventOptions
-from zraft.cluster.faults.faults import CLI
+from zraft.cluster.faults.faults import CLI, Faults
 from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError
 
-Key = Annotated[str | None, option("KEY", "Count only this key.", names="--key")]
-Prefix = Annotated[str | None, option("PREFIX", "Count only keys with this prefix.")]
 Call = Annotated[
     str | None, option("CALLS", "Count only these: put, txn, range, keepalive, …", names="--call")
 ]
-Nth = Annotated[int | None, option("N", "Strike the Nth from now on (default: 1).")]
 Times = Annotated[int | None, option("N", "Strike N times; 0: until healed.")]
 Seed = Annotated[int | None, option("N", "Strike now and then, as N chooses.")]
 
 
-def _prepare(
+class Keys(NamedTuple):
+    """The keys whose calls a fault counts."""
+
+    key: str | None = option("KEY", "Count only this key.")
+    prefix: str | None = option("PREFIX", "Count only keys with this prefix.")
+
+
+class When(NamedTuple):
+    """Which of the counted calls a fault affects, and how long it lasts."""
+
+    nth: int | None = option("N", "Strike the Nth from now on (default: 1).")
+    times: Times = None
+    seed: Seed = None
+    undo_after: For = None
+
+
+def _inject(
     run: CommandContext,
-    prefix: str | None,
-    nth: int | None,
-    times: int | None,
-    seed: int | None,
-    undo_after: str | None,
-) -> tuple[ResolvedTargets, EventOptions]:
-    """Return the running cluster, and the options that every kind has."""
-    for_ms = for_ms_of(undo_after)
-    options = EventOptions(prefix=prefix, nth=nth, times=times, seed=seed, for_ms=for_ms, owner=CLI)
-    return resolve_running(run, ["all"], None, None), options
-
-
-def _report(
-    run: CommandContext, goal: ResolvedTargets, fault: FaultView, options: EventOptions
-) -> int:
-    what = describe(fault)
-    if options["for_ms"] is not None:
-        what += f", {lasting(options['for_ms'])}"
-    return report_fault(run, goal, fault, what, goal.target)
+    method: Callable[..., FaultView],
+    subject: tuple[str | int | None, str | None],
+    when: When,
+    **more: object,
+) -> None:
+    """Call a method of `Faults` for a key or lease, or else a prefix, and report the fault."""
+    (target, prefix), for_ms = subject, for_ms_of(when.undo_after)
+    goal = resolve_running(run, ["all"], None, None)
+    more |= {"nth": when.nth, "times": when.times, "seed": when.seed, "for_ms": for_ms}
+    fault = method(goal.cluster.faults, target, prefix=prefix, owner=CLI, **more)
+    what = describe(fault) if for_ms is None else f"{describe(fault)}, {lasting(for_ms)}"
+    report_fault(run, goal, fault, what, goal.target)
 
 
 @command(
@@ -64,60 +69,34 @@ def _report(
         "zraft fault lose-reply --prefix jobs/ --call txn --times 2",
     ],
 )
-def lose_reply(
-    run: CommandContext,
-    key: Key = None,
-    prefix: Prefix = None,
-    call: Call = None,
-    nth: Nth = None,
-    times: Times = None,
-    seed: Seed = None,
-    undo_after: For = None,
-) -> int:
+def lose_reply(run: CommandContext, keys: Keys, call: Call = None, *, when: When) -> None:
     """Apply a write, and tell its client that it timed out.
 
     Only writes that change the store count, whichever node they reach.
     """
-    goal, options = _prepare(run, prefix, nth, times, seed, undo_after)
-    return _report(run, goal, goal.cluster.faults.lose_reply(key, call=call, **options), options)
+    _inject(run, Faults.lose_reply, keys, when, call=call)
 
 
 @command(app, "fault lose-request", examples=["zraft fault lose-request --key balance --nth 3"])
-def lose_request(
-    run: CommandContext,
-    key: Key = None,
-    prefix: Prefix = None,
-    call: Call = None,
-    nth: Nth = None,
-    times: Times = None,
-    seed: Seed = None,
-    undo_after: For = None,
-) -> int:
+def lose_request(run: CommandContext, keys: Keys, call: Call = None, *, when: When) -> None:
     """Drop a write, and tell its client that it timed out."""
-    goal, options = _prepare(run, prefix, nth, times, seed, undo_after)
-    return _report(run, goal, goal.cluster.faults.lose_request(key, call=call, **options), options)
+    _inject(run, Faults.lose_request, keys, when, call=call)
 
 
 @command(app, "fault late-reply", examples=["zraft fault late-reply --key balance --ms 6000"])
 def late_reply(
     run: CommandContext,
-    key: Key = None,
-    prefix: Prefix = None,
+    keys: Keys,
     call: Call = None,
     ms: str = option("N", "Delay in milliseconds.", default=f"{LATE_MS}"),
-    nth: Nth = None,
-    times: Times = None,
-    seed: Seed = None,
-    undo_after: For = None,
-) -> int:
+    *,
+    when: When,
+) -> None:
     """Apply a write, and answer its client late.
 
     Only writes that change the store count, whichever node they reach.
     """
-    delay_ms = parse_ms(ms, "--ms")
-    goal, options = _prepare(run, prefix, nth, times, seed, undo_after)
-    fault = goal.cluster.faults.late_reply(key, delay_ms=delay_ms, call=call, **options)
-    return _report(run, goal, fault, options)
+    _inject(run, Faults.late_reply, keys, when, call=call, delay_ms=parse_ms(ms, "--ms"))
 
 
 @command(
@@ -125,53 +104,29 @@ def late_reply(
 )
 def outage(
     run: CommandContext,
-    key: Key = None,
-    prefix: Prefix = None,
+    keys: Keys,
     call: Call = None,
     ms: str = option("N", "Length in milliseconds.", default=f"{OUTAGE_MS}"),
-    nth: Nth = None,
-    times: Times = None,
-    seed: Seed = None,
-    undo_after: For = None,
-) -> int:
+    *,
+    when: When,
+) -> None:
     """Serve no client for longer than usual timeouts, from a chosen call on."""
-    duration_ms = parse_ms(ms, "--ms")
-    goal, options = _prepare(run, prefix, nth, times, seed, undo_after)
-    fault = goal.cluster.faults.outage(key, duration_ms=duration_ms, call=call, **options)
-    return _report(run, goal, fault, options)
+    _inject(run, Faults.outage, keys, when, call=call, duration_ms=parse_ms(ms, "--ms"))
 
 
 @command(app, "fault cut-watch", examples=["zraft fault cut-watch --prefix jobs/ --nth 5"])
-def cut_watch(
-    run: CommandContext,
-    key: Key = None,
-    prefix: Prefix = None,
-    nth: Nth = None,
-    times: Times = None,
-    seed: Seed = None,
-    undo_after: For = None,
-) -> int:
+def cut_watch(run: CommandContext, keys: Keys, when: When) -> None:
     """End a watch's stream instead of sending it an event."""
-    goal, options = _prepare(run, prefix, nth, times, seed, undo_after)
-    return _report(run, goal, goal.cluster.faults.cut_watch(key, **options), options)
+    _inject(run, Faults.cut_watch, keys, when)
 
 
 @command(app, "fault compact-watch", examples=["zraft fault compact-watch --prefix jobs/"])
-def compact_watch(
-    run: CommandContext,
-    key: Key = None,
-    prefix: Prefix = None,
-    nth: Nth = None,
-    times: Times = None,
-    seed: Seed = None,
-    undo_after: For = None,
-) -> int:
+def compact_watch(run: CommandContext, keys: Keys, when: When) -> None:
     """Hold an event back from a watch, and compact the history past it.
 
     The compaction is real: no client can read earlier revisions afterwards.
     """
-    goal, options = _prepare(run, prefix, nth, times, seed, undo_after)
-    return _report(run, goal, goal.cluster.faults.compact_watch(key, **options), options)
+    _inject(run, Faults.compact_watch, keys, when)
 
 
 @command(
@@ -188,7 +143,7 @@ def expire(
     times: Times = None,
     seed: Seed = None,
     undo_after: For = None,
-) -> int:
+) -> None:
     """End a lease early, and delete its keys: at once, or when a client gets the lock."""
     named = sum(one is not None for one in (key, prefix, lease))
     if named > 1 or (not named and (nth, times, seed) == (None, None, None)):
@@ -197,8 +152,7 @@ def expire(
             try_=suggest("fault expire --key build"),
         )
     target = key if lease is None else _parse_lease(lease)
-    goal, options = _prepare(run, prefix, nth, times, seed, undo_after)
-    return _report(run, goal, goal.cluster.faults.expire(target, **options), options)
+    _inject(run, Faults.expire, (target, prefix), When(nth, times, seed, undo_after))
 
 
 def _parse_lease(text: str) -> int:

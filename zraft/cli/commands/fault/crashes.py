@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from zraft.advice import suggest
-from zraft.cli.commands.fault.group import (
-    app,
-    resolve_running,
-)
-from zraft.cli.errors import EXIT_OK
+from zraft.cli.commands.fault.group import app, resolve_running
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and, plural
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.targets import ExpectTerm, Seed
 from zraft.errors import ControlError
+from zraft.faults.crashpoints import POINTS
 from zraft.protocol.node import CrashAt
 
 
@@ -30,10 +27,11 @@ def crash_at(
     listing: bool = switch("List all crash points.", names="--list"),
     expect_term: ExpectTerm = None,
     seed: Seed = None,
-) -> int:
+) -> None:
     """Crash nodes with SIGKILL when they next reach a chosen point in the code."""
     if listing:
-        return crash_points(run)
+        crash_points(run)
+        return
     given = list(words or [])
     if point is None and len(given) == 2:
         point = given.pop()
@@ -56,22 +54,17 @@ def crash_at(
     }
 
     def human() -> None:
-        from zraft.faults.crashpoints import POINTS
-
         run.out.line(f"{join_and(goal.names)} will crash at {point}: {POINTS.get(point, '')}")
         run.out.line(
             "  note: this works like kill -9; the supervisor restarts the node without the point"
         )
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 @command(app, "fault crash-points", examples=["zraft fault crash-points"])
-def crash_points(run: CommandContext) -> int:
+def crash_points(run: CommandContext) -> None:
     """List the points where you can crash a node."""
-    from zraft.faults.crashpoints import POINTS
-
     document = {
         "schema": "zraft.fault.crash-points/1",
         "ok": True,
@@ -86,4 +79,3 @@ def crash_points(run: CommandContext) -> int:
             )
 
     run.out.result(document, human)
-    return EXIT_OK

@@ -7,21 +7,27 @@ from typing import Any
 
 from zraft.advice import Text, suggest
 from zraft.cli.output import join_and
+from zraft.cli.targets import ResolvedTargets
 from zraft.cluster.connect.targets import NodeView, electorate_of
 from zraft.cluster.faults.descriptions import percent, where
 from zraft.cluster.faults.views import FaultView
 from zraft.cluster.health.quorum import majority
 
-Settings = Mapping[str, Mapping[str, Any]]
 
-
-def explain_node_fault(fault: FaultView, leader: str | None, settings: Settings) -> Sequence[Text]:
-    """Return what to expect of the cluster under a fault of disks or clocks."""
+def expected_effects(fault: FaultView, goal: ResolvedTargets) -> Sequence[Text]:
+    """Return what to expect of the cluster under a fault of any kind."""
+    file = goal.cluster.file
+    timing: Mapping[str, Any] = file.settings.get("timing", {})
+    if fault.calls is not None:
+        is_per_host = file.elsewhere and not fault.calls.lease
+        return ["each host counts the calls that reach its own nodes"] if is_per_host else []
+    if not fault.nodes:
+        return explain(fault, goal.nodes, goal.leader, timing)
     match fault.kind:
         case "disk-slow":
-            return _slow(fault, leader, settings.get("timing", {}).get("election_min_ms", 150))
+            return _slow(fault, goal.leader, timing.get("election_min_ms", 150))
         case "clock":
-            return _clock(fault, has_lease_reads=settings.get("reads", {}).get("lease", False))
+            return _clock(fault, has_lease_reads=bool(file.settings.get("reads", {}).get("lease")))
         case "track-writes":
             return [
                 "each sync takes 10ms longer, and a crash point cuts the power",
@@ -70,12 +76,9 @@ def _clock(fault: FaultView, *, has_lease_reads: bool) -> list[str]:
 
 
 def explain(
-    fault: FaultView,
-    nodes: Sequence[NodeView],
-    leader: str | None,
-    timing: Mapping[str, Any],
+    fault: FaultView, nodes: Sequence[NodeView], leader: str | None, timing: Mapping[str, Any]
 ) -> list[str]:
-    """Return what a fault means now: which nodes reach each other, and what to expect."""
+    """Return what a fault of links means now: which nodes reach each other, and what to expect."""
     low, high = timing.get("election_min_ms", 150), timing.get("election_max_ms", 300)
     match fault.kind:
         case "partition":
@@ -87,7 +90,7 @@ def explain(
         case "delay":
             return _delay(fault, low)
         case _:
-            return _some(fault)
+            return _probabilistic(fault)
 
 
 def _partition(
@@ -97,7 +100,7 @@ def _partition(
     up = {node.name for node in nodes if node.up}
     lines = [
         " and ".join(
-            f"{listed(group)} {'is alone' if len(group) == 1 else 'reach only each other'}"
+            f"{_listed(group)} {'is alone' if len(group) == 1 else 'reach only each other'}"
             for group in fault.groups
         )
         + "; clients still reach every node"
@@ -109,14 +112,14 @@ def _partition(
         old = "" if leader is None else f"; {leader} cannot commit"
         where_is = "there is no leader" if leader is None else f"leader {leader} is in the minority"
         lines.append(
-            f"{where_is}; expect a new leader among {listed(electorate.voting(strong))} "
+            f"{where_is}; expect a new leader among {_listed(electorate.voting(strong))} "
             f"in about {election}{old}"
         )
     else:
         weak = [name for group in fault.groups if group is not strong for name in group]
         verbs = ("refuses", "answers") if len(weak) == 1 else ("refuse", "answer")
         lines.append(
-            f"leader {leader} keeps its quorum; {listed(weak)} {verbs[0]} writes, and "
+            f"leader {leader} keeps its quorum; {_listed(weak)} {verbs[0]} writes, and "
             f"{verbs[1]} only reads with --consistency stale"
         )
     return lines
@@ -133,16 +136,16 @@ def _isolate(
     lines = [f"{apart}; clients still reach {them}"]
     if not electorate.is_quorum(rest):
         lines.append(
-            f"only {listed(rest)} can reach each other, too few for {_a_quorum(nodes)}: no writes"
+            f"only {_listed(rest)} can reach each other, too few for {_a_quorum(nodes)}: no writes"
         )
     elif leader in names:
         lines.append(
             f"leader {leader} cannot commit any more; expect a new leader among "
-            f"{listed(electorate.voting(rest))} in about {election}"
+            f"{_listed(electorate.voting(rest))} in about {election}"
         )
     else:
         stays = "" if leader is None else f"; leader {leader} stays"
-        lines.append(f"{listed(rest)} still have a quorum{stays}")
+        lines.append(f"{_listed(rest)} still have a quorum{stays}")
     return lines
 
 
@@ -152,8 +155,8 @@ def _one_way(
     sources = list(dict.fromkeys(one for one, _ in fault.links))
     goals = list(dict.fromkeys(other for _, other in fault.links))
     hear, them = ("hears", "it") if len(goals) == 1 else ("hear", "them")
-    still, senders = "hears" if len(sources) == 1 else "hear", listed(sources)
-    lines = [f"{listed(goals)} no longer {hear} {senders}; {senders} still {still} {them}"]
+    still, senders = "hears" if len(sources) == 1 else "hear", _listed(sources)
+    lines = [f"{_listed(goals)} no longer {hear} {senders}; {senders} still {still} {them}"]
     if leader is None:
         return lines
     electorate = electorate_of(nodes)
@@ -170,7 +173,7 @@ def _one_way(
             f"and the nodes elect a new leader"
         )
     elif asking := electorate.voting(mute):
-        lines.append(f"{listed(asking)} will ask for votes; nodes that hear {leader} refuse")
+        lines.append(f"{_listed(asking)} will ask for votes; nodes that hear {leader} refuse")
     return lines
 
 
@@ -198,7 +201,7 @@ def _delay(fault: FaultView, election_min_ms: int) -> list[str]:
     return lines
 
 
-def _some(fault: FaultView) -> list[str]:
+def _probabilistic(fault: FaultView) -> list[str]:
     from zraft.faults.kinds import KINDS
 
     kind = KINDS[fault.kind]
@@ -218,6 +221,5 @@ def _share(fault: FaultView) -> str:
     return ("all messages" if fault.rate == 1 else f"{percent(fault.rate)} of the messages") + kinds
 
 
-def listed(names: Collection[str]) -> str:
-    """Return names for a sentence."""
+def _listed(names: Collection[str]) -> str:
     return " ".join(names) or "no node"

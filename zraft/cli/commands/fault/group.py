@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Annotated, TypeVar
+from typing import Annotated, NamedTuple, TypeVar, cast
 
 from zraft.advice import suggest
-from zraft.cli.commands.fault.effects import explain, explain_node_fault
+from zraft.cli.commands.fault.effects import expected_effects
 from zraft.cli.durations import format_ms, parse_duration_ms
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, noun
 from zraft.cli.output import join_and
 from zraft.cli.parameters import option
-from zraft.cli.targets import ResolvedTargets, resolve_targets
+from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, resolve_targets
 from zraft.cluster.faults.descriptions import fault_document
 from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError, NotRunning
@@ -33,13 +32,20 @@ app = noun(
 
 SCHEMA = "zraft.faults/1"
 SILENT_HOSTS = "the supervisors there do not answer"
-EACH_HOST = "each host counts the calls that reach its own nodes"
 
 _RATE = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(%?)")
 Choice = TypeVar("Choice", bound=str)
 For = Annotated[
     str | None, option("TIME", "Heal the fault after this time, e.g. 10s.", names="--for")
 ]
+
+
+class TargetFlags(NamedTuple):
+    """The flags of a fault whose nodes are chosen by targets."""
+
+    undo_after: For = None
+    expect_term: ExpectTerm = None
+    seed: Seed = None
 
 
 def resolve_running(
@@ -56,15 +62,9 @@ def resolve_running(
 
 def report_fault(
     run: CommandContext, goal: ResolvedTargets, fault: FaultView, what: str, target: str
-) -> int:
+) -> None:
     """Report the fault and what it means for the cluster."""
-    settings = goal.cluster.file.settings
-    if fault.calls is not None:
-        words = [EACH_HOST] if goal.cluster.file.elsewhere and not fault.calls.lease else []
-    elif fault.nodes:
-        words = [*map(run.out.render, explain_node_fault(fault, goal.leader, settings))]
-    else:
-        words = explain(fault, goal.nodes, goal.leader, settings.get("timing", {}))
+    words = [*map(run.out.render, expected_effects(fault, goal))]
     document = {
         "schema": SCHEMA,
         "ok": not (fault.missed or fault.silent),
@@ -95,7 +95,6 @@ def report_fault(
             run.out.paragraph(f"  not in force on {join_and(fault.silent)}: {SILENT_HOSTS}")
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 def lasting(for_ms: int | None) -> str:
@@ -126,9 +125,9 @@ def parse_ms(text: str, flag: str) -> int:
     return int(text) if text.isdecimal() and len(text) < 10 else parse_duration_ms(text, flag)
 
 
-def parse_choice(text: str, flag: str, choices: Sequence[Choice]) -> Choice:
+def parse_choice(text: str, flag: str, choices: Sequence[Choice], noun: str = "") -> Choice:
     """Return the choice that `text` names; ControlError if there is none."""
-    for choice in choices:
-        if choice == text:
-            return choice
-    raise ControlError(f'{flag}: no "{text}"', why=f"possible values: {', '.join(choices)}")
+    if text not in choices:
+        what = f'{flag}: no {noun} "{text}"' if noun else f'{flag}: no "{text}"'
+        raise ControlError(what, why=f"possible values: {', '.join(choices)}")
+    return cast("Choice", text)

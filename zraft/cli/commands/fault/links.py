@@ -9,14 +9,16 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 from zraft.advice import suggest
 from zraft.cli.commands.fault.group import (
     For,
+    TargetFlags,
     app,
     for_ms_of,
     lasting,
+    parse_choice,
     parse_ms,
     parse_rate,
     report_fault,
@@ -41,10 +43,6 @@ Links = Annotated[
     list[str] | None, option("FROM:TO", "Links: n1:n2 · leader:followers · '*:n3' · '*'.")
 ]
 Rate = Annotated[str, option("RATE", "Share of the messages, e.g. 30% or 0.3.")]
-Rpc = Annotated[str | None, option("KIND", "Only this RPC: append, vote or snapshot.")]
-Kind = Annotated[
-    str | None, option("KIND", "Only requests (request) or responses (reply).", names="--kind")
-]
 
 
 def parse_links(words: Sequence[str], nodes: Sequence[NodeView], rng: random.Random) -> list[Link]:
@@ -75,10 +73,7 @@ def parse_links(words: Sequence[str], nodes: Sequence[NodeView], rng: random.Ran
 
 def parse_messages(rpc: str | None, kind: str | None) -> list[str]:
     """Return the messages that `--rpc` and `--kind` choose; none chosen means all of them."""
-    for flag, value, known in (
-        ("--rpc", rpc, RPCS),
-        ("--kind", kind, ("request", "reply")),
-    ):
+    for flag, value, known in (("--rpc", rpc, RPCS), ("--kind", kind, ("request", "reply"))):
         if value is not None and value not in known:
             raise ControlError(
                 f'{flag}: no "{value}"',
@@ -112,7 +107,7 @@ def partition(
     add: bool = switch("Keep existing partitions, too."),
     expect_term: ExpectTerm = None,
     seed: Seed = None,
-) -> int:
+) -> None:
     """Split the network into groups that cannot reach each other.
 
     This replaces an earlier partition, unless you pass --add.
@@ -124,7 +119,7 @@ def partition(
     goal = goal._replace(names=[name for part in parts for name in part])
     fault = goal.cluster.faults.partition(parts, for_ms=for_ms, owner=CLI, add=add)
     shown = " | ".join("{" + ",".join(group) + "}" for group in fault.groups)
-    return report_fault(run, goal, fault, f"partition {shown} {lasting(for_ms)}", " ".join(groups))
+    report_fault(run, goal, fault, f"partition {shown} {lasting(for_ms)}", " ".join(groups))
 
 
 @command(
@@ -132,25 +127,17 @@ def partition(
     "fault isolate",
     examples=["zraft fault isolate leader --for 10s", "zraft fault isolate n1"],
 )
-def isolate(
-    run: CommandContext,
-    targets: Targets,
-    undo_after: For = None,
-    expect_term: ExpectTerm = None,
-    seed: Seed = None,
-) -> int:
+def isolate(run: CommandContext, targets: Targets, flags: TargetFlags) -> None:
     """Cut nodes off from all other nodes. Clients still reach them."""
-    for_ms = for_ms_of(undo_after)
-    goal = resolve_running(run, targets, expect_term, seed)
+    for_ms = for_ms_of(flags.undo_after)
+    goal = resolve_running(run, targets, flags.expect_term, flags.seed)
     if not goal.names:
         raise ControlError(f'nothing to isolate: "{goal.target}" matches no node right now')
     fault = goal.cluster.faults.isolate(goal.names, for_ms=for_ms, owner=CLI)
     names = [
         f"{name} ({goal.described(name)})" if goal.described(name) else name for name in goal.names
     ]
-    return report_fault(
-        run, goal, fault, f"isolated {join_and(names)} {lasting(for_ms)}", goal.target
-    )
+    report_fault(run, goal, fault, f"isolated {join_and(names)} {lasting(for_ms)}", goal.target)
 
 
 @command(
@@ -163,10 +150,9 @@ def one_way(
     from_: str | None = option("TARGETS", "Drop what these nodes send …"),
     to: str | None = option("TARGETS", "… to these nodes."),
     link: Links = None,
-    undo_after: For = None,
-    expect_term: ExpectTerm = None,
-    seed: Seed = None,
-) -> int:
+    *,
+    flags: TargetFlags,
+) -> None:
     """Cut links in one direction: FROM cannot reach TO, but TO still reaches FROM."""
     if (from_ is None) != (to is None) or (from_ is None) == (not link):
         raise ControlError(
@@ -174,45 +160,48 @@ def one_way(
             why="this command needs either --from and --to, or --link",
             try_=suggest("fault one-way --from n2 --to all"),
         )
-    for_ms = for_ms_of(undo_after)
-    goal = resolve_running(run, ["all"], expect_term, seed)._replace(names=[])
-    words = link or [f"{from_}:{to}"]
-    links = parse_links(words, goal.nodes, random.Random(seed))
-    fault = goal.cluster.faults.one_way_links(links, for_ms=for_ms, owner=CLI)
-    return report_fault(
-        run, goal, fault, f"one-way {where(fault)} {lasting(for_ms)}", " ".join(words)
-    )
+    _break_links(run, "one-way", link or [f"{from_}:{to}"], flags)
+
+
+def _break_links(
+    run: CommandContext, kind: FaultKind, words: list[str], flags: TargetFlags, **more: Any
+) -> None:
+    """Put a fault on the links that the words name, and report it."""
+    for_ms = for_ms_of(flags.undo_after)
+    goal = resolve_running(run, ["all"], flags.expect_term, flags.seed)._replace(names=[])
+    links = parse_links(words, goal.nodes, random.Random(flags.seed))
+    fault = goal.cluster.faults.put(kind, links, for_ms=for_ms, owner=CLI, **more)
+    numbers = "" if kind == "one-way" else f" {params(fault)}"
+    what = f"{kind} {where(fault)}{numbers} {lasting(for_ms)}"
+    report_fault(run, goal, fault, what, " ".join(words))
 
 
 # --------------------------------------------------------------------------------------- bad links
 
 
-def _bad(
-    run: CommandContext,
-    kind: FaultKind,
-    link: list[str] | None,
-    rate: str,
-    chosen: Sequence[str],
-    undo_after: str | None,
-    seed: int | None,
-    **more: Any,
-) -> int:
+class MessageFlags(NamedTuple):
+    """The flags of a fault that affects some of the messages on links."""
+
+    link: Links = None
+    rpc: str | None = option("KIND", "Only this RPC: append, vote or snapshot.")
+    kind: str | None = option("KIND", "Only requests (request) or responses (reply).")
+    undo_after: For = None
+    seed: Seed = None
+
+
+def _disturb(
+    run: CommandContext, kind: FaultKind, rate: str, flags: MessageFlags, **more: Any
+) -> None:
     """Run drop, delay, duplicate, reorder or corrupt."""
-    for_ms, part = for_ms_of(undo_after), parse_rate(rate)
-    if not link:
+    more |= {"messages": parse_messages(flags.rpc, flags.kind), "rate": parse_rate(rate)}
+    if not flags.link:
         raise ControlError(
             "no links given",
             why="this command needs --link FROM:TO",
             try_=[suggest(f"fault {kind}", link=link) for link in ("n1:n2", "*")],
         )
-    goal = resolve_running(run, ["all"], None, seed)._replace(names=[])
-    links = parse_links(link, goal.nodes, random.Random(seed))
-    more |= {"rate": part, "messages": chosen, "seed": seed or 0, "for_ms": for_ms}
-    fault = goal.cluster.faults.put(kind, links, owner=CLI, **more)
-    numbers = params(fault)
-    return report_fault(
-        run, goal, fault, f"{kind} {where(fault)} {numbers} {lasting(for_ms)}", " ".join(link)
-    )
+    targeting = TargetFlags(flags.undo_after, seed=flags.seed)
+    _break_links(run, kind, flags.link, targeting, seed=flags.seed or 0, **more)
 
 
 @command(
@@ -231,45 +220,20 @@ def delay(
         "KIND", "Distribution: uniform, or normal with the jitter as deviation.", default="uniform"
     ),
     rate: Rate = "100%",
-    link: Links = None,
-    rpc: Rpc = None,
-    kind: Kind = None,
-    undo_after: For = None,
-    seed: Seed = None,
-) -> int:
+    *,
+    flags: MessageFlags,
+) -> None:
     """Delay messages on some links."""
-    if dist not in {"uniform", "normal"}:
-        raise ControlError(
-            f'--dist: no distribution "{dist}"', why="possible values: uniform, normal"
-        )
-    chosen = parse_messages(rpc, kind)
-    return _bad(
-        run,
-        "delay",
-        link,
-        rate,
-        chosen,
-        undo_after,
-        seed,
-        delay_ms=parse_ms(ms, "--ms"),
-        jitter_ms=parse_ms(jitter, "--jitter"),
-        normal=dist == "normal",
-    )
+    is_normal = parse_choice(dist, "--dist", ("uniform", "normal"), "distribution") == "normal"
+    delay_ms, jitter_ms = parse_ms(ms, "--ms"), parse_ms(jitter, "--jitter")
+    _disturb(run, "delay", rate, flags, delay_ms=delay_ms, jitter_ms=jitter_ms, normal=is_normal)
 
 
 def _register(name: FaultKind, kind: type[ProbabilisticFault]) -> None:
     """Register a verb that affects a share of the messages."""
 
-    def verb(
-        run: CommandContext,
-        rate: Rate,
-        link: Links = None,
-        rpc: Rpc = None,
-        kind_: Kind = None,
-        undo_after: For = None,
-        seed: Seed = None,
-    ) -> int:
-        return _bad(run, name, link, rate, parse_messages(rpc, kind_), undo_after, seed)
+    def verb(run: CommandContext, rate: Rate, flags: MessageFlags) -> None:
+        _disturb(run, name, rate, flags)
 
     verb.__doc__ = kind.summary
     example = f"zraft fault {name} --link {kind.example}"

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from typing import Annotated, get_args
+from collections.abc import Callable, Sequence
+from typing import Annotated, Any, get_args
+
+from msgspec.structs import asdict
 
 from zraft.advice import Text, suggest
 from zraft.cli.commands.fault.group import (
-    For,
+    TargetFlags,
     app,
     for_ms_of,
     lasting,
@@ -20,44 +22,39 @@ from zraft.cli.commands.fault.group import (
 )
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import parse_duration_ms
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
-from zraft.cluster.faults.faults import CLI, NodeOptions
+from zraft.cli.targets import Targets, resolve_targets
+from zraft.cluster.faults.faults import CLI, Faults
 from zraft.cluster.faults.views import FaultView, check_allowed
 from zraft.cluster.health.conditions import may_hold_data
 from zraft.cluster.health.failures import can_replace
 from zraft.errors import Conflict, ControlError
 from zraft.faults.node_faults import describe
 from zraft.protocol.node import ClockName, DiskOperation
-from zraft.protocol.supervisor import RottingFile, ShortenedLog
+from zraft.protocol.supervisor import RottingFile
 
+_Damage = tuple[dict[str, Any], list[Text]]  # the fields of the JSON, and the lines for people
 _FACTOR = re.compile(r"(\d+(?:\.\d+)?|\.\d+) ?([xX×%]?)")
 On = Annotated[str, option("OPERATIONS", "sync, write or read; or several: write,sync.")]
 Share = Annotated[str, option("RATE", "Share of those operations, e.g. 30% or 0.3.")]
 
 
-def _aim(
+def _inject(
     run: CommandContext,
+    method: Callable[..., FaultView],
     targets: Sequence[str],
-    undo_after: str | None,
-    term: int | None,
-    seed: int | None,
-) -> tuple[ResolvedTargets, NodeOptions]:
-    """Return the nodes of a fault, and the options that every kind has."""
-    options = NodeOptions(for_ms=for_ms_of(undo_after), seed=seed or 0, owner=CLI)
-    goal = resolve_running(run, targets, term, seed)
+    flags: TargetFlags,
+    **more: object,
+) -> None:
+    """Call a method of `Faults` for the nodes that the targets name, and report the fault."""
+    for_ms = for_ms_of(flags.undo_after)
+    goal = resolve_running(run, targets, flags.expect_term, flags.seed)
     if not goal.names:
         raise ControlError(f'nothing to break: "{goal.target}" matches no node right now')
-    return goal, options
-
-
-def _report(
-    run: CommandContext, goal: ResolvedTargets, fault: FaultView, options: NodeOptions
-) -> int:
-    what = f"{describe(fault)} {lasting(options['for_ms'])}"
-    return report_fault(run, goal, fault, what, goal.target)
+    more |= {"for_ms": for_ms, "seed": flags.seed or 0}
+    fault = method(goal.cluster.faults, goal.names, owner=CLI, **more)
+    report_fault(run, goal, fault, f"{describe(fault)} {lasting(for_ms)}", goal.target)
 
 
 def _operations(text: str) -> list[DiskOperation]:
@@ -80,31 +77,19 @@ def disk_slow(
     jitter: str = option("N", "Vary the delay by up to N milliseconds.", default="0"),
     on: On = "sync",
     rate: Share = "100%",
-    undo_after: For = None,
-    expect_term: ExpectTerm = None,
-    seed: Seed = None,
-) -> int:
+    *,
+    flags: TargetFlags,
+) -> None:
     """Slow down the disks of nodes. A node does nothing else while it waits for its disk."""
-    delay_ms, jitter_ms = parse_ms(ms, "--ms"), parse_ms(jitter, "--jitter")
+    delay = {"delay_ms": parse_ms(ms, "--ms"), "jitter_ms": parse_ms(jitter, "--jitter")}
     operations, share = _operations(on), parse_rate(rate)
-    goal, options = _aim(run, targets, undo_after, expect_term, seed)
-    fault = goal.cluster.faults.disk_slow(
-        goal.names, delay_ms, jitter_ms=jitter_ms, on=operations, rate=share, **options
-    )
-    return _report(run, goal, fault, options)
+    _inject(run, Faults.disk_slow, targets, flags, on=operations, rate=share, **delay)
 
 
 @command(app, "fault disk-full", examples=["zraft fault disk-full n2"])
-def disk_full(
-    run: CommandContext,
-    targets: Targets,
-    undo_after: For = None,
-    expect_term: ExpectTerm = None,
-    seed: Seed = None,
-) -> int:
+def disk_full(run: CommandContext, targets: Targets, flags: TargetFlags) -> None:
     """Fail every write of nodes with "No space left on device". No space is really used."""
-    goal, options = _aim(run, targets, undo_after, expect_term, seed)
-    return _report(run, goal, goal.cluster.faults.disk_full(goal.names, **options), options)
+    _inject(run, Faults.disk_full, targets, flags)
 
 
 @command(
@@ -120,15 +105,11 @@ def disk_error(
     targets: Targets,
     on: On = "sync",
     rate: Share = "100%",
-    undo_after: For = None,
-    expect_term: ExpectTerm = None,
-    seed: Seed = None,
-) -> int:
+    *,
+    flags: TargetFlags,
+) -> None:
     """Fail disk operations of nodes with "Input/output error"."""
-    operations, share = _operations(on), parse_rate(rate)
-    goal, options = _aim(run, targets, undo_after, expect_term, seed)
-    fault = goal.cluster.faults.disk_error(goal.names, on=operations, rate=share, **options)
-    return _report(run, goal, fault, options)
+    _inject(run, Faults.disk_error, targets, flags, on=_operations(on), rate=parse_rate(rate))
 
 
 @command(
@@ -148,7 +129,7 @@ def disk_rot(
     seed: int | None = option("N", "Choose the same bit again."),
     shorten: int | None = option("N", "Instead, cut the last N entries off its log."),
     roll_back: int | None = option("N", "Instead, put its directory back by N entries."),
-) -> int:
+) -> None:
     """Flip a bit in the files of a stopped node, shorten its log, or roll it back."""
     chosen: RottingFile = parse_choice(file, "--file", get_args(RottingFile))
     entries = _entries_to_lose(chosen, shorten, roll_back)
@@ -169,47 +150,42 @@ def disk_rot(
         )
     if not yes and may_hold_data(goal.statuses):
         what = f'Damage the {chosen} of {name}, although "{run.cluster}" may hold data'
-        again = suggest(
-            "fault disk-rot",
-            name,
-            roll_back=roll_back,
-            shorten=shorten,
-            file=None if entries else chosen,
-        )
+        kind = None if entries else chosen
+        again = suggest("fault disk-rot", name, roll_back=roll_back, shorten=shorten, file=kind)
         confirm(run, what, flag="--yes", again=again)
     heal: Text = suggest("node replace", name)
     if not can_replace(name, goal.cluster.statuses()):
         heal = "the other nodes can replace it only once they have a quorum"
     if entries:
-        is_whole = roll_back is not None
-        cut = goal.cluster.faults.shorten_log(name, entries, roll_back=is_whole, confirmed=True)
-        return _report_loss(run, target, cut, heal, is_rolled_back=is_whole)
-    rot = goal.cluster.faults.disk_rot(name, chosen, confirmed=True, seed=seed or 0, owner="cli")
-    document = {
-        "schema": "zraft.fault.rot/1",
-        "ok": True,
-        "action": "disk-rot",
-        "id": f"{name}-{chosen}",
-        "target": target,
-        "resolved": [name],
-        "file": chosen,
-        "path": rot.path,
-        "offset": rot.offset,
-        "bit": rot.bit,
-        "seed": rot.seed,
-    }
+        fields, lines = _shorten(goal.cluster.faults, name, entries, is_whole=roll_back is not None)
+        lines.append("  heal: " + heal)
+    else:
+        fields, lines = _flip_bit(goal.cluster.faults, name, chosen, seed or 0)
+        undo = suggest("fault heal", fields["id"])
+        lines += ["  heal: " + heal, "  or flip the bit back: " + undo]
+    del fields["name"]
+    document = {**fields, "ok": True, "target": target, "resolved": [name]}
+    run.out.result(document, lambda: run.out.lines(map(run.out.render, lines)))
 
-    def human() -> None:
-        run.out.line(
-            f"flipped bit {rot.bit} at offset {rot.offset} of {rot.path} (seed {rot.seed})"
-        )
-        unless = "" if chosen == "wal" else ", unless its log still has all entries"
-        run.out.line(f"  note: {name} will refuse to start{unless}")
-        run.out.line("  heal: " + heal)
-        run.out.line("  or flip the bit back: " + suggest("fault heal", f"{name}-{chosen}"))
 
-    run.out.result(document, human)
-    return EXIT_OK
+def _flip_bit(faults: Faults, name: str, file: RottingFile, seed: int) -> _Damage:
+    rot = faults.disk_rot(name, file, confirmed=True, seed=seed, owner=CLI)
+    head = {"schema": "zraft.fault.rot/1", "action": "disk-rot", "id": f"{name}-{file}"}
+    unless = "" if file == "wal" else ", unless its log still has all entries"
+    return {**head, "file": file, **asdict(rot)}, [
+        f"flipped bit {rot.bit} at offset {rot.offset} of {rot.path} (seed {rot.seed})",
+        f"  note: {name} will refuse to start{unless}",
+    ]
+
+
+def _shorten(faults: Faults, name: str, entries: int, *, is_whole: bool) -> _Damage:
+    cut = faults.shorten_log(name, entries, roll_back=is_whole, confirmed=True)
+    head = {"schema": "zraft.fault.shorten/1", "action": "roll-back" if is_whole else "shorten"}
+    done = "rolled back the directory" if is_whole else "shortened the log"
+    return head | asdict(cut), [
+        f"{done} of {name} from index {cut.index_before} to {cut.last_index}",
+        f"  note: {'only the other nodes can tell' if is_whole else 'it will refuse to start'}",
+    ]
 
 
 def _entries_to_lose(file: RottingFile, shorten: int | None, roll_back: int | None) -> int:
@@ -223,46 +199,13 @@ def _entries_to_lose(file: RottingFile, shorten: int | None, roll_back: int | No
     return sum(given)
 
 
-def _report_loss(
-    run: CommandContext, target: str, cut: ShortenedLog, heal: Text, *, is_rolled_back: bool
-) -> int:
-    document = {
-        "schema": "zraft.fault.shorten/1",
-        "ok": True,
-        "action": "roll-back" if is_rolled_back else "shorten",
-        "target": target,
-        "resolved": [cut.name],
-        "path": cut.path,
-        "offset": cut.offset,
-        "index_before": cut.index_before,
-        "last_index": cut.last_index,
-    }
-
-    def human() -> None:
-        done = "rolled back the directory" if is_rolled_back else "shortened the log"
-        run.out.line(f"{done} of {cut.name} from index {cut.index_before} to {cut.last_index}")
-        note = "only the other nodes can tell" if is_rolled_back else "it will refuse to start"
-        run.out.line(f"  note: {note}")
-        run.out.line("  heal: " + heal)
-
-    run.out.result(document, human)
-    return EXIT_OK
-
-
 @command(app, "fault track-writes", examples=["zraft fault track-writes all"])
-def track_writes(
-    run: CommandContext,
-    targets: Targets,
-    undo_after: For = None,
-    expect_term: ExpectTerm = None,
-    seed: Seed = None,
-) -> int:
+def track_writes(run: CommandContext, targets: Targets, flags: TargetFlags) -> None:
     """Track from now on what nodes do not sync, so that a later power cut can lose it.
 
     node kill --power-cut does this by itself, but only for a moment before it strikes.
     """
-    goal, options = _aim(run, targets, undo_after, expect_term, seed)
-    return _report(run, goal, goal.cluster.faults.track_writes(goal.names, **options), options)
+    _inject(run, Faults.track_writes, targets, flags)
 
 
 @command(
@@ -280,18 +223,13 @@ def clock(
     rate: str = option("FACTOR", "Speed: 1.5 is fast, 0.5 is slow.", default="1"),
     jump: str | None = option("TIME", "Jump ahead (10s) or back (-10s)."),
     only: str | None = option("CLOCK", "Change one clock: loop (all timers) or wall."),
-    undo_after: For = None,
-    expect_term: ExpectTerm = None,
-    seed: Seed = None,
-) -> int:
+    *,
+    flags: TargetFlags,
+) -> None:
     """Make the clocks of nodes run fast or slow, or jump. The host's clock is not touched."""
     factor, jump_ms = parse_clock_rate(rate), 0 if jump is None else parse_jump_ms(jump)
-    one: ClockName | None = None
-    if only is not None:
-        one = parse_choice(only, "--only", get_args(ClockName))
-    goal, options = _aim(run, targets, undo_after, expect_term, seed)
-    fault = goal.cluster.faults.clock(goal.names, rate=factor, jump_ms=jump_ms, only=one, **options)
-    return _report(run, goal, fault, options)
+    one = None if only is None else parse_choice(only, "--only", get_args(ClockName))
+    _inject(run, Faults.clock, targets, flags, rate=factor, jump_ms=jump_ms, only=one)
 
 
 def parse_clock_rate(text: str) -> float:
