@@ -7,10 +7,9 @@ import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, cast
+from typing import TYPE_CHECKING, Annotated, cast
 
 import msgspec
-import typer
 
 from zraft.advice import suggest
 from zraft.bench.plot import Chart, bars, figure, svg
@@ -28,8 +27,6 @@ from zraft.transport.deadlines import IdleTimeout
 if TYPE_CHECKING:
     from zraft.bench.generator import Histogram, Load, Tally
     from zraft.client.values.arguments import ReadConsistency
-    from zraft.cluster.control import Cluster
-    from zraft.protocol.supervisor import Action, ActionResult
 
 CONSISTENCIES = ("linearizable", "lease", "stale")
 PERCENTILES = {"p50": 50, "p90": 90, "p95": 95, "p99": 99, "p99.9": 99.9, "max": 100}
@@ -55,10 +52,6 @@ app = noun(
 )
 
 
-def _number(flag: str, text: str, least: int, most: int, metavar: str = "N") -> Any:
-    return typer.Option(flag, min=least, max=most, metavar=metavar, help=text)
-
-
 @command(
     app,
     "bench run",
@@ -70,18 +63,17 @@ def _number(flag: str, text: str, least: int, most: int, metavar: str = "N") -> 
 )
 def run(
     run: CommandContext,
-    clients: Annotated[int, _number("--clients", "Client processes.", 1, 64)] = 1,
-    outstanding: Annotated[
-        int, _number("--outstanding", "Requests that each client has in flight.", 1, 10_000)
-    ] = 64,
-    rate: Annotated[
-        int | None,
-        _number("--rate", "Requests per second; latency counts from when each is due.", 1, 10**7),
-    ] = None,
+    clients: int = option("N", "Client processes.", default=1, min=1, max=64),
+    outstanding: int = option(
+        "N", "Requests that each client has in flight.", default=64, min=1, max=10_000
+    ),
+    rate: int | None = option(
+        "N", "Requests per second; latency counts from when each is due.", min=1, max=10**7
+    ),
     duration: str = option("TIME", "How long to measure.", default="10s"),
-    size: Annotated[int, _number("--size", "Size of a value.", 0, 10**6, "BYTES")] = 256,
-    keys: Annotated[int, _number("--keys", "Number of different keys.", 1, 10**7)] = 1000,
-    reads: Annotated[int, _number("--reads", "Share of reads.", 0, 100, "PERCENT")] = 0,
+    size: int = option("BYTES", "Size of a value.", default=256, min=0, max=10**6),
+    keys: int = option("N", "Number of different keys.", default=1000, min=1, max=10**7),
+    reads: int = option("PERCENT", "Share of reads.", default=0, min=0, max=100),
     consistency: str = option(
         "KIND", "Read mode: linearizable, lease or stale.", default="linearizable"
     ),
@@ -275,7 +267,7 @@ def _check_picture(picture: Path | None) -> None:
 )
 def failover(
     run: CommandContext,
-    rounds: Annotated[int, _number("--rounds", "How often to kill the leader.", 1, 10_000)] = 20,
+    rounds: int = option("N", "How often to kill the leader.", default=20, min=1, max=10_000),
     yes: bool = switch("Do not ask first.", names="-y"),
     picture: SvgFile = None,
 ) -> None:
@@ -284,6 +276,7 @@ def failover(
     Each round waits until all nodes have caught up, sends SIGKILL to the leader, and starts it
     again, also if you press Ctrl-C. It changes no data, and works with any state machine.
     """
+    from zraft.bench.failover import time_failover
     from zraft.bench.generator import Histogram
     from zraft.cluster.control import Cluster
 
@@ -296,7 +289,7 @@ def failover(
     times, rounds_ms = Histogram(), list[float]()
     with exit_on_signals(), run.out.working("waiting until all nodes agree"):
         for number in range(1, rounds + 1):
-            took_ns = _fail_over(cluster, timeout_ms)
+            took_ns = time_failover(cluster, timeout_ms)
             times.add(took_ns)
             rounds_ms.append(took_ns / 1e6)
             run.out.progress(f"round {number} of {rounds}: {format_ms(rounds_ms[-1])}")
@@ -307,40 +300,3 @@ def failover(
     if picture is not None:
         each = Chart(title, "round", [*map(str, range(1, rounds + 1))], {"each round": rounds_ms})
         picture.write_text(svg([each, chart]), encoding="utf-8")
-
-
-def _fail_over(cluster: Cluster, timeout_ms: int) -> int:
-    """Kill the leader and start it again; return for how many nanoseconds writes had to wait."""
-    from zraft.cluster.members.failover import WriteProbe
-    from zraft.cluster.restart.catchup import wait_all_caught_up
-
-    names = cluster.file.names
-    leader = wait_all_caught_up(cluster, timeout_ms)
-    if len(leader.voters) < 3:
-        raise ControlError(
-            f'cluster "{cluster.name}" cannot replace its leader',
-            why=f"that takes three voters, and it has {len(leader.voters)}",
-            try_=suggest("node add"),
-        )
-    with WriteProbe(cluster, [name for name in names if name != leader.name]) as probe:
-        try:
-            killed_ns = _act(cluster, "kill", leader.name).mono_ns
-            accepted = probe.first_accepted(timeout_ms)
-        finally:
-            _act(cluster, "start", leader.name)
-    if killed_ns is None or accepted is None:
-        raise Unavailable(
-            f"the failover from {leader.name} could not be measured",
-            why="it was down already" if killed_ns is None else "no node accepted a write in time",
-            try_=suggest("cluster status"),
-        )
-    return max(0, accepted.mono_ns - killed_ns)
-
-
-def _act(cluster: Cluster, action: Action, name: str) -> ActionResult:
-    from zraft.transport.control import error_of
-
-    (result,) = cluster.act(action, [name])
-    if result.failure is not None:
-        raise error_of(result.failure)
-    return result

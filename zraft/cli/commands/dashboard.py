@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zraft import clock
-from zraft.advice import suggest
+from zraft.advice import Advisor, suggest
 from zraft.cli.commands.sim.options import COUNTEREXAMPLE
-from zraft.cli.commands.sim.verbs import DEFAULT_TIME, Break, Nodes, Time, simulate
+from zraft.cli.commands.sim.verbs import DEFAULT_TIME, Break, Nodes, Scenario, Time, simulate
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.options import CommandContext, GroupWithDefault, command, noun
 from zraft.cli.parameters import argument, option, switch
@@ -281,7 +281,7 @@ def _record_seed(
     from zraft.testing.sim.recorder import Recorder
 
     recorder = Recorder()
-    outcome = simulate(run, seed, time, nodes, broken, steps=1, listener=recorder)
+    outcome = simulate(run, seed, Scenario(time, nodes, broken), steps=1, listener=recorder)
     return of_seed(outcome, recorder, last_ms)
 
 
@@ -291,7 +291,7 @@ def _is_script(from_: str) -> bool:
 
 
 def _record_script(file: str, broken: str | None, since: str | None) -> PageRecording:
-    from zraft.cli.commands.sim.explore import play_command, play_file
+    from zraft.cli.commands.sim.explore import play_file
     from zraft.cli.shared.recordings import of_script
     from zraft.testing.rafttest.recorder import ScriptRecorder
 
@@ -300,7 +300,7 @@ def _record_script(file: str, broken: str | None, since: str | None) -> PageReco
     recorder = ScriptRecorder()
     played = play_file(file, broken, recorder)
     recording = of_script(Path(file).stem, recorder, played.violation)
-    recording.repeat = play_command(Path(file).name, broken)
+    recording.repeat = Advisor().render(suggest("sim play", Path(file).name, break_=broken))
     return recording
 
 

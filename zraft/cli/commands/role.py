@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Any, NamedTuple
 
 from zraft.cli.errors import usage_error
 from zraft.cli.options import CommandContext, command, noun
@@ -25,32 +25,29 @@ app = noun(
     ["zraft role add shop", "zraft role grant shop readwrite --prefix shop/", "zraft role list"],
 )
 
-Keys = Annotated[list[str] | None, option("KEY", "One key.", names="--key")]
-Prefixes = Annotated[
-    list[str] | None, option("PREFIX", "The keys that begin so; '' for all.", names="--prefix")
-]
-Between = Annotated[
-    tuple[str, str] | None,
-    option("START END", "The keys before END; '' for no end.", names="--range"),
-]
-Names = Annotated[
-    list[str] | None, option("PREFIX", "Locks and other recipes whose names begin so.")
-]
-Classes = Annotated[
-    list[str] | None, option("CLASS", "A class beside the store.", names="--object")
-]
+
+class Scope(NamedTuple):
+    """The flags that name the keys of a right."""
+
+    key: list[str] | None = option("KEY", "One key.")
+    prefix: list[str] | None = option("PREFIX", "The keys that begin so; '' for all.")
+    between: tuple[str, str] | None = option(
+        "START END", "The keys before END; '' for no end.", names="--range"
+    )
+    names: list[str] | None = option("PREFIX", "Locks and other recipes whose names begin so.")
+    classes: list[str] | None = option("CLASS", "A class beside the store.", names="--object")
 
 
 @command(app, "role add", examples=["zraft role add shop"])
-def add(run: CommandContext, role: RoleName) -> int:
+def add(run: CommandContext, role: RoleName) -> None:
     """Add a role without rights."""
-    return change(run, "role.add", messages.AddRole(role), f"added the role {role}")
+    change(run, "role.add", messages.AddRole(role), f"added the role {role}")
 
 
 @command(app, "role delete", examples=["zraft role delete shop"])
-def delete(run: CommandContext, role: RoleName) -> int:
+def delete(run: CommandContext, role: RoleName) -> None:
     """Delete a role, and take it from its users."""
-    return change(run, "role.delete", messages.DeleteRole(role), f"deleted the role {role}")
+    change(run, "role.delete", messages.DeleteRole(role), f"deleted the role {role}")
 
 
 @command(
@@ -65,44 +62,35 @@ def grant(
     run: CommandContext,
     role: RoleName,
     mode: str = argument("MODE", "read, write or readwrite."),
-    key: Keys = None,
-    prefix: Prefixes = None,
-    between: Between = None,
-    names: Names = None,
-    classes: Classes = None,
-) -> int:
+    *,
+    scope: Scope,
+) -> None:
     """Give a role rights. Each replaces the one that it had on the very same keys."""
     if mode not in MODES:
         raise usage_error(f'no mode "{printable(mode)}"', [*MODES], mode)
-    rights = [Right(*one, MODES[mode]) for one in _ranges(key, prefix, between, names, classes)]
-    if any(one.endswith("*") for one in (*(key or ()), *(prefix or ()), *(names or ()))):
+    rights = [Right(*one, MODES[mode]) for one in _ranges(scope)]
+    if any(
+        one.endswith("*")
+        for one in (*(scope.key or ()), *(scope.prefix or ()), *(scope.names or ()))
+    ):
         run.out.warning("* is no wildcard here: it stands for itself")
     done = f"granted {plural(len(rights), 'right')} to {role}"
-    return change(run, "role.grant", messages.GrantRights(role, tuple(rights)), done)
+    change(run, "role.grant", messages.GrantRights(role, tuple(rights)), done)
 
 
 @command(app, "role revoke", examples=["zraft role revoke shop --prefix shop/"])
-def revoke(
-    run: CommandContext,
-    role: RoleName,
-    key: Keys = None,
-    prefix: Prefixes = None,
-    between: Between = None,
-    names: Names = None,
-    classes: Classes = None,
-) -> int:
+def revoke(run: CommandContext, role: RoleName, scope: Scope) -> None:
     """Take rights from a role. Name the keys as they were granted."""
-    ranges = _ranges(key, prefix, between, names, classes)
+    ranges = _ranges(scope)
     done = f"revoked {plural(len(ranges), 'right')} from {role}"
-    return change(run, "role.revoke", messages.RevokeRights(role, tuple(ranges)), done)
+    change(run, "role.revoke", messages.RevokeRights(role, tuple(ranges)), done)
 
 
-def _ranges(
-    keys: Keys, prefixes: Prefixes, between: Between, names: Names, classes: Classes
-) -> list[KeyRange]:
+def _ranges(scope: Scope) -> list[KeyRange]:
     """Return the ranges that the flags name."""
     from zraft.client.recipes.wait_queue import KINDS, recipe_prefix
 
+    keys, prefixes, between, names, classes = scope
     starts = [*map(to_bytes, prefixes or ())]
     starts += [recipe_prefix(kind, one).removesuffix(b"/") for one in names or () for kind in KINDS]
     ranges: list[KeyRange] = [(start, prefix_end(start)) for start in starts]

@@ -28,21 +28,21 @@ def add(
     run: CommandContext,
     user: UserName,
     password: bool = switch("Ask for a password, or read it from the input."),
-) -> int:
+) -> None:
     """Add a user without roles. Only etcd's clients use a password."""
     if ":" in user:  # etcdctl's way to give a password, which must not become a public name
         raise ControlError("a user's name has no colon", try_=suggest("user add USER --password"))
     if user != user.strip():  # lists would show it like another user
         run.out.warning(f'"{printable(user)}" begins or ends with a space, which is part of it')
     request = messages.AddUser(user, _new_hash(run) if password else b"")
-    return change(run, "user.add", request, f"added the user {user}")
+    change(run, "user.add", request, f"added the user {user}")
 
 
 @command(app, "user passwd", examples=["zraft user passwd app", "zraft user passwd app < file"])
-def passwd(run: CommandContext, user: UserName) -> int:
+def passwd(run: CommandContext, user: UserName) -> None:
     """Ask for a new password, or read it from the input. The user's tokens stop working."""
     request = messages.SetPassword(user, _new_hash(run))
-    return change(run, "user.passwd", request, f"{user} has a new password")
+    change(run, "user.passwd", request, f"{user} has a new password")
 
 
 def _new_hash(run: CommandContext) -> bytes:
@@ -81,22 +81,22 @@ def _read_password(run: CommandContext) -> str:
 
 
 @command(app, "user delete", examples=["zraft user delete app"])
-def delete(run: CommandContext, user: UserName) -> int:
+def delete(run: CommandContext, user: UserName) -> None:
     """Delete a user. Its tokens and access files never work again; its data stays."""
-    return change(run, "user.delete", messages.DeleteUser(user), f"deleted the user {user}")
+    change(run, "user.delete", messages.DeleteUser(user), f"deleted the user {user}")
 
 
 @command(app, "user grant", examples=["zraft user grant app shop", "zraft user grant ops root"])
-def grant(run: CommandContext, user: UserName, role: RoleName) -> int:
+def grant(run: CommandContext, user: UserName, role: RoleName) -> None:
     """Give a user a role. The role root covers all keys, and the management of users."""
-    return change(run, "user.grant", messages.GrantRole(user, role), f"{user} has the role {role}")
+    change(run, "user.grant", messages.GrantRole(user, role), f"{user} has the role {role}")
 
 
 @command(app, "user revoke", examples=["zraft user revoke app shop"])
-def revoke(run: CommandContext, user: UserName, role: RoleName) -> int:
+def revoke(run: CommandContext, user: UserName, role: RoleName) -> None:
     """Take a role from a user."""
     done = f"{user} no longer has the role {role}"
-    return change(run, "user.revoke", messages.RevokeRole(user, role), done)
+    change(run, "user.revoke", messages.RevokeRole(user, role), done)
 
 
 @command(app, "user show", examples=["zraft user show app", "zraft user show"])
@@ -144,13 +144,13 @@ def _roles(user: messages.User) -> str:
 
 
 @command(app, "user enable-auth", examples=["zraft user enable-auth"])
-def enable_auth(run: CommandContext) -> int:
+def enable_auth(run: CommandContext) -> None:
     """Make every etcd port ask for credentials. It needs a user root with the role root."""
     request = messages.EnableAuth(os.urandom(messages.SECRET_BYTES))
-    return change(run, "user.enable-auth", request, "authentication is enabled")
+    change(run, "user.enable-auth", request, "authentication is enabled")
 
 
 @command(app, "user disable-auth", examples=["zraft user disable-auth"])
-def disable_auth(run: CommandContext) -> int:
+def disable_auth(run: CommandContext) -> None:
     """Open the etcd ports again that only enable-auth protects. Users' keys stay limited."""
-    return change(run, "user.disable-auth", messages.DisableAuth(), "authentication is disabled")
+    change(run, "user.disable-auth", messages.DisableAuth(), "authentication is disabled")

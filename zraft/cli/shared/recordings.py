@@ -162,7 +162,7 @@ def keep_entries(cluster_directory: Path, directory: Path) -> None:
 
 def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Failure]]:
     """Return the entry texts of a checked run, and the failures that its checker found."""
-    from zraft.cli.commands.check.verdict import describe_operation
+    from zraft.testing.checker.counterexample import describe_operation
     from zraft.testing.checker.formats import read_any_history
     from zraft.testing.checker.linearizability import check_history
     from zraft.testing.checker.store import check_store

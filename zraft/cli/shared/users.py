@@ -4,30 +4,22 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+from typing import Annotated, Any, TypeVar
 
 from zraft.advice import suggest
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.parameters import argument
-from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, connected
+from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import shown
-from zraft.client.engine.reasons import (
-    Reason,
-    reason_of,
-)
+from zraft.client.engine.reasons import Reason, reason_of
 from zraft.errors import Conflict, ControlError, InvalidCommand, NotFound, ZraftError
 from zraft.kv_text.values import encode_text, excerpt, key_fields
 from zraft.machine.kv.commands import prefix_end
-from zraft.machine.levels import WITH_USERS
 from zraft.machine.rights import messages
 from zraft.machine.rights.ranges import Right
 from zraft.protocol.client import Consistency, Flag
 from zraft.protocol.entries import pack
 from zraft.topology.keys import Role, user_in, user_role
-
-if TYPE_CHECKING:
-    from zraft.cluster.health.conditions import Statuses
 
 T = TypeVar("T")
 
@@ -35,12 +27,11 @@ UserName = Annotated[str, argument("USER", "The name of the user.")]
 RoleName = Annotated[str, argument("ROLE", "The name of the role.")]
 
 
-def change(run: CommandContext, verb: str, request: messages.Change, done: str) -> int:
+def change(run: CommandContext, verb: str, request: messages.Change, done: str) -> None:
     """Make a change once, and report it as the result of a command such as `user.add`."""
     _call(run, request, Consistency.WRITE)
     document = {"schema": f"zraft.{verb}/1", "ok": True}
     run.out.result(document, lambda: run.out.line(done))
-    return EXIT_OK
 
 
 def ask(run: CommandContext, query: messages.Query, kind: type[T]) -> T:
@@ -67,27 +58,11 @@ def _call(
     except UnicodeEncodeError:
         raise ControlError("the name of a user or role has to be UTF-8") from None
     with connected(run, None) as (client, _), client.session() as session:
-        _await_level(run)
         try:
             return session.call(body, consistency, flags=Flag.USERS).body
         except InvalidCommand as refusal:
             user, role = getattr(request, "name", ""), getattr(request, "role", "")
             raise _explained(refusal, user, role) from None
-
-
-def _await_level(run: CommandContext) -> None:
-    """Wait until the cluster can have users. An older node would pass them to its state machine."""
-    from zraft.cluster.connect.view import NotYet
-    from zraft.cluster.control import Cluster
-    from zraft.transport.deadlines import Deadline
-
-    def reached(statuses: Statuses) -> bool | NotYet:
-        levels = [status.level for status in statuses.values() if status is not None]
-        why = f"they need level {WITH_USERS}, for which all members must run zraft 0.7.0 or newer"
-        return max(levels, default=0) >= WITH_USERS or NotYet(why if levels else "no node answers")
-
-    deadline = Deadline(run.timeout_ms(DEFAULT_TIMEOUT_MS))
-    Cluster.open(run.cluster, run.environ).watch(reached, deadline, "users are not available")
 
 
 def _explained(refusal: InvalidCommand, user: str, role: str) -> ZraftError:

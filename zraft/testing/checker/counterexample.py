@@ -20,6 +20,7 @@ from dataclasses import dataclass
 import msgspec
 
 from zraft import clock
+from zraft.inputs.text import escape_controls
 from zraft.testing.checker.history import Operation, Value
 from zraft.testing.checker.problem import compile_key, fit_of, happened
 from zraft.testing.checker.search import SearchResult, search
@@ -276,3 +277,24 @@ def spell(value: Value | bool | None) -> str:
     if isinstance(value, str):
         return f'"{value}"' if len(value) <= 40 else f'"{value[:16]}…{value[-16:]}"'
     return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def describe_operation(op: Operation) -> str:
+    """Return an operation and its answer in a few words."""
+    value = spell(op.value)
+    match op.op:
+        case "get":
+            words = f"get → {spell(op.output)}"
+        case "put":
+            words = f"put {value}"
+        case "delete":
+            words = "delete"
+        case "cas":
+            words = f"cas {spell(op.expected)} to {value}"
+        case "append":
+            words = f"append {value}"
+        case "incr":
+            words = f"incr by {1 if op.value is None else op.value}"
+    if op.op not in {"get", "put"} and op.output is not None:
+        words += f" → {spell(op.output)}"
+    return escape_controls(words + (" (unknown)" if op.status == "unknown" else ""))

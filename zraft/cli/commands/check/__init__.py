@@ -1,6 +1,6 @@
 """`zraft check`: check a history, or a cluster under faults, for linearizability.
 
 verbs    the commands
-broken   `check run --break`: real processes with a planted bug
+runs     `check run`: real processes under faults, or with a planted bug
 verdict  the verdicts of the checkers, with counterexamples
 """

@@ -7,26 +7,22 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
-from zraft.cli.output import Output, plural
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import name_of
 from zraft.inputs.text import printable
-from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
     from zraft.testing.checker.formats import ParsedHistory
     from zraft.testing.checker.linearizability import CheckResult
     from zraft.testing.checker.store import StoreResult
-    from zraft.testing.live.loads.load import Counts
-    from zraft.testing.live.runner import RunProgress, RunResult, RunSpec
 
 app = noun(
     "check",
@@ -40,23 +36,6 @@ app = noun(
 DEFAULT_TIMEOUT_MS = 60_000
 OTHER_MODEL_MS = 10_000  # at most, for a second opinion on a Jepsen history
 
-Time = Annotated[str, option("TIME", "How long to inject faults.")]
-Seed = Annotated[
-    int | None,
-    option(
-        "N", "Seed of the operations and faults, which also adapt to the run (default: random)."
-    ),
-]
-Nodes = Annotated[int, option("N", "Number of nodes.", names="-n", min=1, max=9)]
-Break = Annotated[
-    str | None,
-    option(
-        "[BUG]",
-        "Plant this bug in the nodes, and run a schedule that exposes it. "
-        "Without a name, list the bugs.",
-        names="--break",
-    ),
-]
 OutDirectory = Annotated[Path, option("DIR", "Save the run below this directory.")]
 
 
@@ -99,7 +78,7 @@ def file(
     printed. Exit 9: undecided, because no operation succeeded, or because time (--timeout, default
     60s) or memory ran out.
     """
-    from zraft.cli.commands.check.verdict import EXIT_OF, verdict_document
+    from zraft.cli.commands.check.verdict import EXIT_OF, verdict_document, write_verdict
 
     timeout_ms = run.timeout_ms(DEFAULT_TIMEOUT_MS)
     ends_ms = clock.now_ms() + timeout_ms
@@ -121,7 +100,7 @@ def file(
     if proves_nothing:
         result.verdict = "undecided"
     with run.out.working(f"checking with --model {history.other_model}"):
-        dissent = _dissent(history, EXIT_OF[result.verdict], ends_ms)
+        other = _other_verdict(history, EXIT_OF[result.verdict], ends_ms)
     document = {
         "schema": "zraft.check.store/1" if is_of_store else "zraft.check/1",
         "ok": EXIT_OF[result.verdict] == EXIT_OK,
@@ -131,12 +110,19 @@ def file(
         "format": history.format,
         "model": history.model or None,
         "assumptions": history.assumptions,
-        "disagreeing_model": history.other_model if dissent else None,
+        "disagreeing_model": history.other_model if other else None,
     }
-    run.out.result(document, lambda: _write_file(run.out, result, history))
-    if dissent:
+
+    def human() -> None:
+        write_verdict(run.out, result)
+        if history.assumptions:
+            assumed = printable("; ".join(history.assumptions))
+            run.out.line(f"read as Jepsen's, with --model {history.model}: {assumed}")
+
+    run.out.result(document, human)
+    if other:
         run.out.warning(
-            f"the verdict depends on the model: with --model {history.other_model}, {dissent}"
+            f"the verdict depends on the model: with --model {history.other_model}, {other}"
         )
     return EXIT_OF[result.verdict]
 
@@ -154,7 +140,7 @@ def _check(
     return history, result
 
 
-def _dissent(history: ParsedHistory, code: int, ends_ms: int) -> str:
+def _other_verdict(history: ParsedHistory, code: int, ends_ms: int) -> str:
     """Return the other model's verdict if it is the opposite one, and is found in time."""
     from zraft.cli.commands.check.verdict import EXIT_OF
     from zraft.testing.checker.linearizability import check_history
@@ -165,9 +151,9 @@ def _dissent(history: ParsedHistory, code: int, ends_ms: int) -> str:
     if not can_differ or not history.by_other_model or left_ms <= 0:
         return ""
     with suppress(MemoryError):
-        other = EXIT_OF[check_history(history.by_other_model, timeout_ms=left_ms).verdict]
-        if other not in {code, EXIT_INCONCLUSIVE}:
-            return f"the history is {'' if other == EXIT_OK else 'not '}linearizable"
+        found = EXIT_OF[check_history(history.by_other_model, timeout_ms=left_ms).verdict]
+        if found not in {code, EXIT_INCONCLUSIVE}:
+            return f"the history is {'' if found == EXIT_OK else 'not '}linearizable"
     return ""
 
 
@@ -208,15 +194,6 @@ def _parse_initial(text: str) -> object:
     return value
 
 
-def _write_file(out: Output, result: CheckResult | StoreResult, history: ParsedHistory) -> None:
-    from zraft.cli.commands.check.verdict import write_verdict
-
-    write_verdict(out, result)
-    if history.assumptions:
-        assumed = printable("; ".join(history.assumptions))
-        out.line(f"read as Jepsen's, with --model {history.model}: {assumed}")
-
-
 @command(
     app,
     "check run",
@@ -242,13 +219,15 @@ def run(
         "reorder, corrupt, disk, power, clock, membership, transfer, snapshot; or all, or none.",
         default="kill,pause,partition",
     ),
-    time: Time = "20s",
+    time: str = option("TIME", "How long to inject faults.", default="20s"),
     clients: int = option(
         "N", "Number of clients; each runs one operation at a time.", default=8, min=1, max=100
     ),
-    seed: Seed = None,
+    seed: int | None = option(
+        "N", "Seed of the operations and faults, which also adapt to the run (default: random)."
+    ),
     keys: int = option("N", "Number of keys to write to.", default=12, min=1, max=1000),
-    nodes: Nodes = 5,
+    nodes: int = option("N", "Number of nodes.", default=5, names="-n", min=1, max=9),
     workload: str = option(
         "KIND",
         "Client workload. register: get, put, cas, delete and incr of one key each; "
@@ -259,7 +238,12 @@ def run(
     ),
     out: OutDirectory = Path("runs"),
     etcd: bool = switch("Send the workload through the etcd gateways: register, txn or watch."),
-    bug: Break = None,
+    bug: str | None = option(
+        "[BUG]",
+        "Plant this bug in the nodes, and run a schedule that exposes it. "
+        "Without a name, list the bugs.",
+        names="--break",
+    ),
     control: bool = switch("With --break: run the same schedule on sound nodes."),
 ) -> int:
     """Inject faults into a temporary cluster, and check what its clients saw.
@@ -270,20 +254,18 @@ def run(
     """
     import secrets
 
-    from zraft.testing.live.directory import run_directory
+    from zraft.cli.commands.check.runs import check_broken, check_live
     from zraft.testing.live.faults.nemesis import parse_nemeses
     from zraft.testing.live.loads.workloads import WORKLOADS
-    from zraft.testing.live.runner import RunSpec, run_check
+    from zraft.testing.live.runner import RunSpec
 
     if bug is not None:
-        from zraft.cli.commands.check.broken import check_broken
-
         return check_broken(run, bug, out, is_control=control)
     if control:
         raise ControlError(
             "--control needs --break",
             why="it runs the schedule of a bug without that bug",
-            try_=suggest("check run --break") + " reply-before-sync --control",
+            try_=suggest("check run --break reply-before-sync --control"),
         )
     if workload not in WORKLOADS:
         raise usage_error(
@@ -305,78 +287,4 @@ def run(
         workload=workload,
         etcd=etcd,
     )
-    with exit_on_signals(), run_directory(out, workload, spec.seed) as directory:
-        run.out.message(f"{_describe(spec)}, saved in {directory}")
-        result = run_check(spec, directory, run.environ, lambda step: _show_step(run.out, step))
-    run.out.result(_run_document(result, directory), lambda: _write_run(run.out, result, directory))
-    return _exit_code(result)
-
-
-def _describe(spec: RunSpec) -> str:
-    faults = ", ".join(spec.nemeses) or "no faults"
-    clients = plural(spec.clients, "etcd client" if spec.etcd else "client")
-    return (
-        f"check run: {plural(spec.nodes, 'node')}, {clients}, {faults}, "
-        f"{spec.time_ms / 1000:g}s, seed {spec.seed}"
-    )
-
-
-def _show_step(out: Output, step: RunProgress) -> None:
-    seconds = step.at_ms // 1000
-    at = f"t={seconds // 60:02d}:{seconds % 60:02d}"
-    out.message(f"{at}  {step.what or '':<42}  {_counts_text(step.counts)}".rstrip())
-
-
-def _counts_text(counts: Counts) -> str:
-    return f"{counts.ok} ok, {counts.fail} failed, {counts.unknown} unknown"
-
-
-def _exit_code(result: RunResult) -> int:
-    from zraft.cli.commands.check.verdict import EXIT_OF
-
-    code = EXIT_OF[result.check.verdict]
-    if result.crashes or result.stalls:
-        return EXIT_CHECK_FAILED
-    return EXIT_INCONCLUSIVE if result.shortfalls and not code else code
-
-
-def _run_document(result: RunResult, directory: Path) -> dict[str, Any]:
-    import msgspec
-
-    from zraft.cli.commands.check.verdict import verdict_document
-
-    return {
-        "schema": "zraft.check.run/1",
-        "ok": _exit_code(result) == 0,
-        "directory": str(directory),
-        "spec": msgspec.to_builtins(result.spec),
-        "counts": msgspec.to_builtins(result.counts),
-        "faults": {kind: result.faults[kind] for kind in result.spec.nemeses},
-        "leader_changes": result.leader_changes,
-        "crashes": result.crashes,
-        "stalls": result.stalls,
-        "shortfalls": result.shortfalls,
-        "check": verdict_document(result.check),
-    }
-
-
-def _write_run(out: Output, result: RunResult, directory: Path) -> None:
-    from zraft.cli.commands.check.verdict import write_verdict
-
-    faults = ", ".join(f"{result.faults[kind]} {kind}" for kind in result.spec.nemeses)
-    out.line(
-        f"operations: {_counts_text(result.counts)}; faults: {faults or 'none'}; "
-        f"{plural(result.leader_changes, 'leader change')}"
-    )
-    for crash in result.crashes:
-        out.line(f"crash {out.paint('✗', 'bold red')}  {crash}")
-    for stall in result.stalls:
-        out.line(f"no progress {out.paint('✗', 'bold red')}  {stall}")
-    write_verdict(out, result.check)
-    if result.spec.breaks_clocks and result.spec.workload not in {"register", "threads"}:
-        out.line("clock faults end leases early, so locks and jobs were judged by their tokens")
-    out.line(f"run saved  {directory}")
-    if _exit_code(result) == EXIT_CHECK_FAILED:
-        out.line("see it     " + suggest("dashboard export failed.html --values", from_=directory))
-    for shortfall in result.shortfalls:
-        out.line(f"proves too little {out.paint('?', 'yellow')}  {shortfall}")
+    return check_live(run, spec, out)

@@ -7,13 +7,13 @@ that cannot be linearized, and the values that the key could have had.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import fields
 from typing import Any
 
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK
 from zraft.cli.output import Output, join_and, plural
-from zraft.inputs.text import escape_controls
-from zraft.testing.checker.counterexample import Counterexample, spell
+from zraft.testing.checker.counterexample import Counterexample, describe_operation, spell
 from zraft.testing.checker.history import Operation, to_fields
 from zraft.testing.checker.linearizability import CheckResult
 from zraft.testing.checker.store import StoreResult
@@ -34,21 +34,11 @@ EXIT_OF = {
 
 
 def verdict_document(result: CheckResult | StoreResult) -> dict[str, Any]:
-    """Return the JSON form of a verdict: a published contract."""
+    """Return the JSON form of a verdict. The fields of both results are a published contract."""
+    document = {field.name: getattr(result, field.name) for field in fields(result)}
     if isinstance(result, StoreResult):
-        return _store_document(result)
-    return {
-        "verdict": result.verdict,
-        "operations": result.operations,
-        "keys": result.keys,
-        "elapsed_ms": result.elapsed_ms,
-        "configurations": result.configurations,
-        "not_linearizable": result.not_linearizable,
-        "undecided": result.undecided,
-        "index_proved": result.index_proved,
-        "index_differs": result.index_differs,
-        "counterexamples": [_counterexample_document(c) for c in result.counterexamples],
-    }
+        return document | {"complaints": [one._asdict() for one in result.complaints]}
+    return document | {"counterexamples": [*map(_counterexample_document, result.counterexamples)]}
 
 
 def _counterexample_document(found: Counterexample) -> dict[str, Any]:
@@ -62,20 +52,6 @@ def _counterexample_document(found: Counterexample) -> dict[str, Any]:
         "minimal": found.is_minimal,
         "of": found.count,
         "concurrent": [to_fields(op) for op in found.concurrent],
-    }
-
-
-def _store_document(result: StoreResult) -> dict[str, Any]:
-    return {
-        "verdict": result.verdict,
-        "transactions": result.transactions,
-        "heard": result.heard,
-        "revisions": result.revisions,
-        "holds": result.holds,
-        "deliveries": result.deliveries,
-        "elapsed_ms": result.elapsed_ms,
-        "complaints": [complaint._asdict() for complaint in result.complaints],
-        "unexplained": result.unexplained,
     }
 
 
@@ -190,27 +166,6 @@ def _rows(core: Sequence[Operation], unplaced: Operation) -> list[str]:
         row = f"{process:<{who}}  {text:<{what}}  {bar}  {_note_text(op.note)}"
         rows.append(row.rstrip() + mark)
     return rows
-
-
-def describe_operation(op: Operation) -> str:
-    """Return an operation and its answer in a few words."""
-    value = spell(op.value)
-    match op.op:
-        case "get":
-            words = f"get → {spell(op.output)}"
-        case "put":
-            words = f"put {value}"
-        case "delete":
-            words = "delete"
-        case "cas":
-            words = f"cas {spell(op.expected)} to {value}"
-        case "append":
-            words = f"append {value}"
-        case "incr":
-            words = f"incr by {1 if op.value is None else op.value}"
-    if op.op not in {"get", "put"} and op.output is not None:
-        words += f" → {spell(op.output)}"
-    return escape_controls(words + (" (unknown)" if op.status == "unknown" else ""))
 
 
 def _bars(core: Sequence[Operation]) -> list[str]:

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Annotated
 from zraft.advice import suggest
 from zraft.cli.commands.queue import tables as render
 from zraft.cli.confirm import confirm
-from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural, printable
 from zraft.cli.parameters import argument, option, switch
@@ -102,7 +101,7 @@ def show(
         elif (one := queue.job(inspector.expand(job))) is not None:
             found = [one]
         else:
-            raise _no_such_job(run, queue, [job])
+            raise _no_such_job(queue, [job])
     jobs = [*map(job_document, found)]
     wanted = len(jobs) if job else getattr(counts, state) if state else _total(counts)
     more = wanted > len(jobs) and len(jobs) >= limit
@@ -136,20 +135,14 @@ def show(
     "queue cancel",
     examples=["zraft queue cancel mail 7fffffff-000000000000002a-5e0c1f2d3a4b6c7d"],
 )
-def cancel(
-    run: CommandContext,
-    name: Name,
-    jobs: list[str] = argument("JOB...", JOB_HELP),
-) -> int:
+def cancel(run: CommandContext, name: Name, jobs: list[str] = argument("JOB...", JOB_HELP)) -> None:
     """Remove jobs in any state. A worker that is running one gets LockLost."""
     with connected(run, None) as (client, _):
         queue = client.queue(name)
-        jobs = [*map(Inspector(client, name, None).expand, jobs)]
-        missing = _each(run, jobs, "cancelling", queue.cancel)
-        count = len({*jobs}) - len(missing)
+        count, missing = _each(run, Inspector(client, name, None), jobs, "cancelling", queue.cancel)
         if missing:
-            raise _no_such_job(run, queue, missing, _others("cancelled", count))
-        return _report(run, "cancel", queue, "cancelled", count)
+            raise _no_such_job(queue, missing, _others("cancelled", count))
+        _report(run, "cancel", queue, "cancelled", count)
 
 
 @command(
@@ -165,30 +158,25 @@ def retry(
     name: Name,
     jobs: list[str] | None = argument("[JOB...]", JOB_HELP, default=None),
     every: bool = switch("Retry all dead jobs.", names="--all"),
-) -> int:
+) -> None:
     """Run dead jobs again, or end a backoff. A job keeps its id, and its attempts start over."""
     if every == bool(jobs):
-        raise ControlError(
-            "name either jobs or --all",
-            try_=(
-                suggest("queue show", name, state="dead"),
-                suggest("queue retry", name, all=True),
-            ),
-        )
+        ways = suggest("queue show", name, state="dead"), suggest("queue retry", name, all=True)
+        raise ControlError("name either jobs or --all", try_=ways)
     with connected(run, None) as (client, _):
         queue = client.queue(name)
         if jobs:
-            jobs = [*map(Inspector(client, name, None).expand, jobs)]
-            missing = _each(run, jobs, "retrying", queue.retry)
-            count = len({*jobs}) - len(missing)
+            count, missing = _each(
+                run, Inspector(client, name, None), jobs, "retrying", queue.retry
+            )
             if missing:
-                raise _not_retried(run, queue, missing, _others("retried", count))
+                raise _not_retried(queue, missing, _others("retried", count))
         else:
             with run.out.working("retrying"):
                 count = queue.retry_dead(
                     on_progress=lambda done: run.out.progress(f"retried {done:,} jobs")
                 )
-        return _report(run, "retry", queue, "retried", count)
+        _report(run, "retry", queue, "retried", count)
 
 
 @command(app, "queue purge", examples=["zraft queue purge mail", "zraft queue purge mail --dead"])
@@ -197,7 +185,7 @@ def purge(
     name: Name,
     dead: bool = switch("Remove only the dead jobs."),
     yes: bool = switch("Do it without asking."),
-) -> int:
+) -> None:
     """Remove all waiting, delayed and running jobs of a queue. Its schedules go on."""
     with connected(run, None, default_ms=PURGE_TIMEOUT_MS) as (client, _):
         queue = client.queue(name)
@@ -210,23 +198,27 @@ def purge(
             )
         with run.out.working("purging"):
             count = queue.purge(dead=dead)
-        return _report(run, "purge", queue, "removed", count)
+        _report(run, "purge", queue, "removed", count)
 
 
 def _each(
-    run: CommandContext, jobs: list[str], doing: str, act: Callable[[str], bool]
-) -> list[str]:
-    """Act on each job once; return those that were not found."""
-    missing = []
+    run: CommandContext,
+    inspector: Inspector,
+    jobs: list[str],
+    doing: str,
+    act: Callable[[str], bool],
+) -> tuple[int, list[str]]:
+    """Act on each job once; return how often that succeeded, and the jobs that were not found."""
+    ids, missing = dict.fromkeys(map(inspector.expand, jobs)), []
     with run.out.working(doing):
-        for number, job in enumerate(dict.fromkeys(jobs), 1):
+        for number, job in enumerate(ids, 1):
             run.out.progress(f"{doing} job {number:,} of {len(jobs):,}")
             if not act(job):
                 missing.append(job)
-    return missing
+    return len(ids) - len(missing), missing
 
 
-def _report(run: CommandContext, verb: str, queue: Queue, done: str, count: int) -> int:
+def _report(run: CommandContext, verb: str, queue: Queue, done: str, count: int) -> None:
     document = {"schema": f"zraft.queue.{verb}/1", "ok": True, "name": queue.name, done: count}
     is_empty = not count and not _total(queue.counts())
 
@@ -236,7 +228,6 @@ def _report(run: CommandContext, verb: str, queue: Queue, done: str, count: int)
             _warn_of_no_jobs(run, queue.name)
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 def _warn_of_no_jobs(run: CommandContext, name: str) -> None:
@@ -246,7 +237,7 @@ def _warn_of_no_jobs(run: CommandContext, name: str) -> None:
     )
 
 
-def _no_such_job(run: CommandContext, queue: Queue, jobs: list[str], others: str = "") -> NotFound:
+def _no_such_job(queue: Queue, jobs: list[str], others: str = "") -> NotFound:
     what = f'the queue "{excerpt(queue.name)}" has no job {printable(jobs[0][:100])}{_more(jobs)}'
     if not _total(queue.counts()):
         why = "no job at all is in a queue of that name"
@@ -257,9 +248,9 @@ def _no_such_job(run: CommandContext, queue: Queue, jobs: list[str], others: str
     return NotFound(what, why=why + others, try_=suggest("queue show", queue.name))
 
 
-def _not_retried(run: CommandContext, queue: Queue, jobs: list[str], others: str) -> NotFound:
+def _not_retried(queue: Queue, jobs: list[str], others: str) -> NotFound:
     if (job := queue.job(jobs[0])) is None:
-        return _no_such_job(run, queue, jobs, others)
+        return _no_such_job(queue, jobs, others)
     return NotFound(
         f"job {printable(jobs[0][:100])}{_more(jobs)} cannot be retried",
         why=f"it is {job.state}, and not dead or backing off after a failure{others}",

@@ -1,22 +1,21 @@
-"""Sends requests to a class that is known only by its name."""
+"""Requests to a class that is known only by its name, and advice if the name is of another kind."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from zraft.advice import suggest
-from zraft.client.engine.reasons import (
-    Reason,
-    refusal_of,
-)
+from zraft.advice import Text, suggest
+from zraft.client.engine.reasons import Reason, refusal_of
 from zraft.errors import (
     ControlError,
     InvalidCommand,
     PermissionDenied,
     Unavailable,
     Unsupported,
+    ZraftError,
     did_you_mean,
 )
 from zraft.machine.kv.commands import encode_level_query
@@ -28,6 +27,7 @@ if TYPE_CHECKING:
     from zraft.client.sync.client import Client
     from zraft.client.values.arguments import ReadConsistency
 
+_SQLITE_ROOT = "sqlite/"  # as in `zraft.sqlite.store.layout`, whose import needs APSW
 TIMEOUT_MS = 30_000  # a query may compute for 10 s, and may wait for others first
 
 Expected = TypeVar("Expected")
@@ -77,9 +77,9 @@ class RemoteClass:
             raise self._unknown_request() from None
         except PermissionDenied as error:
             if isinstance(request, shell.Sql):
-                error.advice = (
-                    "zraft sql needs an access file with the role admin, or a root user",
-                )
+                error.advice = [
+                    "zraft sql needs an access file with the role admin, or a root user"
+                ]
             raise
         except InvalidCommand as error:
             refusal = refusal_of(error)
@@ -116,3 +116,23 @@ class RemoteClass:
             why="it needs a replicated class, on nodes with zraft 0.8.0 or newer",
             try_=suggest("cluster status"),
         )
+
+
+def advice_on_sqlite(client: Client, name: str) -> list[Text]:
+    """Return the way to `zraft sqlite`, if the cluster has such a database."""
+    with suppress(ZraftError, UnicodeError):
+        if client.kv.scan(f"{_SQLITE_ROOT}{name}/", limit=1, keys_only=True):
+            return [suggest("sqlite shell", name, note="it is a database of zraft.sqlite")]
+        if client.kv.scan(_SQLITE_ROOT, limit=1, keys_only=True):
+            return [suggest("sqlite list", note="shows the databases of zraft.sqlite")]
+    return []
+
+
+def advice_on_class(client: Client, name: str) -> list[Text]:
+    """Return the way to `zraft sql`, if that takes this name."""
+    for spelling in dict.fromkeys([name, name.capitalize()]):
+        with suppress(ZraftError):
+            remote = RemoteClass(client, spelling, None, "stale")
+            remote.ask(shell.Sql(spelling, "SELECT 1"), shell.Selected)
+            return [suggest("sql", spelling, note="it is a class, and no database of zraft.sqlite")]
+    return []

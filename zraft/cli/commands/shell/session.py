@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Annotated, NamedTuple
 
+from zraft.advice import Text
 from zraft.cli.commands.shell.prompt import statements_in, typed_statements
 from zraft.cli.commands.shell.rows import print_csv, print_rows
 from zraft.cli.errors import render_error
@@ -47,6 +48,8 @@ class Dialect(NamedTuple):
     """Of a statement."""
     keeps_returns: bool = False
     """Whether a CR within a text of a script is data, as it is in a dump."""
+    how_to_save: tuple[Text, ...] = ()
+    """What takes the place of the commands with which `sqlite3` saves a database."""
 
 
 def check_format(run: CommandContext, *, as_csv: bool) -> None:
@@ -138,10 +141,11 @@ class Session:
     def _listing(self, verb: str, pattern: str) -> str:
         """Return the statement behind a dot command."""
         if verb not in _LISTINGS:
+            instead = self._dialect.how_to_save if verb in {".dump", ".backup", ".save"} else ()
             raise ControlError(
                 f'no such command "{excerpt(verb)}"',
                 why=f"the commands are {', '.join(_LISTINGS)}, .help and .quit",
-                try_="the flags --csv, --json and -o plain choose the output",
+                try_=instead or "the flags --csv, --json and -o plain choose the output",
             )
         literal = pattern.strip("\"' ").replace("'", "''") or "%"
         shown = "".join(f" AND name NOT GLOB '{names}'" for names in self._dialect.hidden)

@@ -6,8 +6,7 @@ import typer
 
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Level, read_options
-from zraft.cli.commands.shell.kinds import advice_on_sqlite
-from zraft.cli.commands.shell.remote import TIMEOUT_MS, RemoteClass
+from zraft.cli.commands.shell.remote import TIMEOUT_MS, RemoteClass, advice_on_sqlite
 from zraft.cli.commands.shell.session import Csv, Dialect, Script, Session, check_format
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument

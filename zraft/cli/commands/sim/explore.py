@@ -8,7 +8,7 @@ from typing import Any
 
 import psutil
 
-from zraft.advice import quoted
+from zraft.advice import Text, suggest
 from zraft.cli.commands.sim.options import COUNTEREXAMPLE, with_bug
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import (
@@ -84,7 +84,7 @@ def search(
         if report.found is None:
             rows = [_row(progress) for progress in report.progress]
             run.out.table(["PROFILE", "NODES", "MOVES", "STATES", "AT MOST"], rows)
-        run.out.lines(_summary(report, limits, broken, file))
+        run.out.lines(map(run.out.render, _summary(report, limits, broken, file)))
 
     run.out.result(_document(report, broken, file), human)
     return EXIT_INTERRUPTED if report.limit == "interrupt" else _EXIT_CODES[report.verdict]
@@ -121,18 +121,14 @@ def _bounds_text(profile: Profile) -> str:
 
 
 def _row(progress: Progress) -> list[str]:
-    profile = progress.profile
+    profile, states = progress.profile, f"{progress.states:,}"
     moves = str(profile.moves) if progress.is_complete else f"{progress.depth} of {profile.moves}"
-    return [
-        profile.name,
-        _nodes_text(profile),
-        moves,
-        f"{progress.states:,}",
-        _bounds_text(profile),
-    ]
+    return [profile.name, _nodes_text(profile), moves, states, _bounds_text(profile)]
 
 
-def _summary(report: Report, limits: Limits, broken: str | None, file: str | None) -> Iterator[str]:
+def _summary(
+    report: Report, limits: Limits, broken: str | None, file: str | None
+) -> Iterator[Text]:
     effort = (
         f"{report.states:,} state{'s' * (report.states != 1)} in {format_ms(report.elapsed_ms)}"
     )
@@ -146,9 +142,9 @@ def _summary(report: Report, limits: Limits, broken: str | None, file: str | Non
         for number, (move, state) in enumerate(zip(example.moves, example.states, strict=True)):
             yield from (f"  {number}. {move}", f"       {state}")
         if file is not None:
-            yield f"  replay: {play_command(file, broken)}"
-            source = f"{quoted(file)}{_break_flag(broken)}"
-            yield f"  see it: zraft dashboard export counterexample.html --from {source}"
+            yield "  replay: " + suggest("sim play", file, break_=broken)
+            export = "dashboard export counterexample.html"
+            yield "  see it: " + suggest(export, from_=file, break_=broken, cluster="")
     elif report.verdict is Verdict.CLEAN:
         yield f"✓ no violation, exhaustive within these bounds: {effort}"
     elif report.limit == "interrupt":
@@ -190,15 +186,6 @@ def _document(report: Report, broken: str | None, file: str | None) -> dict[str,
         ],
         "counterexample": found,
     }
-
-
-def _break_flag(broken: str | None) -> str:
-    return "" if broken is None else f" --break {broken}"
-
-
-def play_command(file: str, broken: str | None) -> str:
-    """Return the command that plays an interaction file."""
-    return f"zraft sim play {quoted(file)}{_break_flag(broken)}"
 
 
 def play_file(file: str, broken: str | None, watcher: Watcher | None = None) -> Played:

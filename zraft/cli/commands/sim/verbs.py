@@ -8,9 +8,8 @@ run, so you can look at a failure as often as you like.
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 from zraft.cli.commands.sim.options import with_bug
 from zraft.cli.durations import parse_duration_ms
@@ -50,6 +49,7 @@ World = Annotated[
         "Only these features, like users,hosts. With a + in front, the seed adds others.",
     ),
 ]
+
 Machine = Annotated[
     str | None,
     option(
@@ -68,6 +68,16 @@ Objects = Annotated[
 ]
 
 
+class Scenario(NamedTuple):
+    """The flags that decide, with a seed, what is simulated."""
+
+    time: Time = DEFAULT_TIME
+    nodes: Nodes = None
+    broken: Break = None
+    machine: Machine = None
+    objects: Objects = None
+
+
 @command(
     app,
     "sim run",
@@ -77,16 +87,7 @@ Objects = Annotated[
         "zraft sim run --state-machine examples.inventory:Inventory",
     ],
 )
-def run_(
-    run: CommandContext,
-    seed: Seed = 0,
-    time: Time = DEFAULT_TIME,
-    nodes: Nodes = None,
-    broken: Break = None,
-    machine: Machine = None,
-    objects: Objects = None,
-    world: World = None,
-) -> int:
+def run_(run: CommandContext, seed: Seed = 0, *, scenario: Scenario, world: World = None) -> int:
     """Simulate one seed.
 
     The simulator first injects faults under load. Then it heals a quorum, which must make progress.
@@ -97,20 +98,9 @@ def run_(
     With --state-machine or --object it checks for exceptions, nondeterminism, snapshots that
     restore another state, and nodes that diverge.
     """
-    outcome = simulate(
-        run,
-        seed,
-        time,
-        nodes,
-        broken,
-        steps=RUN_STEPS * 10,
-        machine=machine,
-        objects=objects or (),
-        world=world,
-    )
-    return _report(
-        run, outcome, RUN_STEPS if outcome.violations and not outcome.machine else 0, None
-    )
+    outcome = simulate(run, seed, scenario, steps=RUN_STEPS * 10, world=world)
+    steps = RUN_STEPS if outcome.violations and not outcome.machine else 0
+    return _report(run, outcome, steps, None)
 
 
 @command(
@@ -121,28 +111,14 @@ def run_(
 def replay(
     run: CommandContext,
     seed: Seed,
-    time: Time = DEFAULT_TIME,
-    nodes: Nodes = None,
-    broken: Break = None,
-    machine: Machine = None,
-    objects: Objects = None,
+    scenario: Scenario,
     steps: int = option("N", "Show the last N steps.", default=REPLAY_STEPS, min=1),
     trace: Path | None = option("FILE", "Write all steps to this file."),
     world: World = None,
 ) -> int:
     """Simulate one seed again and show its last steps."""
-    outcome = simulate(
-        run,
-        seed,
-        time,
-        nodes,
-        broken,
-        steps=steps if trace is None else sys.maxsize,
-        trace=True,
-        machine=machine,
-        objects=objects or (),
-        world=world,
-    )
+    kept = steps if trace is None else sys.maxsize
+    outcome = simulate(run, seed, scenario, steps=kept, trace=True, world=world)
     return _report(run, outcome, steps, trace)
 
 
@@ -224,15 +200,11 @@ def play(
 def simulate(
     run: CommandContext,
     seed: int,
-    time: str,
-    nodes: int | None,
-    broken: str | None,
+    scenario: Scenario,
     *,
     steps: int,
     trace: bool = False,
     listener: Listener | None = None,
-    machine: str | None = None,
-    objects: Sequence[str] = (),
     world: str | None = None,
 ) -> Outcome:
     """Run a seed; the arguments are those of the command line."""
@@ -241,11 +213,12 @@ def simulate(
     from zraft.machine.object_settings import with_objects
     from zraft.testing.sim.runner import run_seed
 
+    time, nodes, broken, machine, objects = scenario
     bug = with_bug(broken)
     time_ms = parse_duration_ms(time, "--time")
     if machine is not None:
         load_machine(machine, str(Path.cwd()))  # later loads need only its name
-    beside = with_objects(config.Machine(machine or config.BUILT_IN_MACHINE), objects)
+    beside = with_objects(config.Machine(machine or config.BUILT_IN_MACHINE), objects or ())
     with run.out.working(f"simulating seed {seed}"), bug:
         outcome = run_seed(
             seed,
@@ -258,13 +231,9 @@ def simulate(
             objects=beside.objects,
             world=world or "",
         )
-    if nodes is not None:
-        outcome.flags += f" --nodes {nodes}"
-    if broken is not None:
-        outcome.flags += f" --break {broken}"
-    if machine is not None:
-        outcome.flags += f" --state-machine {machine}"
-    outcome.flags += "".join(f" --object {name}" for name in beside.objects.split())
+    flags = [("nodes", nodes), ("break", broken), ("state-machine", machine)]
+    flags += [("object", name) for name in beside.objects.split()]
+    outcome.flags += "".join(f" --{flag} {value}" for flag, value in flags if value is not None)
     return outcome
 
 
@@ -278,8 +247,7 @@ def _report(run: CommandContext, outcome: Outcome, steps: int, trace: Path | Non
 
     def human() -> None:
         if trace is None:
-            for line in outcome.trace[-steps:] if steps else ():
-                run.out.line(line)
+            run.out.lines(document["trace"])
         for text in summary(outcome):
             run.out.lines(text.split("\n"))
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated
 
-from zraft.cli.commands.shell.kinds import advice_on_class
+from zraft.cli.commands.shell.remote import advice_on_class
 from zraft.cli.options import CommandContext
 from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected

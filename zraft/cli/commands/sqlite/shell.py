@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 
 from zraft.advice import suggest
-from zraft.cli.commands.shell.kinds import advice_on_class
+from zraft.cli.commands.shell.remote import advice_on_class
 from zraft.cli.commands.shell.session import Csv, Dialect, Script, Session, check_format
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.commands.sqlite.verbs import app
@@ -23,22 +23,11 @@ DIALECT = Dialect(
     hidden=("sqlite_*",),
     max_characters=MAX_STATEMENT_CHARACTERS,
     keeps_returns=True,
+    how_to_save=(
+        suggest("sqlite export NAME copy.db", note="writes the database to a file"),
+        "sqlite3 copy.db .dump    then prints it as SQL",
+    ),
 )
-
-
-class _Session(Session):
-    """Also tells what takes the place of the commands with which `sqlite3` saves a database."""
-
-    def _listing(self, verb: str, pattern: str) -> str:
-        try:
-            return super()._listing(verb, pattern)
-        except ControlError as error:
-            if verb in {".dump", ".backup", ".save"}:
-                error.advice = (
-                    suggest("sqlite export NAME copy.db", note="writes the database to a file"),
-                    "sqlite3 copy.db .dump    then prints it as SQL",
-                )
-            raise
 
 
 @command(
@@ -73,7 +62,7 @@ def shell(run: CommandContext, name: Name, script: Script = None, as_csv: Csv = 
             with run.out.working("running"):
                 return Selected(*statements.run(statement))
 
-        session = _Session(run, DIALECT, execute, as_csv=as_csv)
+        session = Session(run, DIALECT, execute, as_csv=as_csv)
         if script is None and not run.no_input:
             session.prompt(name)
             if statements.in_transaction:

@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from zraft.advice import suggest
-from zraft.cli.commands.sqlite.before import fields_of, lines_of
 from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext, command, noun
@@ -22,7 +21,7 @@ from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
     from zraft.sqlite.admin.catalog import Summary
-
+    from zraft.sqlite.store.layout import Stamp
 app = noun(
     "sqlite",
     "Import, export, list, drop and query the databases of zraft.sqlite, and undo a commit."
@@ -115,10 +114,31 @@ def export(
     fields = {"name": name, "file": file, "size_bytes": size}
     lines = [f'OK  exported "{name}" to {file} ({rounded_size(size)})']
     if period:
-        fields |= fields_of(period)
-        lines += lines_of(period)
+        last, first = period.last_commit, period.next_commit
+        fields |= {"last_commit": commit_fields(last), "next_commit": commit_fields(first)}
+        fields["dropped"] = period.is_dropped
+        lines.append(f"last commit in the file: {commit_text(last)}")
+        if period.is_dropped:
+            lines.append(
+                "then a drop, whose time is unknown: the file has the last state before it"
+            )
+        lines.append(f"first commit left out:   {commit_text(first)}")
+        if not (first or period.is_dropped):
+            lines.append(
+                "so this is the present state; to undo its last commit, give that commit's time"
+            )
     document = {"schema": "zraft.sqlite.export/1", "ok": True, **fields}
     run.out.result(document, lambda: run.out.lines(lines))
+
+
+def commit_fields(stamp: Stamp | None) -> dict[str, str] | None:
+    """Return a commit for the JSON."""
+    return stamp and {"time": format_time(stamp.time_us), "writer": stamp.writer}
+
+
+def commit_text(stamp: Stamp | None) -> str:
+    """Return a commit for the text."""
+    return f"{format_time(stamp.time_us)} by {stamp.writer}" if stamp else "none"
 
 
 def _path(file: str) -> Path:
@@ -147,10 +167,8 @@ def _summaries(run: CommandContext) -> list[Summary]:
         try:
             return summaries(client)
         except PermissionDenied as error:
-            error.advice = (
-                suggest("sqlite list NAME", note="needs only the right on that one"),
-                *error.advice,
-            )
+            one = suggest("sqlite list NAME", note="needs only the right on that one")
+            error.advice = (one, *error.advice)
             raise
 
 
@@ -189,11 +207,7 @@ def _row(one: Summary, *, is_plain: bool) -> list[Cell]:
 
 
 @command(app, "sqlite drop", examples=["zraft sqlite drop shop"])
-def drop(
-    run: CommandContext,
-    name: Name,
-    yes: bool = switch("Do it without asking."),
-) -> None:
+def drop(run: CommandContext, name: Name, yes: bool = switch("Do it without asking.")) -> None:
     """Delete a database with all its tables."""
     need_apsw()
     from zraft.sqlite.admin import catalog
