@@ -12,11 +12,9 @@ backups         writing a backup from a member's directory, and verifying one
 fold            drops the store's history from a snapshot, and adds later changes
 trial_process   tries the due migrations on a temporary backup
 migrations      names the migration in a log entry, and leaves it out of a replay
-state_copies    copies of the files of durable machines, for tools
 etcd_backups    a snapshot of etcd as a backup
 sqlite/         an ordinary SQLite file as a backup
 scratch         the temporary backup that either of those becomes
-restoring       the checks before a restore, and the settings that it takes from a backup
 revisions       the revision at which a restored store begins
 last_backup     each host's record of the last backup
 recovery/       a new cluster from what is left of a lost one

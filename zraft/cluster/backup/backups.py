@@ -29,9 +29,8 @@ from zraft.cluster.backup.migrations import (
     names_class_version,
     without_migration,
 )
-from zraft.cluster.backup.scratch import ScratchDirectories
+from zraft.cluster.backup.scratch import ScratchDirectories, copy_state
 from zraft.cluster.backup.snapshot_files import snapshot_paths
-from zraft.cluster.backup.state_copies import copy_state
 from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
 from zraft.errors import (

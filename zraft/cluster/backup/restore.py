@@ -6,39 +6,44 @@ can show it and ask for confirmation.
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import msgspec
 from msgspec.structs import asdict, replace
 
 from zraft import clock
-from zraft.advice import Advisor, suggest
-from zraft.cluster.backup.backups import keys_in, machine_of
+from zraft.advice import Advisor, Text, suggest
+from zraft.cluster.backup.backups import key_table_of, keys_in, machine_of
 from zraft.cluster.backup.reporter import Reporter
-from zraft.cluster.backup.restoring import (
-    changed_settings,
-    check_hosts,
-    check_restorable,
-    enables_auth,
-    open_port_warnings,
-    resumed_revision,
-)
 from zraft.cluster.backup.revisions import FirstRevision, choose_first_revision, saved_store
 from zraft.cluster.backup.scratch import scratch_path
 from zraft.cluster.backup.sources import Source
-from zraft.cluster.checks.gateways import PLAIN_PASSWORDS, insecure_warnings
-from zraft.cluster.checks.refusals import DEFAULT_NODES
-from zraft.cluster.checks.settings import Difference
+from zraft.cluster.checks.gateways import (
+    PLAIN_PASSWORDS,
+    insecure_warnings,
+    listen_for_host,
+    needs_credentials,
+)
+from zraft.cluster.checks.refusals import DEFAULT_NODES, check_nodes, check_same
+from zraft.cluster.checks.settings import Difference, Sections, by_key, differences
+from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.lifecycle.up import UpEvent, UpResult, UpSpec
 from zraft.cluster.provision.hosts_file import HostsFile
-from zraft.config import Config, to_jsonable
-from zraft.errors import Conflict, ControlError
+from zraft.config import KEYS, Config, to_jsonable
+from zraft.errors import ConfigError, Conflict, ControlError, NotRunning
+from zraft.inputs.text import printable
 from zraft.machine.object_settings import found_here
-from zraft.storage.backups import Settings
+from zraft.machine.rights.table import UserTable
+from zraft.machine.sections import MACHINE, USERS
+from zraft.protocol.supervisor import Up
+from zraft.storage.backups import Backup, Settings, read_sections
 from zraft.storage.scratch import remove_abandoned_near
 from zraft.system.interrupts import exit_on_signals
 from zraft.topology.addresses import KnownKey
@@ -46,6 +51,9 @@ from zraft.topology.paths import ClusterFile, advisor_for, cluster_dir, read_clu
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
+
+
+WITHOUT_FLAG = "repeat the command without --with-settings"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -222,3 +230,112 @@ def _result(
         has_auth=has_auth,
         security_warnings=warnings,
     )
+
+
+def check_restorable(
+    link: Path, backup: Path, nodes: int | None, *, converted: Path | None = None
+) -> None:
+    """Refuse a restore over a cluster, unless it resumes its own: ControlError (exit 2).
+
+    `converted` is the file that the supervisor gets in the place of `backup`, if there is one.
+    """
+    if nodes is not None:
+        check_nodes(nodes)
+    with contextlib.suppress(NotRunning):
+        cluster = read_cluster(link)
+        if converted is None or cluster.restored_from != os.fspath(converted):
+            check_same(Up(name=link.name, restore=os.fspath(backup)), cluster)
+
+
+def resumed_revision(link: Path, above: int, *, with_users: bool) -> int | None:
+    """Return the revision that an interrupted restore has chosen, if there is one.
+
+    Raises:
+        Conflict: that restore does not do what is asked now (exit 5).
+    """
+    try:
+        cluster = read_cluster(link)
+    except NotRunning:
+        return None
+    if with_users != bool(cluster.restored_secret) or above >= max(1, cluster.restored_revision):
+        raise Conflict(
+            f'the interrupted restore of "{cluster.name}" had other flags',
+            why="some of its members may have their state already",
+            try_=suggest("cluster down --purge", cluster=cluster.name, note="then restore again"),
+        )
+    return cluster.restored_revision
+
+
+def check_hosts(backup: Backup, hosts: HostsFile) -> None:
+    """Refuse hosts whose keys the restored cluster would refuse: Conflict (exit 5)."""
+    table = key_table_of(backup)
+    if revoked := [host.name for host in hosts.hosts if table.is_revoked(host.key_pair.public)]:
+        raise Conflict(
+            f"the backup has revoked the key that the hosts file has for {', '.join(revoked)}",
+            why="host rekey or key revoke did that, and it cannot be undone",
+            try_=suggest("host keys NAME NAME NAME")
+            + " > hosts.toml    makes a new file for all hosts",
+        )
+
+
+def settings_of(backup: Backup, host: str, listen: str) -> Settings:
+    """Return a backup's settings for a host, whose etcd gateways listen on its own address.
+
+    Raises:
+        ConfigError: the backup has none, or some that this version cannot use (exit 78).
+    """
+    recorded = backup.origin.settings
+    if recorded is None:
+        raise ConfigError(
+            f"{backup.path} has no settings",
+            why="they are recorded once all nodes, and the program that saves, are 0.6.0 or newer;"
+            " a snapshot of etcd never has any",
+            try_=WITHOUT_FLAG,
+        )
+    unusable = f"the settings in {backup.path} cannot be used"
+    try_ = ("restore it with the version of zraft that wrote it", WITHOUT_FLAG)
+    if unknown := [key for key in by_key(recorded) if key not in KEYS]:
+        why = f"this version does not know {printable(', '.join(unknown))}"
+        raise ConfigError(unusable, why=why, try_=try_)
+    try:
+        settings = to_jsonable(msgspec.convert(recorded, Config))
+    except msgspec.ValidationError as error:
+        raise ConfigError(unusable, why=str(error), try_=try_) from error
+    if host and settings["etcd"]["listen"]:
+        settings["etcd"]["listen"] = listen_for_host(str(settings["etcd"]["listen"]), host, listen)
+    return settings
+
+
+def enables_auth(backup: Backup) -> bool:
+    """Return whether authentication is enabled in a backup, without reading its state machine."""
+    tables = takewhile(lambda section: section[0] != MACHINE, read_sections(backup))
+    return UserTable.thaw(chunk for name, chunk in tables if name == USERS).is_enabled
+
+
+def open_port_warnings(
+    backup: Backup, cluster: ClusterFile, *, had_credentials: bool
+) -> list[Text]:
+    """Return a warning if the restored etcd API lacks the backup's credentials or TLS."""
+    if not cluster.etcd_listen or cluster.settings["etcd"].get("insecure"):  # that has its own
+        return []
+    saved, now = (backup.origin.settings or {}).get("etcd", {}), recorded_config(cluster).etcd
+    had_credentials = had_credentials or bool(saved.get("ca"))
+    lost_tls = bool(saved.get("cert")) and not now.cert
+    if needs_credentials(cluster, now) or not (had_credentials or lost_tls):
+        return []
+    warning = (
+        f"the backup had {('credentials' if had_credentials else 'TLS')}, but this etcd"
+        " API serves only this user and root, without credentials; to admit its clients: "
+        + suggest(
+            "cluster up --etcd-cert FILE --etcd-key FILE --etcd-ca FILE", cluster=cluster.name
+        )
+    )
+    return [warning]
+
+
+def changed_settings(backup: Backup, settings: Sections) -> list[Difference] | None:
+    """Return how a restored cluster's settings differ from the backup's; None if it has none."""
+    recorded = backup.origin.settings
+    if recorded is None:
+        return None
+    return [one for one in differences(recorded, settings) if not one.key.startswith("machine.")]

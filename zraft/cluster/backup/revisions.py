@@ -75,3 +75,29 @@ def choose_first_revision(
 def _clear_of_leaps(revision: int) -> int:
     """Avoid the revisions at which a leader would advance the store (`KV.awaits_advance`)."""
     return max(revision, (revision + JUST_RESTORED) // LEAP * LEAP + JUST_RESTORED)
+
+
+def revision_note(first: FirstRevision) -> str:
+    """Return where revisions continue, and when that is not enough for fencing tokens."""
+    start = f"at {first.revision}" if first.revision else "far above those of the backup"
+    return (
+        f"Revisions and lock tokens continue {start}. A backup cannot know of later restores. If"
+        " there was one, clients may have seen higher tokens: then restore again with"
+        " --revision-above N, where N is the highest."
+    )
+
+
+def revision_warnings(first: FirstRevision | None) -> list[str]:
+    """Return what an operator should know about the revisions of a restored store."""
+
+    if first is None:
+        return []
+    revision, rounded = first.revision, "which clients in Lua, such as APISIX, round"
+    warnings = {
+        f"this backup is from before 0.7.0, so revisions get 15 digits, {rounded}; unless it was"
+        " restored that way before, --small-leap avoids that": not revision,
+        f"revision {revision} has more than 14 digits, {rounded}": revision >= EXACT_IN_LUA,
+        f"revision {revision} is ahead of this host's clock, so another restore of this file may"
+        " lie above or below it; --revision-above N puts them in order": first.is_ahead,
+    }
+    return [text for text, applies in warnings.items() if applies]

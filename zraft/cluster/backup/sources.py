@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import re
+import stat
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from zraft.advice import quoted
+from zraft.advice import Text, quoted, suggest
 from zraft.cluster.backup.backups import verify_backup
 from zraft.cluster.backup.reporter import Reporter
-from zraft.cluster.backup.restoring import check_kind, is_sqlite
-from zraft.errors import ControlError, ForeignDataError
+from zraft.errors import ControlError, CorruptLogError, ForeignDataError, StorageError
+from zraft.inputs.files import packing_of
 from zraft.machine.rights.messages import SECRET_BYTES
 from zraft.storage.backups import Backup
 from zraft.storage.etcd_snapshots.database import is_database
@@ -20,6 +23,10 @@ from zraft.storage.snapshots.format import MAGIC
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
     from zraft.cluster.backup.sqlite.importing import Imported
+
+
+_SQLITE_HEAD = b"SQLite format 3\0"
+_ETCDCTL_JSON = re.compile(rb'\s*\{\s*"header"\s*:')
 
 
 class Source(NamedTuple):
@@ -82,3 +89,81 @@ def check_sqlite(path: Path) -> None:
             "a backup of zraft or a snapshot of etcd needs no --object",
         ),
     )
+
+
+def check_kind(path: Path) -> None:
+    """Refuse what is easily mistaken for a backup, and name the command that fits it.
+
+    Raises:
+        StorageError: a directory or a pipe (exit 74).
+        CorruptLogError: a compressed file, or the output of etcdctl (exit 65).
+    """
+    if os.path.isdir(path):  # noqa: PTH112  # Path's raises on EACCES
+        raise StorageError(
+            f"{path} is a directory, not a backup",
+            why="a backup of zraft and a snapshot of etcd are single files",
+            try_=(
+                "etcdctl snapshot save snapshot.db    makes one from a running etcd",
+                (
+                    suggest(
+                        "backup restore",
+                        _etcd_database(path),
+                        skip_hash_check=True,
+                        note="reads the data of a stopped etcd, perhaps without its last writes",
+                    )
+                ),
+                suggest("backup save FILE", note="makes one from a cluster of zraft"),
+            ),
+        )
+    if _is_stream(path):
+        raise StorageError(
+            "a backup cannot be read from a pipe by its name",
+            why="it is read more than once",
+            try_=("cat > FILE    stores it; then give that file", "or give - for standard input"),
+        )
+    if (packing := packing_of(path)) is not None:
+        why, unpacker = packing
+        try_: list[Text] = [f"{unpacker} {quoted(path)} > FILE    unpacks it"]
+    elif _is_etcdctl_json(path):
+        why = "it is JSON, as etcdctl get -w json prints it"
+        try_ = [suggest("kv import", path, note="adds its keys to a running cluster")]
+    elif is_sqlite(path):
+        why = "it is an SQLite database"
+        try_ = [
+            suggest("backup restore", path, object="MODULE:CLASS", note="imports its rows"),
+            suggest("sqlite import NAME", path, note="imports it for zraft.sqlite"),
+        ]
+    else:
+        return
+    raise CorruptLogError("not a backup", path=str(path), offset=0, why=why, try_=(*try_,))
+
+
+def _etcd_database(directory: Path) -> Path:
+    """Return where etcd has its database, given its data directory or one inside that."""
+    places = [directory / one for one in ("member/snap/db", "snap/db", "db", "../snap/db")]
+    return next(filter(os.path.isfile, places), places[0])
+
+
+def _is_stream(path: Path) -> bool:
+    try:
+        mode = path.stat().st_mode
+    except OSError:
+        return False
+    return stat.S_ISFIFO(mode)
+
+
+def _is_etcdctl_json(path: Path) -> bool:
+    return _ETCDCTL_JSON.match(_head_of(path)) is not None
+
+
+def is_sqlite(path: Path) -> bool:
+    """Return whether a file begins as an SQLite database does."""
+    return _head_of(path).startswith(_SQLITE_HEAD)
+
+
+def _head_of(path: Path) -> bytes:
+    with contextlib.suppress(OSError):
+        if path.is_file():
+            with path.open("rb") as file:
+                return file.read(64)
+    return b""

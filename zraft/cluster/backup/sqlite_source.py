@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft.cluster.backup.reporter import Reporter
-from zraft.cluster.backup.restoring import check_restorable
+from zraft.cluster.backup.restore import check_restorable
 from zraft.cluster.backup.scratch import scratch_directory, scratch_path
 from zraft.cluster.backup.sources import Source
 from zraft.cluster.backup.sqlite.importing import BACKUP_NAME, database_class, import_sqlite

@@ -14,7 +14,7 @@ import apsw
 
 from zraft.advice import Text, quoted, suggest
 from zraft.cluster.backup.reporter import Reporter
-from zraft.cluster.backup.restoring import is_sqlite
+from zraft.cluster.backup.sources import is_sqlite
 from zraft.cluster.backup.sqlite.source import committed_file
 from zraft.errors import ForeignDataError, StorageError
 from zraft.inputs.files import packing_of

@@ -16,7 +16,7 @@ import pytest
 from tests.cluster.in_process import run_in_process
 from tests.support.restores import RecordingReporter
 from tests.support.s3 import start_obstore
-from zraft.cli.commands.backup import chains as render
+from zraft.cli.commands.backup import continuous as render
 from zraft.cli.output import Output
 from zraft.cluster.backup.continuous.chains import (
     ChainFile,

@@ -5,8 +5,14 @@ from datetime import UTC, datetime
 
 import pytest
 
-from zraft.cli.commands.backup.contents import revision_note, revision_warnings
-from zraft.cluster.backup.revisions import EPOCH_NS, SavedStore, choose_first_revision, saved_store
+from zraft.cluster.backup.revisions import (
+    EPOCH_NS,
+    SavedStore,
+    choose_first_revision,
+    revision_note,
+    revision_warnings,
+    saved_store,
+)
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
 from zraft.machine.kv.commands import Watch, encode_get, encode_put, encode_watch

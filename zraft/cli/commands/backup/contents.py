@@ -11,7 +11,6 @@ from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, plural
 
 if TYPE_CHECKING:
-    from zraft.cluster.backup.revisions import FirstRevision
     from zraft.cluster.checks.settings import Difference, Sections
     from zraft.cluster.provision.hosts_file import HostsFile
     from zraft.storage.backups import Backup
@@ -99,33 +98,6 @@ def settings_lines(changes: Sequence[Difference] | None) -> list[Text]:
         return ["The settings are those of the backup."]
     lines = [f"  {change}" for change in changes]
     return ["Settings that differ (backup → new cluster):", *lines]
-
-
-def revision_note(first: FirstRevision) -> str:
-    """Return where revisions continue, and when that is not enough for fencing tokens."""
-    start = f"at {first.revision}" if first.revision else "far above those of the backup"
-    return (
-        f"Revisions and lock tokens continue {start}. A backup cannot know of later restores. If"
-        " there was one, clients may have seen higher tokens: then restore again with"
-        " --revision-above N, where N is the highest."
-    )
-
-
-def revision_warnings(first: FirstRevision | None) -> list[str]:
-    """Return what an operator should know about the revisions of a restored store."""
-    from zraft.cluster.backup.revisions import EXACT_IN_LUA
-
-    if first is None:
-        return []
-    revision, rounded = first.revision, "which clients in Lua, such as APISIX, round"
-    warnings = {
-        f"this backup is from before 0.7.0, so revisions get 15 digits, {rounded}; unless it was"
-        " restored that way before, --small-leap avoids that": not revision,
-        f"revision {revision} has more than 14 digits, {rounded}": revision >= EXACT_IN_LUA,
-        f"revision {revision} is ahead of this host's clock, so another restore of this file may"
-        " lie above or below it; --revision-above N puts them in order": first.is_ahead,
-    }
-    return [text for text, applies in warnings.items() if applies]
 
 
 def print_revived_keys(

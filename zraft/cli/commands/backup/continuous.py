@@ -6,23 +6,29 @@ import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 
+from zraft import clock
 from zraft.advice import suggest
-from zraft.cli.commands.backup.chains import TransferReporter, print_chains, print_event
 from zraft.cli.commands.backup.verbs import app
-from zraft.cli.durations import format_ms, parse_duration_ms
+from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command
+from zraft.cli.output import Cell, Output
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.before import Before, parse_time
-from zraft.errors import ControlError
+from zraft.errors import ControlError, ZraftError
 from zraft.inputs.text import is_url
-from zraft.inputs.units import rounded_size
+from zraft.inputs.units import format_ms, rounded_size
+
+if TYPE_CHECKING:
+    from zraft.cluster.backup.continuous.chains import ListResult
+    from zraft.cluster.backup.continuous.follow import FollowEvent
 
 Dest = Annotated[str, argument("DEST", "An existing folder, or s3://BUCKET/PREFIX.")]
+LOG_EVERY_MS = 10_000
 REQUEST_TIMEOUT_MS = 10_000
 
 
@@ -81,8 +87,8 @@ def list_(
     max_age: str | None = option("TIME", "Exit 8 unless a whole chain is so fresh."),
 ) -> int:
     """List the chains that `backup follow` has stored. It needs no cluster."""
+    from zraft.cluster.backup.continuous.chains import list_chains
     from zraft.cluster.backup.continuous.destinations import open_destination
-    from zraft.cluster.backup.continuous.listing import list_chains
 
     max_age_ms = None if max_age is None else _interval_ms(max_age, "--max-age")
     result = list_chains(open_destination(dest), max_age_ms)
@@ -165,3 +171,68 @@ def _wish_to_stop() -> Iterator[Callable[[], bool]]:
         yield lambda: bool(received)
     finally:
         restore()
+
+
+class TransferReporter:
+    """A `Reporter` whose progress also reaches a service's log, as a line now and then."""
+
+    def __init__(self, out: Output) -> None:
+        self._out = out
+        self._logged_ms = 0
+
+    @contextmanager
+    def working(self, text: str) -> Iterator[None]:
+        """See `Reporter`."""
+        self._logged_ms = clock.now_ms()
+        with self._out.working(text):
+            yield
+
+    def progress(self, text: str) -> None:
+        """See `Reporter`."""
+        out = self._out
+        out.progress(text)
+        if not (out.interactive or out.machine) and clock.now_ms() > self._logged_ms + LOG_EVERY_MS:
+            self._logged_ms = clock.now_ms()
+            out.message(text)
+
+    def warning(self, text: str) -> None:
+        """See `Reporter`."""
+        self._out.warning(text)
+
+
+def print_event(event: FollowEvent, out: Output) -> None:
+    """Write a line of a follower's log."""
+    from zraft.cluster.backup.continuous.changes import ChainEnded
+    from zraft.cluster.backup.continuous.follow import ChainBegan, ChainDeleted, Recovered
+
+    match event:
+        case ChainBegan(file, size_bytes):
+            size = rounded_size(size_bytes)
+            out.message(f"began the chain {file.chain}: {size}, revision {file.revision}")
+        case ChainEnded():
+            out.message(f"the chain has ended, so a full backup follows: {event}")
+        case ChainDeleted(name):
+            out.message(f"deleted the old chain {name}")
+        case Recovered(file):
+            out.message(f"the copy is up to date again, at revision {file.revision}")
+        case ZraftError():
+            why = f" ({event.why})" if event.why else ""
+            out.warning(f"{event.what}{why}; trying again later")
+
+
+def print_chains(result: ListResult, out: Output) -> None:
+    """Print a listing. Its times have whole seconds."""
+    if not result.chains:
+        out.message(f"{result.destination} has no backups")
+        return
+    rows: list[list[Cell]] = [
+        [
+            chain.name,
+            *(f"{time[:19]}{time[26:]}" for time in (chain.first_time, chain.last_time)),
+            format_ms(chain.age_ms) if chain.age_ms >= 0 else "future",
+            str(chain.revision),
+            "yes" if chain.whole else ("no", "red"),
+        ]
+        for chain in result.chains
+    ]
+    out.table(["CHAIN", "FROM", "TO", "AGE", "REVISION", "WHOLE"], rows)

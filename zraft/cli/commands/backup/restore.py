@@ -14,8 +14,6 @@ from zraft.cli.commands.backup.contents import (
     backup_document,
     key_documents,
     print_revived_keys,
-    revision_note,
-    revision_warnings,
     settings_lines,
 )
 from zraft.cli.commands.backup.etcd_snapshots import (
@@ -33,6 +31,7 @@ from zraft.cli.output import plural
 from zraft.cli.render.up import join_command, print_etcd_api, show_progress
 from zraft.cli.shared.etcd_flags import EtcdFlags
 from zraft.cli.shared.hosts import wait_for_hosts
+from zraft.cluster.backup.revisions import revision_note, revision_warnings
 from zraft.cluster.checks.gateway_texts import gateway_cause
 from zraft.errors import ControlError, ZraftError
 
@@ -90,8 +89,7 @@ def restore_backup(
     `source` is given if the backup was just made of an SQLite file, and needs no check.
     """
     from zraft.cli.commands.config import cluster_settings
-    from zraft.cluster.backup.restore import RestoreSpec, plan_restore, restore
-    from zraft.cluster.backup.restoring import settings_of
+    from zraft.cluster.backup.restore import RestoreSpec, plan_restore, restore, settings_of
     from zraft.cluster.backup.sources import read_source
     from zraft.cluster.connect.ports import parse_http
     from zraft.cluster.lifecycle.up import UpFailed, UpSpec

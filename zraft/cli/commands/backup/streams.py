@@ -50,8 +50,7 @@ def input_file(
 
     Of a stream of another kind, only the head is copied. The caller refuses it as it would a file.
     """
-    from zraft.cluster.backup.restoring import is_sqlite
-    from zraft.cluster.backup.sources import has_known_start
+    from zraft.cluster.backup.sources import has_known_start, is_sqlite
 
     refuse_url(
         file, suggest("backup fetch s3://BUCKET/PREFIX FILE", note="gets a backup from there")

@@ -3,8 +3,7 @@
 follow        writes chains: when to begin one, and when to delete one
 changes       what a round reads from the cluster, and the doubts that end a chain
 fetch         turns a chain into an ordinary backup
-listing       says what a destination holds
-chains        the names of chains and their files
+chains        the names of chains and their files, and the listing of a destination
 records       the format of a record
 destinations  the calls that a destination has
 folder        a destination in the file system

@@ -1,4 +1,4 @@
-"""The names of chains and their files. They say all that a listing needs.
+"""The names of chains and their files. A listing reads nothing else.
 
     TIME-CLUSTER-RANDOM/00000000-TIME-REVISION.zbak       file 0, a full backup
     TIME-CLUSTER-RANDOM/00000001-TIME-REVISION.changes    the records
@@ -16,7 +16,10 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
+import msgspec
+
 from zraft import clock
+from zraft.cluster.backup.continuous.destinations import Destination
 from zraft.inputs.times import format_time
 
 QUIET_MS = 60_000  # a cluster without changes gets a record this often
@@ -94,3 +97,46 @@ def chains_in(paths: Iterable[str]) -> list[Chain]:
 
 def _stamp(time_ms: int) -> str:
     return f"{_EPOCH + time_ms * _MILLISECOND:%Y%m%dT%H%M%S}.{time_ms % 1000:03}Z"
+
+
+class ChainSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """One chain."""
+
+    name: str
+    cluster_id: str
+    first_time: str
+    last_time: str
+    age_ms: int  # of its newest file; negative if the follower's clock was ahead of this one
+    revision: int
+    files: int
+    whole: bool  # no file is missing before the newest
+
+
+class ListResult(msgspec.Struct, frozen=True, kw_only=True):
+    """All chains, the one that ends last at the end."""
+
+    ok: bool  # a whole chain is fresh enough, if that was asked
+    destination: str
+    chains: list[ChainSummary]
+
+
+def list_chains(destination: Destination, max_age_ms: int | None = None) -> ListResult:
+    """List a destination. Raises StorageError."""
+    found = chains_in(destination.paths())
+    now_ms = time_after_now_ms()
+    chains = [
+        ChainSummary(
+            name=chain.last.chain,
+            cluster_id=chain.last.cluster_id,
+            first_time=chain.files[0].time,
+            last_time=chain.last.time,
+            age_ms=now_ms - chain.last.time_ms,
+            revision=chain.last.revision,
+            files=len(chain.files),
+            whole=chain.missing is None,
+        )
+        for chain in found
+    ]
+    # A time far in the future is not fresh: it would satisfy the check until it has come.
+    ok = max_age_ms is None or any(one.whole and abs(one.age_ms) <= max_age_ms for one in chains)
+    return ListResult(ok=ok, destination=destination.name, chains=chains)

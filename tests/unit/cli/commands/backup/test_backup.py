@@ -12,7 +12,7 @@ from tests.support.data_directories import append, make_cluster, noop, payload
 from tests.support.restores import record_starts
 from zraft.cli.main import main
 from zraft.cluster.backup.backups import keys_in, origin_of, save_backup
-from zraft.cluster.backup.restoring import changed_settings, settings_of
+from zraft.cluster.backup.restore import changed_settings, settings_of
 from zraft.cluster.checks.gateways import INSECURE
 from zraft.cluster.checks.settings import Difference
 from zraft.cluster.provision.bootstrap import claim_address

@@ -15,7 +15,7 @@ from zraft.cli.commands.backup.etcd_snapshots import etcd_warnings
 from zraft.cli.main import main
 from zraft.cli.output import Output
 from zraft.cluster.backup.etcd_backups import EtcdBackup
-from zraft.cluster.backup.restoring import resumed_revision
+from zraft.cluster.backup.restore import resumed_revision
 from zraft.cluster.backup.sources import read_source
 from zraft.errors import Conflict, ForeignDataError
 from zraft.machine.base import Ctx
