@@ -43,7 +43,7 @@ def record_starts(monkeypatch):
         return SimpleNamespace(
             name=spec.name,
             directory=str(link),
-            pids={},
+            nodes=[],
             leader="n1",
             term=1,
             elapsed_ms=1,

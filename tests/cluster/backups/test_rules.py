@@ -309,8 +309,8 @@ def test_rule_7_a_write_is_never_in_a_file_from_before_it(
 )
 def test_rule_8_a_lease_that_is_gone_gets_a_ttl(kv, copy, dest, monkeypatch, meanwhile, ttl_ms):
     kv.put("busy", "1", ttl=60)
-    lease, ask = kv.entry("busy").item.lease, changes.Source.unwatched
-    monkeypatch.setattr(changes.Source, "unwatched", lambda *a: (meanwhile(kv), ask(*a))[1])
+    lease, ask = kv.entry("busy").item.lease, changes.ClusterReader.unwatched
+    monkeypatch.setattr(changes.ClusterReader, "unwatched", lambda *a: (meanwhile(kv), ask(*a))[1])
     copy.round()
     assert values(dest)[b"busy"] == b"1"
     assert fetch(dest).ttls_ms[lease] == ttl_ms

@@ -51,7 +51,7 @@ def test_a_write_outlives_a_backup_a_restore_and_a_recovery(tmp_path):
         plan = plan_restore(spec, environ)
         restored = restore(plan, report, events.append)
         Cluster.open("again", environ).down()
-        assert restored.cluster.cluster_id != cluster.file.cluster_id
+        assert restored.cluster_id != cluster.file.cluster_id
         assert "leader" in [event.kind for event in events]
 
         recovery = RecoverySpec(
@@ -66,7 +66,7 @@ def test_a_write_outlives_a_backup_a_restore_and_a_recovery(tmp_path):
         try:
             with Client("rescued", environ=environ) as client:
                 assert client.kv.get("k") == b"v"
-                assert client.kv.put("k", "w").revision > restored.first_revision.revision
+                assert client.kv.put("k", "w").revision > restored.revision
         finally:
             Cluster.open("rescued", environ).down()
     assert report.warnings == []

@@ -29,6 +29,7 @@ from zraft.cluster.backup.migrations import (
     names_class_version,
     without_migration,
 )
+from zraft.cluster.backup.reporter import Progress, counted_sections
 from zraft.cluster.backup.scratch import ScratchDirectories, copy_state
 from zraft.cluster.backup.snapshot_files import snapshot_paths
 from zraft.config import BUILT_IN_MACHINE, Machine
@@ -83,9 +84,6 @@ from zraft.topology.paths import ClusterFile
 READ_ATTEMPTS = 5  # snapshots may be replaced while they are read
 COPY_ATTEMPTS = 3  # even an idle node replaces a full snapshot, and then drops notes
 
-Progress = Callable[[str], None]
-"""Receives a short progress message."""
-
 
 def _silent(text: str) -> None:
     pass
@@ -113,14 +111,14 @@ def copy_snapshot(
         source = member.snapshot_directory / snapshot_name(*newest)
         try:
             meta = read_snapshot_meta(source, member.identity)
-            sections = _counted(read_chunks(source, meta), "copied", progress)
+            sections = counted_sections(read_chunks(source, meta), "copied", progress)
             head = next(sections, ("", b""))
             if head[0] == CHECKPOINT:
                 return None
             level, sections = level_in(head[1]), chain([head], sections)
             with kept_whole(source):  # a stream may be slow, and cannot begin again
                 if _has_history(origin, level):
-                    first_pass = _counted(read_chunks(source, meta), "checked", progress)
+                    first_pass = counted_sections(read_chunks(source, meta), "checked", progress)
                     fold = fold_of(source, meta, first_pass)
                     meta, sections = fold.meta, fold.sections(sections)
                 recorded = _for_level(origin, level)
@@ -128,7 +126,7 @@ def copy_snapshot(
         except StorageError:
             if source.exists():  # otherwise a newer snapshot has replaced it
                 raise
-    raise _outrun(member)
+    raise _kept_changing(member)
 
 
 def save_backup(
@@ -175,7 +173,7 @@ def save_backup(
         applied.index, applied.term, configuration, applied.log_time_ms, replica.digest()
     )
     with closing(replica):
-        sections = _counted(replica.snapshot(), "written", progress)
+        sections = counted_sections(replica.snapshot(), "written", progress)
         if _has_history(origin, replica.level):
             fold = Fold(meta, zip(repeat(MACHINE), replica.machine.snapshot()))
             meta, sections = fold.meta, fold.sections(sections)
@@ -223,7 +221,7 @@ def verify_backup(
         raise ControlError(f"{path} has no files to extract", why="it holds no zraft.Database")
     try:
         with as_backup_error(path):
-            sections = _counted(read_sections(backup), "read", progress)
+            sections = counted_sections(read_sections(backup), "read", progress)
             sections = held_for_restore(sections, meta, runs_users_code=replica.runs_users_code)
             _restore(replica, meta, sections, path)
         if scans:
@@ -409,7 +407,9 @@ def replay(
                 database.refused_indices = file.refused
             configuration = member.configuration
             if meta is not None and path is not None:
-                _restore(replica, meta, _counted(read_chunks(path, meta), "read", progress), path)
+                _restore(
+                    replica, meta, counted_sections(read_chunks(path, meta), "read", progress), path
+                )
                 configuration = meta.configuration
             log = inspect_log(member.wal_directory, writing=writing)
         except StorageError:
@@ -438,8 +438,8 @@ def replay(
         if damaged:
             raise damaged[0]
         if attempt == READ_ATTEMPTS - 1 or not writing:
-            raise _hole(member, replica.applied.index, log)
-    raise _outrun(member)
+            raise _gap_before_log(member, replica.applied.index, log)
+    raise _kept_changing(member)
 
 
 def _stored_index(replica: Replica) -> int:
@@ -498,20 +498,12 @@ def _changed_results(member: Member, first: int, file: VerifiedDigestFile) -> Ch
     )
 
 
-def _outrun(member: Member) -> StorageError:
+def _kept_changing(member: Member) -> StorageError:
     return StorageError(
         f"{member.directory} cannot be read consistently",
         why="snapshots came faster than they could be read",
         try_="pause the node for it: " + suggest("node pause", member.name),
     )
-
-
-def _counted(sections: Iterator[Section], verb: str, progress: Progress) -> Iterator[Section]:
-    total_bytes = 0
-    for section in sections:
-        total_bytes += len(section[1])
-        progress(f"{total_bytes >> 20} MiB {verb}")
-        yield section
 
 
 def _restore(
@@ -579,7 +571,7 @@ class _Refusing:
         return getattr(self._machine, name)
 
 
-def _hole(member: Member, have: int, log: LogSummary) -> CorruptLogError:
+def _gap_before_log(member: Member, have: int, log: LogSummary) -> CorruptLogError:
     start = log.entries.first_index
     why = f"the log starts at {start}, the snapshot ends at {have}"
     return corrupt("a hole between snapshot and log", member.snapshot_directory, 0, why)

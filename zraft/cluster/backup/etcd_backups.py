@@ -11,9 +11,10 @@ temporary backup. That only saves time: without it, the supervisor converts the 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 from zraft.advice import suggest
 from zraft.cluster.backup.revisions import SavedStore
@@ -21,7 +22,7 @@ from zraft.cluster.backup.scratch import ANY_MEMBERS, scratch_directory
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
 from zraft.errors import ConfigError, ForeignDataError, StorageError
-from zraft.inputs.text import printable
+from zraft.inputs.text import plural, printable
 from zraft.inputs.units import format_size
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import MAX_KEY_BYTES, MAX_REVISION, MAX_TTL_MS
@@ -39,6 +40,7 @@ from zraft.storage.etcd_snapshots.accounts import EtcdRole
 from zraft.storage.etcd_snapshots.reader import EtcdSnapshot, Item
 from zraft.system.disk_space import spare_bytes
 
+NAMED_USERS = 5  # or roles
 NAMED_KEYS = 3  # of those that are too large
 SHOWN_BYTES = 60  # of such a key
 
@@ -90,6 +92,43 @@ class EtcdBackup:
         """What its keys and leases count against `store.max_bytes`."""
         return self._store.size_bytes
 
+    def summary(self) -> dict[str, Any]:
+        """Return what a restore takes and leaves out, for a result."""
+        snapshot = self.snapshot
+        return {
+            "version": snapshot.version or None,
+            "revision": snapshot.revision,
+            "keys": len(snapshot),
+            "leases": len(snapshot.leases),
+            "store_bytes": self.store_bytes,
+            "sha256": snapshot.sha256,
+            "users": snapshot.users if self.has_users else [],
+            "roles": snapshot.roles if self.has_users else [],
+            "left_out": {
+                "history": snapshot.old_changes,
+                "users": [] if self.has_users else snapshot.users,
+                "roles": [] if self.has_users else snapshot.roles,
+            },
+        }
+
+    def warnings(self) -> list[str]:
+        """Return what an operator should know before clients use the restored keys."""
+        snapshot, void = self.snapshot, self.roles_with_void_rights
+        warnings = {
+            "the file has no hash, so only its structure was checked": snapshot.sha256 is None,
+            "one of the two meta pages is damaged, so etcd's last transaction may be missing": (
+                not snapshot.has_both_metas
+            ),
+            "etcd had raised the alarm CORRUPT: its members held different keys": (
+                snapshot.has_corrupt_alarm
+            ),
+            f"the file lacks the lease of {plural(snapshot.orphans, 'key')}; as in etcd, such a key"
+            " never expires": snapshot.orphans > 0,
+            "a permission that begins at the empty key permits nothing in etcd, so it is left out"
+            f" of these roles: {first_names(void)}": bool(void),
+        }
+        return [text for text, applies in warnings.items() if applies]
+
     def sections(self) -> Iterator[Section]:
         """Yield the state. StorageError, possibly only at the end, if the file has changed."""
         yield from (section for section in self._replica.snapshot() if section[0] != MACHINE)
@@ -105,13 +144,9 @@ class EtcdBackup:
             with suppress(StorageError):  # the supervisor reports it, if it meets it too
                 stack.enter_context(scratch_directory(scratch))
                 if spare_bytes(scratch) > (nodes + 1) * self.store_bytes:
-                    meta, origin = (
-                        self.backup.meta._replace(configuration=ANY_MEMBERS),
-                        self.backup.origin,
-                    )
-                    path = write_backup(
-                        scratch / "etcd.zbak", 0, meta, origin, self.sections()
-                    ).path
+                    meta = self.backup.meta._replace(configuration=ANY_MEMBERS)
+                    file = scratch / "etcd.zbak"
+                    path = write_backup(file, 0, meta, self.backup.origin, self.sections()).path
             yield path
 
     def require_hash(self) -> None:
@@ -206,3 +241,9 @@ def _rights(role: EtcdRole) -> tuple[Right, ...]:
             earlier = rights[low, high].mode if (low, high) in rights else 0
             rights[low, high] = Right(start, end, Mode(earlier | Mode[mode]))
     return tuple(rights.values())
+
+
+def first_names(names: Sequence[str]) -> str:
+    """Return the first few users or roles, for a sentence."""
+    more = f" and {len(names) - NAMED_USERS} more" if len(names) > NAMED_USERS else ""
+    return (", ".join(names[:NAMED_USERS]) or "none") + more

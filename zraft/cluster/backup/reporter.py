@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from zraft.inputs.units import rounded_size
+
+if TYPE_CHECKING:
+    from zraft.machine.sections import Section
+
+Progress = Callable[[str], None]
+"""Receives a short progress message."""
 
 
 class Reporter(Protocol):
@@ -29,3 +35,14 @@ def counted(pieces: Iterable[bytes], suffix: str, report: Reporter) -> Iterator[
         report.progress(f"{rounded_size(size_bytes)} {suffix}")
         size_bytes += len(piece)
         yield piece
+
+
+def counted_sections(
+    sections: Iterator[Section], verb: str, progress: Progress
+) -> Iterator[Section]:
+    """Pass on the sections of a snapshot, and report their size so far."""
+    total_bytes = 0
+    for section in sections:
+        total_bytes += len(section[1])
+        progress(f"{total_bytes >> 20} MiB {verb}")
+        yield section

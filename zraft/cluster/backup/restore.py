@@ -6,12 +6,10 @@ can show it and ask for confirmation.
 
 from __future__ import annotations
 
-import contextlib
 import os
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,11 +17,18 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from zraft import clock
-from zraft.advice import Advisor, Text, suggest
-from zraft.cluster.backup.backups import key_table_of, keys_in, machine_of
+from zraft.advice import Advisor, suggest
+from zraft.cluster.backup.backups import key_table_of, machine_of
 from zraft.cluster.backup.reporter import Reporter
-from zraft.cluster.backup.revisions import FirstRevision, choose_first_revision, saved_store
-from zraft.cluster.backup.scratch import scratch_path
+from zraft.cluster.backup.results import RestoreResult, backup_fields
+from zraft.cluster.backup.revisions import (
+    FirstRevision,
+    choose_first_revision,
+    revision_note,
+    revision_warnings,
+    saved_store,
+)
+from zraft.cluster.backup.scratch import scratch_directory, scratch_path
 from zraft.cluster.backup.sources import Source
 from zraft.cluster.checks.gateways import (
     PLAIN_PASSWORDS,
@@ -36,18 +41,21 @@ from zraft.cluster.checks.settings import Difference, Sections, by_key, differen
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.lifecycle.up import UpEvent, UpResult, UpSpec
 from zraft.cluster.provision.hosts_file import HostsFile
-from zraft.config import KEYS, Config, to_jsonable
+from zraft.config import KEYS, Config, Machine, to_jsonable
 from zraft.errors import ConfigError, Conflict, ControlError, NotRunning
 from zraft.inputs.text import printable
-from zraft.machine.object_settings import found_here
-from zraft.machine.rights.table import UserTable
-from zraft.machine.sections import MACHINE, USERS
+from zraft.machine.object_settings import found_here, with_objects
 from zraft.protocol.supervisor import Up
-from zraft.storage.backups import Backup, Settings, read_sections
+from zraft.storage.backups import Backup, Settings
 from zraft.storage.scratch import remove_abandoned_near
 from zraft.system.interrupts import exit_on_signals
-from zraft.topology.addresses import KnownKey
-from zraft.topology.paths import ClusterFile, advisor_for, cluster_dir, read_cluster
+from zraft.topology.paths import (
+    ClusterFile,
+    advisor_for,
+    cluster_dir,
+    read_cluster,
+    read_cluster_file,
+)
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
@@ -66,6 +74,7 @@ class RestoreSpec:
     absent: Sequence[str] = ()  # hosts of that file that need not answer
     revision_above: int = 0
     small_leap: bool = False
+    is_recovery: bool = False  # which lacks the flags that the notes on revisions advise
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -80,18 +89,36 @@ class RestorePlan:
     first_revision: FirstRevision | None  # if it began now; None: not the built-in store
 
 
-@dataclass(frozen=True, kw_only=True)
-class RestoreResult:
-    """A restored cluster that has a leader, and how it differs from the saved one."""
+@contextmanager
+def imported_source(
+    path: Path,
+    class_name: str,
+    link: Path,
+    report: Reporter,
+    *,
+    directory: str | None,
+    nodes: int | None,
+    confirm: Callable[[], None],
+) -> Iterator[Source]:
+    """Convert an SQLite file to a backup that lasts as long as the block.
 
-    source: Source
-    up: UpResult
-    cluster: ClusterFile
-    changed_settings: list[Difference] | None
-    first_revision: FirstRevision | None
-    keys: Sequence[KnownKey]  # valid again, even if they were revoked after the backup
-    has_auth: bool
-    security_warnings: list[str]
+    `confirm` is called after the class and the cluster's place are checked, and before any write.
+    """
+    from zraft.cluster.backup.sqlite.importing import BACKUP_NAME, database_class, import_sqlite
+
+    machine = with_objects(Machine(), [class_name])
+    database_class(machine)
+    scratch = scratch_path(link, directory)
+    older = scratch.with_name(scratch_path(link, None).name)  # 0.10.0 took this also with --dir
+    with suppress(NotRunning):
+        if read_cluster_file(link).restored_from == str(older / BACKUP_NAME):
+            scratch = older
+    _check_restorable(link, path, nodes, converted=scratch / BACKUP_NAME)
+    confirm()
+    with scratch_directory(scratch, report):
+        with report.working("importing"):
+            imported = import_sqlite(path, machine, scratch, report.progress)
+        yield Source(imported.backup, imported=imported)
 
 
 def plan_restore(spec: RestoreSpec, environ: Mapping[str, str]) -> RestorePlan:
@@ -105,11 +132,11 @@ def plan_restore(spec: RestoreSpec, environ: Mapping[str, str]) -> RestorePlan:
     backup, etcd = spec.source.backup, spec.source.etcd
     link = cluster_dir(spec.cluster.name, environ)
     settings = spec.cluster.settings or to_jsonable(Config())
-    check_restorable(link, backup.path, spec.cluster.nodes)
+    _check_restorable(link, backup.path, spec.cluster.nodes)
     if etcd is not None:
         etcd.check_quota(int(settings["store"]["max_bytes"]))
     elif spec.hosts is not None:
-        check_hosts(backup, spec.hosts)
+        _check_hosts(backup, spec.hosts)
     effective = {**settings, "etcd": {**settings["etcd"], **spec.cluster.etcd}}
     return RestorePlan(
         spec=spec,
@@ -147,8 +174,37 @@ def restore(
                 up = _with_converted(up, source.etcd, plan.link, stack)
         with report.working("starting"):
             started = Cluster.up(up, plan.environ, on_event)
-    advisor = advisor_for(plan.link, plan.environ)
-    return _result(source, started, read_cluster(plan.link), first, advisor)
+    return _result(plan, started, None if plan.spec.is_recovery else first)
+
+
+def _result(plan: RestorePlan, up: UpResult, first: FirstRevision | None) -> RestoreResult:
+    source, cluster = plan.spec.source, read_cluster(plan.link)
+    backup, etcd, imported = source
+    differences = imported.differences if imported else ()
+    return RestoreResult(
+        backup=backup_fields(backup),
+        cluster=up.name,
+        cluster_id=cluster.cluster_id,
+        dir=up.directory,
+        nodes=up.nodes,
+        leader=up.leader,
+        term=up.term,
+        revision=(first.revision or None) if first else None,
+        revision_note=revision_note(first) if first and not imported else None,
+        elapsed_ms=up.elapsed_ms,
+        changed_settings=None if imported else changed_settings(backup, cluster.settings),
+        keys=source.keys,
+        warnings=[
+            *up.warnings,
+            *(etcd.warnings() if etcd else ()),
+            *revision_warnings(first),
+            *(f"{text}; the cluster follows the class" for text in differences),
+            *_security_warnings(source, cluster, advisor_for(plan.link, plan.environ)),
+        ],
+        etcd=etcd.summary() if etcd else None,
+        etcd_urls=cluster.etcd_urls,
+        sqlite=imported.summary() if imported else None,
+    )
 
 
 def _first_revision(spec: RestoreSpec, link: Path) -> FirstRevision | None:
@@ -177,15 +233,13 @@ def _claim_first_host(plan: RestorePlan, hosts: HostsFile, report: Reporter) -> 
     advisor = advisor_for(plan.link, plan.environ)
     place = claim_address(plan.link, hosts, address, absent, advisor, report.warning)
     if place is None:
+        beside = suggest(
+            "host keys NAME:PORT...", note="makes a file for another cluster beside it"
+        )
         raise Conflict(
             "a host of the file has a cluster already; nothing was restored",
             why="a backup becomes a new cluster, and each host's key belongs to one cluster",
-            try_=(
-                *purge_advice(hosts, hosts.find(address), absent),
-                suggest(
-                    "host keys NAME:PORT...", note="makes a file for another cluster beside it"
-                ),
-            ),
+            try_=(*purge_advice(hosts, hosts.find(address), absent), beside),
         )
     return place
 
@@ -201,38 +255,7 @@ def _with_converted(up: UpSpec, etcd: EtcdBackup, link: Path, stack: ExitStack) 
     return replace(up, restore_converted=str(path or ""), restore_secret=etcd.secret.hex())
 
 
-def _result(
-    source: Source,
-    up: UpResult,
-    cluster: ClusterFile,
-    first: FirstRevision | None,
-    advisor: Advisor,
-) -> RestoreResult:
-    backup, etcd = source.backup, source.etcd
-    keys = [] if etcd else keys_in(backup)
-    had_credentials = etcd.snapshot.has_auth if etcd else any(key.role != "join" for key in keys)
-    has_auth = etcd.has_users and etcd.snapshot.has_auth if etcd else enables_auth(backup)
-    warnings = []
-    if not has_auth:
-        warnings += insecure_warnings(cluster, advisor)
-        warnings += map(
-            advisor.render, open_port_warnings(backup, cluster, had_credentials=had_credentials)
-        )
-    elif any(url.startswith("http:") for url in cluster.etcd_urls):
-        warnings.append(PLAIN_PASSWORDS)
-    return RestoreResult(
-        source=source,
-        up=up,
-        cluster=cluster,
-        changed_settings=None if source.imported else changed_settings(backup, cluster.settings),
-        first_revision=first,
-        keys=keys,
-        has_auth=has_auth,
-        security_warnings=warnings,
-    )
-
-
-def check_restorable(
+def _check_restorable(
     link: Path, backup: Path, nodes: int | None, *, converted: Path | None = None
 ) -> None:
     """Refuse a restore over a cluster, unless it resumes its own: ControlError (exit 2).
@@ -241,7 +264,7 @@ def check_restorable(
     """
     if nodes is not None:
         check_nodes(nodes)
-    with contextlib.suppress(NotRunning):
+    with suppress(NotRunning):
         cluster = read_cluster(link)
         if converted is None or cluster.restored_from != os.fspath(converted):
             check_same(Up(name=link.name, restore=os.fspath(backup)), cluster)
@@ -266,7 +289,7 @@ def resumed_revision(link: Path, above: int, *, with_users: bool) -> int | None:
     return cluster.restored_revision
 
 
-def check_hosts(backup: Backup, hosts: HostsFile) -> None:
+def _check_hosts(backup: Backup, hosts: HostsFile) -> None:
     """Refuse hosts whose keys the restored cluster would refuse: Conflict (exit 5)."""
     table = key_table_of(backup)
     if revoked := [host.name for host in hosts.hosts if table.is_revoked(host.key_pair.public)]:
@@ -306,31 +329,30 @@ def settings_of(backup: Backup, host: str, listen: str) -> Settings:
     return settings
 
 
-def enables_auth(backup: Backup) -> bool:
-    """Return whether authentication is enabled in a backup, without reading its state machine."""
-    tables = takewhile(lambda section: section[0] != MACHINE, read_sections(backup))
-    return UserTable.thaw(chunk for name, chunk in tables if name == USERS).is_enabled
-
-
-def open_port_warnings(
-    backup: Backup, cluster: ClusterFile, *, had_credentials: bool
-) -> list[Text]:
-    """Return a warning if the restored etcd API lacks the backup's credentials or TLS."""
-    if not cluster.etcd_listen or cluster.settings["etcd"].get("insecure"):  # that has its own
-        return []
-    saved, now = (backup.origin.settings or {}).get("etcd", {}), recorded_config(cluster).etcd
-    had_credentials = had_credentials or bool(saved.get("ca"))
-    lost_tls = bool(saved.get("cert")) and not now.cert
-    if needs_credentials(cluster, now) or not (had_credentials or lost_tls):
-        return []
-    warning = (
-        f"the backup had {('credentials' if had_credentials else 'TLS')}, but this etcd"
-        " API serves only this user and root, without credentials; to admit its clients: "
-        + suggest(
-            "cluster up --etcd-cert FILE --etcd-key FILE --etcd-ca FILE", cluster=cluster.name
+def _security_warnings(source: Source, cluster: ClusterFile, advisor: Advisor) -> list[str]:
+    """Warn if the restored etcd API is open, or lacks the backup's credentials or TLS."""
+    if source.has_auth:
+        return (
+            [PLAIN_PASSWORDS] if any(url.startswith("http:") for url in cluster.etcd_urls) else []
         )
+    warnings = insecure_warnings(cluster, advisor)
+    if not cluster.etcd_listen or cluster.settings["etcd"].get("insecure"):
+        return warnings
+    saved, now = (
+        (source.backup.origin.settings or {}).get("etcd", {}),
+        recorded_config(cluster).etcd,
     )
-    return [warning]
+    had_users = source.etcd is not None and source.etcd.snapshot.has_auth
+    had_credentials = had_users or saved.get("ca") or any(key.role != "join" for key in source.keys)
+    lost_tls = saved.get("cert") and not now.cert
+    if needs_credentials(cluster, now) or not (had_credentials or lost_tls):
+        return warnings
+    with_tls = "cluster up --etcd-cert FILE --etcd-key FILE --etcd-ca FILE"
+    warning = (
+        f"the backup had {'credentials' if had_credentials else 'TLS'}, but this etcd API serves"
+        " only this user and root, without credentials; to admit its clients: "
+    )
+    return [*warnings, advisor.render(warning + suggest(with_tls, cluster=cluster.name))]
 
 
 def changed_settings(backup: Backup, settings: Sections) -> list[Difference] | None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from zraft import clock
 from zraft.cluster.backup.backups import copy_snapshot, has_state_files, origin_of, save_backup
 from zraft.cluster.backup.last_backup import announce_backup
 from zraft.cluster.backup.reporter import Reporter
+from zraft.cluster.backup.results import SaveResult, backup_fields
 from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
 from zraft.cluster.connect.disks import disk_of
 from zraft.cluster.connect.host_settings import with_host_settings
@@ -37,14 +38,6 @@ class SaveSpec:
     begun_ms: int  # by `clock.now_ms`, before that entry; the backup's age counts from then
 
 
-class SaveResult(NamedTuple):
-    """A complete backup."""
-
-    backup: Backup
-    node: str  # whose state it is
-    uninformed_hosts: list[str]  # their metrics do not show it
-
-
 def commit_barrier(client: Client, timeout_ms: int) -> Answer:
     """Commit an empty entry. The answer's node and index cover all acknowledged writes."""
     deadline = Deadline(timeout_ms)
@@ -61,7 +54,11 @@ def save_cluster(view: ClusterView, spec: SaveSpec, report: Reporter) -> SaveRes
     with report.working("saving"):
         backup, node = write_cluster_backup(view, spec, report)
         finished = RecordBackup(index=backup.meta.index, age_ms=clock.now_ms() - spec.begun_ms)
-        return SaveResult(backup, node, announce_backup(view.directory, view.file, finished))
+        missed = announce_backup(view.directory, view.file, finished)
+    took_ms = clock.now_ms() - spec.begun_ms
+    return SaveResult(
+        **backup_fields(backup), node=node, uninformed_hosts=missed, elapsed_ms=took_ms
+    )
 
 
 def write_cluster_backup(view: ClusterView, spec: SaveSpec, report: Reporter) -> tuple[Backup, str]:

@@ -5,20 +5,24 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import stat
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from zraft.advice import Text, quoted, suggest
-from zraft.cluster.backup.backups import verify_backup
+from zraft.cluster.backup.backups import has_digest, keys_in, verify_backup
 from zraft.cluster.backup.reporter import Reporter
+from zraft.cluster.backup.results import VerifyResult, backup_fields
 from zraft.errors import ControlError, CorruptLogError, ForeignDataError, StorageError
 from zraft.inputs.files import packing_of
 from zraft.machine.rights.messages import SECRET_BYTES
-from zraft.storage.backups import Backup
+from zraft.machine.rights.table import UserTable
+from zraft.machine.sections import MACHINE, USERS
+from zraft.storage.backups import Backup, read_sections
 from zraft.storage.etcd_snapshots.database import is_database
 from zraft.storage.files import DiskStep
 from zraft.storage.snapshots.format import MAGIC
+from zraft.topology.addresses import KnownKey
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
@@ -40,6 +44,19 @@ class Source(NamedTuple):
     def has_etcd_users(self) -> bool:
         """Whether a restore takes users from a snapshot of etcd."""
         return self.etcd is not None and self.etcd.has_users
+
+    @property
+    def keys(self) -> list[KnownKey]:
+        """The access keys that are valid after a restore."""
+        return [] if self.etcd else keys_in(self.backup)
+
+    @property
+    def has_auth(self) -> bool:
+        """Whether etcd's authentication is enabled after a restore."""
+        if self.etcd is not None:
+            return self.etcd.has_users and self.etcd.snapshot.has_auth
+        tables = takewhile(lambda section: section[0] != MACHINE, read_sections(self.backup))
+        return UserTable.thaw(chunk for name, chunk in tables if name == USERS).is_enabled
 
 
 def read_source(
@@ -65,6 +82,22 @@ def read_source(
     if not skip_hash_check:
         etcd.require_hash()
     return Source(etcd.backup, etcd)
+
+
+def verify_result(source: Source, extract: Path | None) -> VerifyResult:
+    """Describe what `read_source` has checked, and has extracted into a directory."""
+    backup, etcd = source.backup, source.etcd
+    result = VerifyResult(
+        **backup_fields(backup),
+        keys=source.keys,
+        compared="state" if has_digest(backup) else "results",
+        etcd=etcd.summary() if etcd else None,
+    )
+    if etcd is not None:
+        result.compared = "hash" if etcd.snapshot.sha256 else "structure"
+    if extract is not None:
+        result.extracted = [str(file) for file in sorted(extract.rglob("*")) if file.is_file()]
+    return result
 
 
 def has_known_start(path: Path) -> bool:
@@ -104,18 +137,16 @@ def check_kind(path: Path) -> None:
             why="a backup of zraft and a snapshot of etcd are single files",
             try_=(
                 "etcdctl snapshot save snapshot.db    makes one from a running etcd",
-                (
-                    suggest(
-                        "backup restore",
-                        _etcd_database(path),
-                        skip_hash_check=True,
-                        note="reads the data of a stopped etcd, perhaps without its last writes",
-                    )
+                suggest(
+                    "backup restore",
+                    _etcd_database(path),
+                    skip_hash_check=True,
+                    note="reads the data of a stopped etcd, perhaps without its last writes",
                 ),
                 suggest("backup save FILE", note="makes one from a cluster of zraft"),
             ),
         )
-    if _is_stream(path):
+    if os.path.exists(path) and path.is_fifo():  # noqa: PTH110  # the same
         raise StorageError(
             "a backup cannot be read from a pipe by its name",
             why="it is read more than once",
@@ -124,7 +155,7 @@ def check_kind(path: Path) -> None:
     if (packing := packing_of(path)) is not None:
         why, unpacker = packing
         try_: list[Text] = [f"{unpacker} {quoted(path)} > FILE    unpacks it"]
-    elif _is_etcdctl_json(path):
+    elif _ETCDCTL_JSON.match(_head_of(path)):
         why = "it is JSON, as etcdctl get -w json prints it"
         try_ = [suggest("kv import", path, note="adds its keys to a running cluster")]
     elif is_sqlite(path):
@@ -142,18 +173,6 @@ def _etcd_database(directory: Path) -> Path:
     """Return where etcd has its database, given its data directory or one inside that."""
     places = [directory / one for one in ("member/snap/db", "snap/db", "db", "../snap/db")]
     return next(filter(os.path.isfile, places), places[0])
-
-
-def _is_stream(path: Path) -> bool:
-    try:
-        mode = path.stat().st_mode
-    except OSError:
-        return False
-    return stat.S_ISFIFO(mode)
-
-
-def _is_etcdctl_json(path: Path) -> bool:
-    return _ETCDCTL_JSON.match(_head_of(path)) is not None
 
 
 def is_sqlite(path: Path) -> bool:

@@ -62,8 +62,8 @@ def test_the_first_revision_follows_the_clock_of_the_execution(plan_for, monkeyp
     monkeypatch.setattr(clock, "wall_time_ns", lambda: an_hour_later_ns)
 
     restored = restore(plan, RecordingReporter())
-    assert specs[0].restore_revision == restored.first_revision.revision
-    assert restored.first_revision.revision > plan.first_revision.revision
+    assert specs[0].restore_revision == restored.revision
+    assert restored.revision > plan.first_revision.revision
 
 
 @pytest.mark.parametrize(("listen", "warnings"), [("", 0), ("127.0.0.1:2379", 1)])
@@ -74,7 +74,7 @@ def test_the_result_warns_of_a_port_that_has_lost_its_protection(
     settings = to_jsonable(Config())
     settings["etcd"]["listen"] = listen
     restored = restore(plan_for(settings=settings), RecordingReporter())
-    assert sum("had credentials" in text for text in restored.security_warnings) == warnings
+    assert sum("had credentials" in text for text in restored.warnings) == warnings
 
 
 def test_no_plan_replaces_a_cluster(plan_for, monkeypatch):

@@ -10,7 +10,7 @@ from itertools import count
 
 import pytest
 
-from zraft.cli.commands.backup.sqlite_files import imported_rows
+from zraft.cli.commands.backup.contents import imported_rows
 from zraft.cluster.backup.backups import verify_backup
 from zraft.cluster.backup.sqlite.importing import import_sqlite
 from zraft.cluster.backup.sqlite.schemas import differences, read_schema

@@ -4,8 +4,5 @@ verbs           the commands for one file
 continuous      `follow`, `list` and `fetch`
 restore         the flags, the question and the report of `backup restore`
 streams         the file name `-`
-importing       `backup restore` of an SQLite file
-etcd_snapshots  what a restore takes from a snapshot of etcd, and what it leaves out
-contents        a backup's contents, and what a restore has changed
-sqlite_files    what a restore has taken from an SQLite file
+contents        the contents of each kind of source, and what a restore has changed
 """

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zraft.advice import Text, suggest
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, plural
+from zraft.cluster.backup.results import VerifyResult, shown_path
 
 if TYPE_CHECKING:
+    from zraft.cluster.backup.etcd_backups import EtcdBackup
+    from zraft.cluster.backup.sqlite.importing import Imported
     from zraft.cluster.checks.settings import Difference, Sections
     from zraft.cluster.provision.hosts_file import HostsFile
-    from zraft.storage.backups import Backup
     from zraft.topology.addresses import KnownKey
     from zraft.topology.paths import ClusterFile
 
@@ -22,62 +23,27 @@ COMPARED = {
     "results": "matches the sessions; state not compared: the state machine has no digest",
 }
 
-INPUT_COPY = "zraft-standard-input"
 
-
-def shown_path(path: Path) -> str:
-    """Return a backup's path; "-" for the temporary copy of standard input."""
-    return "-" if path.name == INPUT_COPY else str(path)
-
-
-def backup_document(backup: Backup) -> dict[str, Any]:
-    """Return the facts about a backup, for programs."""
-    meta, origin = backup.meta, backup.origin
-    return {
-        "path": shown_path(backup.path),
-        "cluster": origin.cluster,
-        "cluster_id": f"{backup.cluster_id:016x}",
-        "state_machine": origin.machine,
-        "objects": str((origin.settings or {}).get("machine", {}).get("objects", "")).split(),
-        "index": meta.index,
-        "term": meta.term,
-        "log_time_ms": meta.log_time_ms,
-        "digest": f"{meta.digest:016x}",
-        "size_bytes": meta.size_bytes,
-        "crc": f"{meta.crc:08x}",
-        "voters": len(meta.configuration.voters),
-        "settings": origin.settings,
-    }
-
-
-def key_documents(keys: Sequence[KnownKey]) -> list[dict[str, str]]:
-    """Return access keys with the fields of `key list`."""
-    return [{"label": key.label, "role": key.role, "key": key.key} for key in keys]
-
-
-def print_backup(document: Mapping[str, Any], out: Output) -> None:
-    """Print the document of `backup verify`."""
-    size = f"{document['size_bytes']} bytes, checksum {document['crc']}: every byte was checked"
-    keys = [f"{key['label']} ({key['role']})" for key in document["keys"]]
-    rows = [
-        ("backup", document["path"]),
-        ("of", f"cluster {document['cluster']} ({document['cluster_id']})"),
-        ("state", f"after index {document['index']} (term {document['term']})"),
-        ("machine", ", ".join([document["state_machine"], *document["objects"]])),
-        ("settings", _settings_text(document["settings"])),
-        ("keys", ", ".join(keys) or "no access keys"),
-        ("digest", f"{document['digest']}: {COMPARED[document['compared']]}"),
-        ("size", size),
-        *(("extracted", file) for file in document.get("extracted", ())),
-    ]
-    print_rows(rows, out)
-
-
-def print_rows(rows: Sequence[tuple[str, str]], out: Output) -> None:
-    """Print labels and texts in two columns."""
+def print_verified(found: VerifyResult, etcd: EtcdBackup | None, out: Output) -> None:
+    """Print the result of `backup verify` in two columns."""
+    rows = _backup_rows(found) if etcd is None else _etcd_rows(etcd)
     width = max(len(label) for label, _ in rows)
-    for label, text in rows:
-        out.line(f"{label.ljust(width)}  {text}")
+    out.lines(f"{label.ljust(width)}  {text}" for label, text in rows)
+
+
+def _backup_rows(found: VerifyResult) -> list[tuple[str, str]]:
+    keys = [f"{key.label} ({key.role})" for key in found.keys]
+    return [
+        ("backup", found.path),
+        ("of", f"cluster {found.cluster} ({found.cluster_id})"),
+        ("state", f"after index {found.index} (term {found.term})"),
+        ("machine", ", ".join([found.state_machine, *found.objects])),
+        ("settings", _settings_text(found.settings)),
+        ("keys", ", ".join(keys) or "no access keys"),
+        ("digest", f"{found.digest}: {COMPARED[found.compared]}"),
+        ("size", f"{found.size_bytes} bytes, checksum {found.crc}: every byte was checked"),
+        *(("extracted", file) for file in found.extracted or ()),
+    ]
 
 
 def _settings_text(settings: Sections | None) -> str:
@@ -136,3 +102,52 @@ def print_revived_keys(
         clients = "Only if others have run zraft cluster use"
     out.line(f"{clients}, get a code here: " + suggest("host code"))
     out.line("  and renew each file: " + suggest("cluster renew CODE --restored", cluster="NAME"))
+
+
+def _etcd_rows(backup: EtcdBackup) -> list[tuple[str, str]]:
+    """Return the rows of `backup verify` for a snapshot of etcd."""
+    snapshot = backup.snapshot
+    checked = f"SHA-256 {snapshot.sha256}: every byte was checked"
+    return [
+        ("snapshot", shown_path(snapshot.path)),
+        ("of", f"etcd {snapshot.version}".strip()),
+        ("state", etcd_contents(backup)),
+        ("store", f"{backup.store_bytes} bytes of store.max_bytes"),
+        ("left out", etcd_left_out(backup)),
+        ("size", f"{snapshot.size_bytes} bytes, {checked if snapshot.sha256 else 'no hash'}"),
+    ]
+
+
+def etcd_contents(backup: EtcdBackup) -> str:
+    """Return what a restore takes from a snapshot of etcd."""
+    snapshot = backup.snapshot
+    keys, leases = plural(len(snapshot), "key"), plural(len(snapshot.leases), "lease")
+    if backup.has_users:
+        users, roles = plural(len(snapshot.users), "user"), plural(len(snapshot.roles), "role")
+        keys = f"{users}, {roles}, {keys}"
+    return f"{keys} and {leases} at revision {snapshot.revision}"
+
+
+def etcd_left_out(backup: EtcdBackup) -> str:
+    """Return what a restore does not take."""
+    from zraft.cluster.backup.etcd_backups import first_names
+
+    snapshot = backup.snapshot
+    history = f"the history ({plural(snapshot.old_changes, 'change')})"
+    if backup.has_users:
+        return f"{history}, members and alarms"
+    users, roles = first_names(snapshot.users), first_names(snapshot.roles)
+    return f"{history}, users ({users}), roles ({roles}), members and alarms"
+
+
+def imported_rows(imported: Imported) -> str:
+    """Return what was imported, as the object of a sentence."""
+    indexes = imported.full_text_indexes
+    # An index's documents are usually the rows of a table, which must not count twice.
+    counts = [count for name, count in imported.rows.items() if name not in indexes]
+    parts = []
+    if indexes:
+        parts.append(f"{len(indexes)} full-text {'index' if len(indexes) == 1 else 'indexes'}")
+    if counts or not indexes:
+        parts.append(f"{plural(sum(counts), 'row')} in {plural(len(counts), 'table')}")
+    return f"{' and '.join(parts)} of {imported.source.name}"

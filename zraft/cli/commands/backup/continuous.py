@@ -6,9 +6,7 @@ import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
-
-import msgspec
+from typing import TYPE_CHECKING, Annotated
 
 from zraft import clock
 from zraft.advice import suggest
@@ -65,12 +63,12 @@ def follow(
         full_only=full_only,
         destination=open_destination(dest),
     )
-    with _wish_to_stop() as should_stop:
+    with _stop_requests() as should_stop:
         result = operation.follow(
-            spec, TransferReporter(run.out), lambda event: print_event(event, run.out), should_stop
+            spec, TransferReporter(run.out), lambda event: _print_event(event, run.out), should_stop
         )
     text = f"{result.destination} has revision {result.revision}, of {result.time}"
-    run.out.result(_document("follow", result), lambda: run.out.line(text))
+    run.out.result(result, lambda: run.out.line(text))
 
 
 @command(
@@ -92,7 +90,7 @@ def list_(
 
     max_age_ms = None if max_age is None else _interval_ms(max_age, "--max-age")
     result = list_chains(open_destination(dest), max_age_ms)
-    run.out.result(_document("list", result), lambda: print_chains(result, run.out))
+    run.out.result(result, lambda: _print_chains(result, run.out))
     if not (result.ok or run.out.machine):
         run.out.warning(f"{result.destination} has no whole chain from the last {max_age}")
     return EXIT_OK if result.ok else EXIT_CHECK_FAILED
@@ -140,11 +138,7 @@ def fetch(
         )
         run.out.hint("make a cluster of it: " + suggest("backup restore", path))
 
-    run.out.result(_document("fetch", result), human)
-
-
-def _document(verb: str, result: msgspec.Struct) -> dict[str, Any]:
-    return {"schema": f"zraft.backup.{verb}/1", "ok": True, **msgspec.to_builtins(result)}
+    run.out.result(result, human)
 
 
 def _interval_ms(text: str, flag: str) -> int:
@@ -154,7 +148,7 @@ def _interval_ms(text: str, flag: str) -> int:
 
 
 @contextmanager
-def _wish_to_stop() -> Iterator[Callable[[], bool]]:
+def _stop_requests() -> Iterator[Callable[[], bool]]:
     """Yield whether SIGTERM or Ctrl-C has come. A second one has its usual effect."""
     received: list[int] = []
 
@@ -200,7 +194,7 @@ class TransferReporter:
         self._out.warning(text)
 
 
-def print_event(event: FollowEvent, out: Output) -> None:
+def _print_event(event: FollowEvent, out: Output) -> None:
     """Write a line of a follower's log."""
     from zraft.cluster.backup.continuous.changes import ChainEnded
     from zraft.cluster.backup.continuous.follow import ChainBegan, ChainDeleted, Recovered
@@ -220,7 +214,7 @@ def print_event(event: FollowEvent, out: Output) -> None:
             out.warning(f"{event.what}{why}; trying again later")
 
 
-def print_chains(result: ListResult, out: Output) -> None:
+def _print_chains(result: ListResult, out: Output) -> None:
     """Print a listing. Its times have whole seconds."""
     if not result.chains:
         out.message(f"{result.destination} has no backups")

@@ -2,78 +2,103 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
-
-import msgspec
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 from zraft.advice import joined, suggest
 from zraft.cli.commands.backup.contents import (
-    backup_document,
-    key_documents,
+    etcd_contents,
+    etcd_left_out,
+    imported_rows,
     print_revived_keys,
     settings_lines,
 )
-from zraft.cli.commands.backup.etcd_snapshots import (
-    contents,
-    etcd_document,
-    etcd_warnings,
-    left_out,
-)
-from zraft.cli.commands.backup.sqlite_files import import_document, import_warnings, imported_rows
-from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, parse_host_flags
-from zraft.cli.commands.cluster.up import first_invitation
+from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen, parse_host_flags
+from zraft.cli.commands.cluster.up import Absent, Directory, Host, Http, Nodes, first_invitation
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext
 from zraft.cli.output import plural
+from zraft.cli.parameters import option, switch
 from zraft.cli.render.up import join_command, print_etcd_api, show_progress
-from zraft.cli.shared.etcd_flags import EtcdFlags
+from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdFlags, EtcdInsecure, EtcdKey
 from zraft.cli.shared.hosts import wait_for_hosts
-from zraft.cluster.backup.revisions import revision_note, revision_warnings
+from zraft.cluster.backup.results import RestoreResult
+from zraft.cluster.backup.revisions import revision_warnings
 from zraft.cluster.checks.gateway_texts import gateway_cause
 from zraft.errors import ControlError, ZraftError
 
 if TYPE_CHECKING:
-    from zraft.cluster.backup.restore import RestorePlan, RestoreResult
+    from zraft.cluster.backup.restore import RestorePlan
     from zraft.cluster.backup.sources import Source
     from zraft.cluster.provision.hosts_file import HostsFile
 
 WITH_SETTINGS = "With --with-settings, backup restore takes the backup's instead."
 
 
+SkipHashCheck = Annotated[
+    bool,
+    switch("Accept etcd's member/snap/db, which has no hash, or a Database with damaged rows."),
+]
+
+
 class RestoreFlags(NamedTuple):
     """The flags of `backup restore`, by their names and as the user gave them."""
 
-    nodes: int | None
-    with_settings: bool
-    host: str | None
-    listen: str | None
-    hosts: Path | None
-    absent: Sequence[str]
-    dir: str | None
-    http: str | None
-    etcd: str | None
-    etcd_cert: Path | None
-    etcd_key: Path | None
-    etcd_ca: Path | None
-    etcd_insecure: bool
-    skip_hash_check: bool
-    revision_above: int | None = None
-    small_leap: bool = False
-    with_users: bool = False
-    object: str | None = None
+    nodes: Nodes = None
+    with_settings: bool = switch("Use the backup's settings, not your usual ones.")
+    host: Host = None
+    listen: Listen = None
+    hosts: Path | None = option("FILE", "Restore onto the hosts in this file, from the first.")
+    absent: Absent = None
+    dir: Directory = None
+    http: Http = None
+    etcd: Etcd = None
+    etcd_cert: EtcdCert = None
+    etcd_key: EtcdKey = None
+    etcd_ca: EtcdCa = None
+    etcd_insecure: EtcdInsecure = False
+    skip_hash_check: SkipHashCheck = False
+    with_users: bool = switch("Take etcd's users and roles even if its authentication was off.")
+    object: str | None = option("MODULE:CLASS", "Import an SQLite file into this zraft.Database.")
+    revision_above: int | None = option("N", "Continue above this revision.", min=0, max=1 << 62)
+    small_leap: bool = switch("Keep revisions below 10^14, for a backup before 0.7.0.")
 
     def words(self) -> list[str]:
         """Return them as on a command line."""
         words = []
         for name, value in self._asdict().items():
             flag = f"--{name.replace('_', '-')}"
-            for one in value if name == "absent" else [value]:
+            for one in value if isinstance(value, list) else [value]:
                 if one is not None and one is not False:
                     words += [flag] if one is True else [flag, str(one)]
         return words
+
+
+def import_database(
+    run: CommandContext, path: Path, flags: RestoreFlags, *, confirmed: bool
+) -> None:
+    """Convert an SQLite file to a temporary backup, and restore that."""
+    from zraft.cluster.backup.restore import imported_source
+    from zraft.cluster.backup.sources import check_sqlite
+
+    assert flags.object is not None, "it is an import"
+    check_sqlite(path)
+    if flags.with_settings or flags.with_users or flags.skip_hash_check:
+        raise ControlError(
+            "--with-settings, --with-users and --skip-hash-check are not for an SQLite file",
+            try_="the same command without them",
+        )
+    with imported_source(
+        path,
+        flags.object,
+        run.directory,
+        run.out,
+        directory=flags.dir,
+        nodes=flags.nodes,
+        confirm=lambda: None if confirmed else _confirm(run, path, flags),
+    ) as source:
+        restore_backup(run, source.backup.path, flags, confirmed=True, source=source)
 
 
 def restore_backup(
@@ -130,24 +155,27 @@ def restore_backup(
         source=source,
         cluster=cluster,
         hosts=hosts,
-        absent=flags.absent,
+        absent=flags.absent or (),
         revision_above=flags.revision_above or 0,
         small_leap=flags.small_leap,
     )
     plan = plan_restore(spec, run.environ)
     if not confirmed:
-        _confirm(run, plan, flags)
+        if not run.no_input:
+            _show_plan(run, plan, flags)
+        _confirm(run, source.backup.path, flags)
     try:
         restored = restore(plan, run.out, partial(show_progress, run.out))
     except ZraftError as error:
         if isinstance(error, UpFailed) and not (source.etcd or source.imported):
-            verify = suggest("backup verify", path)
-            error.advice = (*error.advice, verify + "    lists the keys that are valid again")
+            verify = suggest("backup verify", path, note="lists the keys that are valid again")
+            error.advice = (*error.advice, verify)
         elif flags.with_settings and settings["etcd"]["listen"] and gateway_cause(error.what):
             error.advice = (*error.advice, "--etcd off    leaves out the backup's etcd gateways")
         raise
-    invitation = first_invitation(run) if address and hosts is None else ""
-    print_restored(run, restored, invitation, with_settings=flags.with_settings, hosts=hosts)
+    if address and hosts is None:
+        restored.join = first_invitation(run) or None
+    print_restored(run, restored, source, with_settings=flags.with_settings, hosts=hosts)
     if hosts is not None:
         _let_hosts_join(run, hosts, flags)
 
@@ -167,109 +195,77 @@ def _parse_host(flags: RestoreFlags) -> tuple[str, int, str | None]:
     return address, port, bound
 
 
-def _confirm(run: CommandContext, plan: RestorePlan, flags: RestoreFlags) -> None:
-    """Ask, after showing the settings that would change: they are easier to choose now."""
-    if not run.no_input:
-        for warning in revision_warnings(plan.first_revision):
-            run.out.warning(warning)  # now, because a revision never comes down again
-        if plan.changed_settings:
-            run.out.message(joined("\n", settings_lines(plan.changed_settings)))
-            if not flags.with_settings:
-                run.out.message(WITH_SETTINGS)
-    path = plan.spec.source.backup.path
-    what = f'Create cluster "{run.cluster}" from {path}'
-    confirm(
-        run, what, flag="--yes", again=suggest("backup restore", path).with_flags(*flags.words())
-    )
+def _show_plan(run: CommandContext, plan: RestorePlan, flags: RestoreFlags) -> None:
+    """Show what would change: settings are easier to choose now, and a revision never falls."""
+
+    for warning in revision_warnings(plan.first_revision):
+        run.out.warning(warning)
+    if plan.changed_settings:
+        run.out.message(joined("\n", settings_lines(plan.changed_settings)))
+        if not flags.with_settings:
+            run.out.message(WITH_SETTINGS)
+
+
+def _confirm(run: CommandContext, path: Path, flags: RestoreFlags) -> None:
+    again = suggest("backup restore", path).with_flags(*flags.words())
+    confirm(run, f'Create cluster "{run.cluster}" from {path}', flag="--yes", again=again)
 
 
 def _let_hosts_join(run: CommandContext, hosts: HostsFile, flags: RestoreFlags) -> None:
     run.out.stdout.flush()
     try:
-        for line in wait_for_hosts(run, hosts, flags.absent):
+        for line in wait_for_hosts(run, hosts, flags.absent or ()):
             run.out.message(line)
     except ZraftError as error:  # the cluster exists now, so the same command would be refused
-        again = suggest("cluster up", hosts=flags.hosts)
-        error.advice = (*error.advice, again + "    lets the others join the restored cluster")
+        note = "lets the others join the restored cluster"
+        error.advice = (*error.advice, suggest("cluster up", hosts=flags.hosts, note=note))
         raise
 
 
 def print_restored(
     run: CommandContext,
     restored: RestoreResult,
-    invitation: str = "",
+    source: Source,
     *,
     with_settings: bool = False,
     hosts: HostsFile | None = None,
 ) -> None:
     """Report the restored cluster, how it differs from the saved one, and what to do next."""
-    backup, etcd, imported = restored.source
-    result, cluster, keys = restored.up, restored.cluster, restored.keys
-    first, changes = restored.first_revision, restored.changed_settings
-    warnings = [
-        *result.warnings,
-        *(etcd_warnings(etcd) if etcd else ()),
-        *revision_warnings(first),
-        *(import_warnings(imported) if imported else ()),
-        *restored.security_warnings,
-    ]
-    revision = first.revision if first else 0
-    note = revision_note(first) if first and not imported else None
-    document = {
-        "schema": "zraft.backup.restore/1",
-        "ok": True,
-        "backup": backup_document(backup),
-        "cluster": result.name,
-        "cluster_id": cluster.cluster_id,
-        "dir": result.directory,
-        "nodes": [{"name": name, "pid": pid} for name, pid in result.pids.items()],
-        "leader": result.leader,
-        "term": result.term,
-        "revision": revision or None,
-        "revision_note": note,
-        "elapsed_ms": result.elapsed_ms,
-        "changed_settings": msgspec.to_builtins(changes),
-        "keys": key_documents(keys),
-        "join": invitation or None,
-        "warnings": warnings,
-        "etcd": etcd_document(etcd),
-        "etcd_urls": cluster.etcd_urls,
-        "sqlite": import_document(imported) if imported else None,
-    }
 
     def human() -> None:
         from zraft.cli.shared.users import named_roles
 
-        out, count = run.out, plural(len(result.pids), "node")
+        out, cluster, keys = run.out, run.cluster_file(), restored.keys
+        backup, etcd, imported = source
         state = f'index {backup.meta.index} of "{backup.origin.cluster}"'
         if etcd is not None:
-            state = f"{contents(etcd)} of etcd"
+            state = f"{etcd_contents(etcd)} of etcd"
         elif imported is not None:
             state = imported_rows(imported)
         out.line(
-            f"Restored {state} into the new cluster"
-            f' "{result.name}" ({count}, id {cluster.cluster_id}); leader {result.leader}'
-            f" in term {result.term}"
+            f'Restored {state} into the new cluster "{restored.cluster}"'
+            f" ({plural(len(restored.nodes), 'node')}, id {restored.cluster_id});"
+            f" leader {restored.leader} in term {restored.term}"
         )
-        print_etcd_api(run, cluster, has_auth=restored.has_auth)
+        print_etcd_api(run, cluster, has_auth=source.has_auth)
         if imported is not None:
             out.line("To look at the tables: " + suggest("sql", imported.class_name))
         elif etcd is None:
-            out.lines(map(out.render, settings_lines(changes)))
+            out.lines(map(out.render, settings_lines(restored.changed_settings)))
         else:
-            out.line(f"Left out: {left_out(etcd)}.")
+            out.line(f"Left out: {etcd_left_out(etcd)}.")
             if not cluster.settings.get("etcd", {}).get("listen"):
                 out.line("To serve etcd's clients: " + suggest("cluster up --etcd"))
-        if changes and not with_settings:
+        if restored.changed_settings and not with_settings:
             out.line(WITH_SETTINGS)
-        if note:
+        if note := restored.revision_note:
             out.line(note)
         print_revived_keys(run, keys, named_roles(run, [key.role for key in keys]), cluster, hosts)
-        if invitation:
+        if invitation := restored.join:
             out.line("On each further machine, within the hour:")
             out.line(f"  {join_command(run, invitation)}")
-        out.line(f"Data   {result.directory}      Next   " + suggest("cluster status"))
-        for warning in warnings:
+        out.line(f"Data   {restored.dir}      Next   " + suggest("cluster status"))
+        for warning in restored.warnings:
             out.warning(warning)
 
-    run.out.result(document, human)
+    run.out.result(restored, human)

@@ -9,9 +9,9 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from zraft.advice import Advice, Text, parts_of, suggest
-from zraft.cli.commands.backup.contents import INPUT_COPY
 from zraft.cli.options import CommandContext
 from zraft.cli.stdout import make_file_private, reserved_stdout
+from zraft.cluster.backup.results import INPUT_COPY
 from zraft.errors import ControlError, StorageError, ZraftError
 from zraft.inputs.text import is_url
 

@@ -2,28 +2,24 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
 from zraft import clock
 from zraft.advice import suggest
-from zraft.cli.commands.backup.contents import (
-    backup_document,
-    key_documents,
-    print_backup,
-    print_rows,
+from zraft.cli.commands.backup.contents import print_verified
+from zraft.cli.commands.backup.restore import (
+    RestoreFlags,
+    SkipHashCheck,
+    import_database,
+    restore_backup,
 )
-from zraft.cli.commands.backup.etcd_snapshots import etcd_document, etcd_rows, etcd_warnings
-from zraft.cli.commands.backup.importing import import_database
-from zraft.cli.commands.backup.restore import RestoreFlags, restore_backup
 from zraft.cli.commands.backup.streams import input_file, refuse_url, writes_stdout
-from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen
-from zraft.cli.commands.cluster.up import Absent, Directory, Host, Http, Nodes
-from zraft.cli.errors import EXIT_OK
+from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdInsecure, EtcdKey
 from zraft.cli.stdout import reserved_stdout
 from zraft.errors import ControlError
 
@@ -40,10 +36,6 @@ app = noun(
 
 # These are text, because a Path cannot tell "./-" from "-".
 File = Annotated[str, argument("FILE", "The backup; - is standard input.")]
-SkipHashCheck = Annotated[
-    bool,
-    switch("Accept etcd's member/snap/db, which has no hash, or a Database with damaged rows."),
-]
 
 
 @command(
@@ -71,32 +63,21 @@ def save(
     with run.out.working("saving"), Client(run.cluster, environ=run.environ) as client:
         where = commit_barrier(client, run.timeout_ms(UP_TIMEOUT_MS))
     spec = SaveSpec(path=destination, node=where.node, index=where.index, begun_ms=begun_ms)
-    backup, node, uninformed = save_cluster(view, spec, run.out)
-    document = {
-        "schema": "zraft.backup.save/1",
-        "ok": True,
-        **backup_document(backup),
-        "node": node,
-        "uninformed_hosts": uninformed,
-        "elapsed_ms": clock.now_ms() - begun_ms,
-    }
+    saved = save_cluster(view, spec, run.out)
 
     def human() -> None:
-        meta = backup.meta
         say = run.out.message if is_stream else run.out.line
-        target = "to standard output" if is_stream else backup.path
+        target = "to standard output" if is_stream else saved.path
         say(
-            f"saved {target} from {node}'s disk: consistent at index {meta.index}"
-            f" (term {meta.term}), {meta.size_bytes} bytes, {document['elapsed_ms']}ms"
+            f"saved {target} from {saved.node}'s disk: consistent at index {saved.index}"
+            f" (term {saved.term}), {saved.size_bytes} bytes, {saved.elapsed_ms}ms"
         )
-        if backup.origin.settings is None:
-            run.out.message("the settings are not in it; that needs 0.6.0 on all hosts")
-        if uninformed:
-            run.out.message(f"the metrics of {join_and(uninformed)} do not show this backup")
+        if hosts := saved.uninformed_hosts:
+            run.out.message(f"the metrics of {join_and(hosts)} do not show this backup")
         if not is_stream:
             run.out.hint("check it: " + suggest("backup verify", path))
 
-    run.out.result(document, human)
+    run.out.result(saved, human)
 
 
 @command(app, "backup verify", examples=["zraft backup verify monday.zbak"])
@@ -107,45 +88,23 @@ def verify(
     extract: Path | None = option(
         "DIR", "Put the files of each zraft.Database into this new directory."
     ),
-) -> int:
+) -> None:
     """Check every byte of a backup, load it, and compare its digest. Exit 65 if it is damaged.
 
     For a snapshot of etcd, it checks the hash, and says what a restore takes and leaves out.
     """
     from zraft.cluster.backup.scratch import scratch_directory
+    from zraft.cluster.backup.sources import read_source, verify_result
 
     if extract is not None and extract.exists():
         raise ControlError(f"{extract} exists", try_="--extract with the name of a new directory")
     extract = extract and extract.absolute()  # a class may change the directory when it is imported
     with input_file(run, path, scratch_directory) as file:
-        return _verify(run, file, extract, skip_hash_check=skip_hash_check)
-
-
-def _verify(run: CommandContext, path: Path, extract: Path | None, *, skip_hash_check: bool) -> int:
-    from zraft.cluster.backup.backups import has_digest, keys_in
-    from zraft.cluster.backup.sources import read_source
-
-    source = read_source(path, run.out, skip_hash_check=skip_hash_check, extract=extract)
-    backup, etcd = source.backup, source.etcd
-    document = {
-        "schema": "zraft.backup.verify/1",
-        "ok": True,
-        **backup_document(backup),
-        "keys": [] if etcd else key_documents(keys_in(backup)),
-        "compared": "state" if has_digest(backup) else "results",
-        "etcd": etcd_document(etcd),
-    }
-    if extract is not None:
-        files = sorted(extract.rglob("*"))
-        document["extracted"] = [str(file) for file in files if file.is_file()]
-    if etcd is None:
-        run.out.result(document, lambda: print_backup(document, run.out))
-        return EXIT_OK
-    document["compared"] = "hash" if etcd.snapshot.sha256 else "structure"
-    run.out.result(document, lambda: print_rows(etcd_rows(etcd), run.out))
-    for warning in etcd_warnings(etcd):
+        source = read_source(file, run.out, skip_hash_check=skip_hash_check, extract=extract)
+        result = verify_result(source, extract)
+    run.out.result(result, lambda: print_verified(result, source.etcd, run.out))
+    for warning in source.etcd.warnings() if source.etcd else ():
         run.out.warning(warning)
-    return EXIT_OK
 
 
 @command(
@@ -168,26 +127,7 @@ def _verify(run: CommandContext, path: Path, extract: Path | None, *, skip_hash_
 def restore(
     run: CommandContext,
     path: File,
-    nodes: Nodes = None,
-    with_settings: bool = switch("Use the backup's settings, not your usual ones."),
-    host: Host = None,
-    listen: Listen = None,
-    hosts: Path | None = option("FILE", "Restore onto the hosts in this file, from the first."),
-    absent: Absent = None,
-    directory: Directory = None,
-    http: Http = None,
-    etcd: Etcd = None,
-    etcd_cert: EtcdCert = None,
-    etcd_key: EtcdKey = None,
-    etcd_ca: EtcdCa = None,
-    etcd_insecure: EtcdInsecure = False,
-    skip_hash_check: SkipHashCheck = False,
-    with_users: bool = switch("Take etcd's users and roles even if its authentication was off."),
-    kind: str | None = option(
-        "MODULE:CLASS", "Import an SQLite file into this zraft.Database.", names="--object"
-    ),
-    revision_above: int | None = option("N", "Continue above this revision.", min=0, max=1 << 62),
-    small_leap: bool = switch("Keep revisions below 10^14, for a backup before 0.7.0."),
+    flags: RestoreFlags,
     yes: bool = switch("Do it without asking."),
 ) -> None:
     """Create a new cluster from a backup and start it. It gets a new cluster id.
@@ -198,30 +138,10 @@ def restore(
     """
     from zraft.cluster.backup.scratch import scratch_directory, scratch_path
 
-    flags = RestoreFlags(
-        nodes=nodes,
-        with_settings=with_settings,
-        host=host,
-        listen=listen,
-        hosts=hosts,
-        absent=absent or (),
-        dir=directory and str(Path(directory).absolute()),  # before a class changes the directory
-        http=http,
-        etcd=etcd,
-        etcd_cert=etcd_cert,
-        etcd_key=etcd_key,
-        etcd_ca=etcd_ca,
-        etcd_insecure=etcd_insecure,
-        skip_hash_check=skip_hash_check,
-        revision_above=revision_above,
-        small_leap=small_leap,
-        with_users=with_users,
-        object=kind,
-    )
-    create = restore_backup if kind is None else import_database
+    if flags.dir:  # before a class changes the directory
+        flags = flags._replace(dir=str(Path(flags.dir).absolute()))
     # An interrupted restore needs the same path again. No cluster's name has a plus sign.
     scratch = Path(f"{scratch_path(run.directory, flags.dir)}+input").absolute()
-    with input_file(
-        run, path, lambda: scratch_directory(scratch, run.out), wants_sqlite=kind is not None
-    ) as file:
-        create(run, file, flags, confirmed=yes)
+    make_scratch, is_import = partial(scratch_directory, scratch, run.out), flags.object is not None
+    with input_file(run, path, make_scratch, wants_sqlite=is_import) as file:
+        (import_database if is_import else restore_backup)(run, file, flags, confirmed=yes)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -46,13 +45,12 @@ def recover_cluster(
     from zraft.cluster.backup.recovery.recover import recover  # a refusal does not need it
 
     run.cluster = name  # from here on, advice is for the new cluster
-    restored = recover(plan, run.out, partial(show_progress, run.out))
-    # The notes on revisions advise flags that only `backup restore` has.
-    print_restored(run, replace(restored, first_revision=None))
-    backup, best, path = restored.source.backup, plan.survivor, plan.backup_path
-    if backup.meta.index > best.last_id.index:
+    restored, source = recover(plan, run.out, partial(show_progress, run.out))
+    print_restored(run, restored, source)
+    index, best, path = source.backup.meta.index, plan.survivor, plan.backup_path
+    if index > best.last_id.index:
         run.out.warning(
-            f"the tables have the commands up to entry {backup.meta.index}, but keys, leases and"
+            f"the tables have the commands up to entry {index}, but keys, leases and"
             f" sessions only those up to entry {best.last_id.index}, where the log ends"
         )
     run.out.hint(f"the recovered state is also in {path}; the old directories are unchanged")

@@ -21,6 +21,7 @@ import msgspec
 from zraft import clock
 from zraft.cluster.backup.continuous.destinations import Destination
 from zraft.inputs.times import format_time
+from zraft.protocol.results import Result
 
 QUIET_MS = 60_000  # a cluster without changes gets a record this often
 
@@ -112,10 +113,9 @@ class ChainSummary(msgspec.Struct, frozen=True, kw_only=True):
     whole: bool  # no file is missing before the newest
 
 
-class ListResult(msgspec.Struct, frozen=True, kw_only=True):
-    """All chains, the one that ends last at the end."""
+class ListResult(Result, tag="zraft.backup.list/1", kw_only=True):
+    """All chains, sorted by their ends. `ok`: a whole one is fresh enough, if that was asked."""
 
-    ok: bool  # a whole chain is fresh enough, if that was asked
     destination: str
     chains: list[ChainSummary]
 

@@ -10,9 +10,8 @@ from zraft.cluster.backup.continuous.chains import ChainFile, time_after_now_ms
 from zraft.cluster.backup.continuous.records import Record
 from zraft.cluster.backup.fold import store_reader
 from zraft.cluster.connect.view import ClusterView
-from zraft.errors import Compacted, ConfigError, Unavailable, Unsupported
+from zraft.errors import Compacted, ConfigError, Unavailable
 from zraft.machine.kv.snapshot import Row
-from zraft.machine.levels import WITH_HOLDS
 from zraft.protocol.node import GetStatus, NodeStatus
 from zraft.storage.backups import Backup, read_sections
 
@@ -51,7 +50,7 @@ class Tip(NamedTuple):
 
     file: ChainFile
     unwatched: Unwatched
-    witnesses: Rows  # the last changes up to the file's revision
+    samples: Rows  # the last changes up to the file's revision
 
 
 class Round(NamedTuple):
@@ -62,7 +61,7 @@ class Round(NamedTuple):
     log_index: int  # when the state was read
 
 
-class Source:
+class ClusterReader:
     """The connections to the cluster."""
 
     def __init__(self, view: ClusterView, connect: Callable[[], Client]) -> None:
@@ -75,7 +74,7 @@ class Source:
         self.view.close()
 
     def unwatched(self, answer: Answer) -> Unwatched:
-        """Return that state, from an answer's node and no earlier than its index (rules 5, 6)."""
+        """Return what no watch shows, from an answer's node, at or after its index (rules 5, 6)."""
         self.view.refresh()
         self.view.reload()  # the members may have changed
         status = self.view.ask(answer.node, GetStatus())
@@ -88,11 +87,6 @@ class Source:
                 why="only the key-value store reports its changes",
                 try_="add --full-only --full-every 1h, to take only full backups",
             )
-        if status.level < WITH_HOLDS:  # from then on, all nodes report `rights_digest`
-            raise Unsupported(
-                f"the changes of a cluster at level {status.level} cannot be followed",
-                try_="start or upgrade all members, or add --full-only",
-            )
         return Unwatched(status.cluster_id, status.rights_digest, status.level)
 
     def read_round(self, tip: Tip) -> Round:
@@ -104,7 +98,7 @@ class Source:
             raise ChainEnded("the cluster has gone back to an earlier revision")
         try:
             changed = self._changes(last.revision, file.revision)
-            self._check_witnesses(tip)
+            self._check_samples(tip)
         except Compacted:  # rule 3
             raise ChainEnded("the store's history does not reach back to the last record") from None
         if self.unwatched(now) != tip.unwatched:
@@ -114,7 +108,7 @@ class Source:
         leased = {row[5]: row[0] for row in puts if row[5]}
         ttls_ms = {lease: self._ttl_ms(lease, key) for lease, key in leased.items()}
         record = Record(file.path, last.revision, puts, deletes, ttls_ms)
-        return Round(record, Tip(file, tip.unwatched, _witnesses(tip, changed)), now.index)
+        return Round(record, Tip(file, tip.unwatched, _samples(tip, changed)), now.index)
 
     def _changes(self, after: int, through: int) -> Rows:
         """Return each key's last change, in the order of those changes."""
@@ -135,9 +129,9 @@ class Source:
                 return changed
         raise Unavailable(f"the changes up to revision {through} did not arrive in {READ_S} s")
 
-    def _check_witnesses(self, tip: Tip) -> None:
+    def _check_samples(self, tip: Tip) -> None:
         """Rule 2: a cluster whose disks were put back issues the same revisions again."""
-        for key, row in tip.witnesses.items():
+        for key, row in tip.samples.items():
             if self.client.kv.entry(key, revision=tip.file.revision).item != row:
                 raise ChainEnded("the cluster has another history than the chain")
 
@@ -153,14 +147,14 @@ class Source:
 
 
 def newest_item(backup: Backup) -> Rows:
-    """Return the witness of a full backup: the key that was put last, if it has any."""
+    """Return the sample of a full backup: the key that was put last, if it has any."""
     rows = chain.from_iterable(store_reader(read_sections(backup)).items())
     row = max(rows, key=lambda row: row[3], default=None)
     return {} if row is None else {row[0]: row}
 
 
-def _witnesses(tip: Tip, changed: Rows) -> Rows:
+def _samples(tip: Tip, changed: Rows) -> Rows:
     """Return the last change, and the last put: a key is often absent in another history too."""
-    known = {key: row for key, row in tip.witnesses.items() if key not in changed} | changed
+    known = {key: row for key, row in tip.samples.items() if key not in changed} | changed
     puts = [key for key, row in known.items() if row is not None]
     return {key: known[key] for key in (*puts[-1:], *[*known][-1:])}

@@ -8,8 +8,6 @@ from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from pathlib import Path
 
-import msgspec
-
 from zraft.advice import suggest
 from zraft.cluster.backup.backups import fold_of, verify_backup
 from zraft.cluster.backup.continuous.chains import (
@@ -34,6 +32,7 @@ from zraft.errors import (
     VersionError,
 )
 from zraft.inputs.times import format_time
+from zraft.protocol.results import Result
 from zraft.storage.backups import Backup, check_unused, open_backup, read_sections, write_backup
 from zraft.storage.files import OS_FILES, DiskStep, sync_rename
 from zraft.storage.scratch import Scratch
@@ -51,7 +50,7 @@ class FetchSpec:
     chain: str | None = None
 
 
-class FetchResult(msgspec.Struct, frozen=True, kw_only=True):
+class FetchResult(Result, tag="zraft.backup.fetch/1", kw_only=True):
     """A verified backup."""
 
     path: str

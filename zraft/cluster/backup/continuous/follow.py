@@ -11,8 +11,6 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-import msgspec
-
 from zraft import clock
 from zraft.cluster.backup.continuous.chains import (
     QUIET_MS,
@@ -25,7 +23,7 @@ from zraft.cluster.backup.continuous.chains import (
 from zraft.cluster.backup.continuous.changes import (
     CannotFollow,
     ChainEnded,
-    Source,
+    ClusterReader,
     Tip,
     Unwatched,
     newest_item,
@@ -40,6 +38,7 @@ from zraft.cluster.backup.save import SaveSpec, commit_barrier, write_cluster_ba
 from zraft.cluster.connect.view import ClusterView
 from zraft.errors import StorageError, ZraftError
 from zraft.inputs.units import rounded_size
+from zraft.protocol.results import Result
 from zraft.protocol.supervisor import RecordBackup
 from zraft.storage.scratch import Scratch
 
@@ -49,7 +48,7 @@ if TYPE_CHECKING:
 MINUTE_MS = 60_000
 FIRST_GAP_MS, LAST_GAP_MS, CALM_MS = 1_000, 10 * MINUTE_MS, 60 * MINUTE_MS  # rule 10
 BARRIER_MS = 30_000
-POLL_MS = 100  # for the wish to stop
+POLL_MS = 100  # for a request to stop
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -89,7 +88,7 @@ FollowEvent = ChainBegan | ChainEnded | ChainDeleted | Recovered | ZraftError
 """An error is one that the follower goes on after."""
 
 
-class FollowResult(msgspec.Struct, frozen=True, kw_only=True):
+class FollowResult(Result, tag="zraft.backup.follow/1", kw_only=True):
     """Where the copy stands after the last round."""
 
     destination: str
@@ -156,7 +155,7 @@ class Follower:
         self._spec = spec
         self._report = report
         self._on_event = on_event
-        self._source: Source | None = None
+        self._reader: ClusterReader | None = None
         self._tip: Tip | None = None
         self._full_path = ""
         self._upload: _Upload | None = None
@@ -167,9 +166,9 @@ class Follower:
 
     def close(self) -> None:
         """Close the connections. The next round makes new ones."""
-        if self._source is not None:
-            self._source.close()
-            self._source = None
+        if self._reader is not None:
+            self._reader.close()
+            self._reader = None
 
     def due_ms(self, begun_ms: int) -> int:
         """Return when the round is due that follows one which began then."""
@@ -193,11 +192,11 @@ class Follower:
             raise
         return None if self._tip is None else self._tip.file
 
-    def _connected(self) -> Source:
-        if self._source is None:
+    def _connected(self) -> ClusterReader:
+        if self._reader is None:
             view = ClusterView.open(self._spec.cluster, self._spec.environ)
-            self._source = Source(view, self._spec.connect)
-        return self._source
+            self._reader = ClusterReader(view, self._spec.connect)
+        return self._reader
 
     def _extend(self) -> None:
         try:
@@ -225,36 +224,36 @@ class Follower:
             self._note_stored(upload.tip.file, upload.log_index, upload.read_ms)
 
     def _begin(self) -> None:
-        spec, report, source = self._spec, self._report, self._connected()
+        spec, report, reader = self._spec, self._report, self._connected()
         begun_ms = clock.now_ms()
         # What is cheap comes first, so that an outage does not count as a full backup (rule 10).
         chains = chains_in(spec.destination.paths())
-        where = commit_barrier(source.client, BARRIER_MS)
-        unwatched = Unwatched("", 0, 0) if spec.full_only else source.unwatched(where)
+        where = commit_barrier(reader.client, BARRIER_MS)
+        unwatched = Unwatched("", 0, 0) if spec.full_only else reader.unwatched(where)
         is_planned = False
         try:
             with Scratch.within() as scratch, report.working("taking a full backup"):
                 path = scratch / "full.zbak"
                 save = SaveSpec(path=path, node=where.node, index=where.index, begun_ms=begun_ms)
-                backup, _ = write_cluster_backup(source.view, save, report)
+                backup, _ = write_cluster_backup(reader.view, save, report)
                 store, size_bytes = saved_store(backup), backup.meta.size_bytes
                 revision = 0 if store is None else store.revision
                 file = first_file(backup.cluster_id, time_after_now_ms(), revision)
-                witnesses = {} if spec.full_only else newest_item(backup)
+                samples = {} if spec.full_only else newest_item(backup)
                 uploaded = f"of {rounded_size(size_bytes)} uploaded"
                 spec.destination.put(file.path, counted(read_file(path), uploaded, report))
             is_planned = self._tip is not None
         finally:
             if not is_planned:
-                self._hold_back_full_backups()
-        self._tip, self._full_path = Tip(file, unwatched, witnesses), file.path
+                self._back_off()
+        self._tip, self._full_path = Tip(file, unwatched, samples), file.path
         self._began_ms = begun_ms
         self._on_event(ChainBegan(file, size_bytes))
         self._note_stored(file, backup.meta.index, begun_ms)
         self._prune(expired(chains, file, spec.keep_ms))
 
-    def _hold_back_full_backups(self) -> None:
-        """Rule 10."""
+    def _back_off(self) -> None:
+        """Rule 10: each unplanned full backup doubles the wait for the next one."""
         now_ms = clock.now_ms()
         if now_ms >= self._next_full_ms + CALM_MS:
             self._gap_ms = FIRST_GAP_MS

@@ -12,7 +12,8 @@ from collections.abc import Callable
 from zraft.cluster.backup.backups import save_backup
 from zraft.cluster.backup.recovery.plan import RecoveryPlan
 from zraft.cluster.backup.reporter import Reporter
-from zraft.cluster.backup.restore import RestoreResult, RestoreSpec, plan_restore, restore
+from zraft.cluster.backup.restore import RestoreSpec, plan_restore, restore
+from zraft.cluster.backup.results import RestoreResult
 from zraft.cluster.backup.sources import Source
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.lifecycle.up import UpEvent, UpSpec
@@ -26,8 +27,8 @@ def recover(
     plan: RecoveryPlan,
     report: Reporter,
     on_event: Callable[[UpEvent], None] | None = None,
-) -> RestoreResult:
-    """Save the survivor's state, and restore it. Raises as `save_backup` and `restore`."""
+) -> tuple[RestoreResult, Source]:
+    """Save the survivor's state as a source, and restore it. Raises as those two steps do."""
     name, path = plan.spec.name, plan.backup_path
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with report.working("saving the best log"):
@@ -46,8 +47,8 @@ def recover(
         cluster = UpSpec(
             name=name, nodes=plan.nodes, settings=settings, timeout_ms=plan.spec.timeout_ms
         )
-        spec = RestoreSpec(source=Source(backup), cluster=cluster)
-        return restore(plan_restore(spec, plan.environ), report, on_event)
+        spec = RestoreSpec(source=Source(backup), cluster=cluster, is_recovery=True)
+        return restore(plan_restore(spec, plan.environ), report, on_event), spec.source
     except ZraftError:
         if not (cluster_dir(name, plan.environ) / "cluster.toml").exists():
             path.unlink()  # it would be in the way of the next attempt

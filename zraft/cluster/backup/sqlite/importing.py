@@ -10,9 +10,11 @@ import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from zraft.advice import suggest
+from zraft.cluster.backup.reporter import Progress, counted_sections
+from zraft.cluster.backup.results import shown_path
 from zraft.cluster.backup.scratch import ANY_MEMBERS
 from zraft.cluster.backup.sqlite.advice import advice_on_error, advice_on_schema
 from zraft.cluster.backup.sqlite.headers import keep_header
@@ -30,7 +32,6 @@ from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST, encode_class_version
 from zraft.machine.object_settings import load_objects
 from zraft.machine.replica import Replica
-from zraft.machine.sections import Section
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.backups import Backup, BackupOrigin, Settings, write_backup
 from zraft.storage.files import DiskStep
@@ -42,8 +43,6 @@ _OF_THE_DISK = {sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOP
 # sqlite3 drops a Ctrl-C that comes in a callback, and fails the statement with one of these.
 _INTERRUPTED = {"interrupted", "user-defined function raised exception"}
 
-Progress = Callable[[str], None]
-
 
 class Imported(NamedTuple):
     """An SQLite file as a backup."""
@@ -54,6 +53,11 @@ class Imported(NamedTuple):
     rows: dict[str, int]  # by table; a full-text index counts its documents
     full_text_indexes: list[str]
     differences: list[str]  # from the class's schema; none of them has changed a value
+
+    def summary(self) -> dict[str, Any]:
+        """Return what was imported, for a result."""
+        source = {"path": shown_path(self.source), "class": self.class_name}
+        return {**source, "rows": self.rows, "differences": self.differences}
 
 
 def database_class(machine: Machine) -> type[Database]:
@@ -103,7 +107,9 @@ def import_sqlite(path: Path, machine: Machine, scratch: Path, progress: Progres
         meta = SnapshotMeta(2, 1, ANY_MEMBERS, 0, replica.digest())
         settings: Settings = {"machine": {"objects": machine.objects}}
         origin = BackupOrigin("sqlite", machine.name, machine.directory, settings)
-        sections = _counted(replica.snapshot(), progress)
+        sections = counted_sections(
+            replica.snapshot(), "written", lambda text: progress(f"packing the tables, {text}")
+        )
         backup = write_backup(scratch / BACKUP_NAME, 0, meta, origin, sections)
     for _ in directories.discard(kind.__name__):  # the nodes need that room now
         pass
@@ -201,11 +207,3 @@ def _explained(path: Path, step: Callable[[], str]) -> Iterator[None]:
             raise StorageError(what, why=str(error), try_=try_) from error
         steps = advice_on_error(error, path, is_of_keys=step() == CHECKING_KEYS)
         raise ForeignDataError(what, why=f"{error!s:.2000}", try_=(*steps,)) from error
-
-
-def _counted(sections: Iterator[Section], progress: Progress) -> Iterator[Section]:
-    total_bytes = 0
-    for section in sections:
-        total_bytes += len(section[1])
-        progress(f"packing the tables, {total_bytes >> 20} MiB written")
-        yield section

@@ -11,10 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.etcd_files import database, delete, lease, message, put, with_hash
-from zraft.cli.commands.backup.etcd_snapshots import etcd_warnings
 from zraft.cli.main import main
 from zraft.cli.output import Output
-from zraft.cluster.backup.etcd_backups import EtcdBackup
+from zraft.cluster.backup.etcd_backups import EtcdBackup, first_names
 from zraft.cluster.backup.restore import resumed_revision
 from zraft.cluster.backup.sources import read_source
 from zraft.errors import Conflict, ForeignDataError
@@ -161,7 +160,7 @@ def test_a_permission_from_the_empty_key_permits_nothing_as_in_etcd(end):
     backup, replica = EtcdBackup(FILE, secret=bytes(32)), Replica(KV())
     replica.restore(Ctx(1, 1, 0), backup.sections())
     assert replica.users.roles["r"].rights == ()
-    assert any(text.endswith("these roles: r") for text in etcd_warnings(backup))
+    assert any(text.endswith("these roles: r") for text in backup.warnings())
 
 
 def test_odd_users_of_etcd_keep_their_rights_and_only_on_request():
@@ -219,3 +218,8 @@ def test_two_restores_under_one_name_keep_their_conversions_apart():
         with backup.converted(scratch, 1) as second:
             assert first != second
         assert first.exists()
+
+
+def test_a_long_list_of_users_says_how_many_are_not_shown():
+    assert first_names([*"abcdefg"]) == "a, b, c, d, e and 2 more"
+    assert first_names([]) == "none"

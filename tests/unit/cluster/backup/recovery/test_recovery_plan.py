@@ -69,8 +69,8 @@ def test_a_refused_start_leaves_nothing_in_the_way_of_the_next(plan_for, report,
         recover(plan_for("n2", accept_loss=True, nodes=0), report)
 
     plan = plan_for("n2", accept_loss=True, nodes=3)
-    recovered = recover(plan, report)
-    assert recovered.source.backup.meta.index == 4
+    recovered, _ = recover(plan, report)
+    assert recovered.backup["index"] == 4
     assert [(spec.nodes, spec.restore) for spec in specs] == [(3, str(plan.backup_path))]
 
 
