@@ -133,7 +133,7 @@ def _member_directories(directories: Sequence[Path]) -> list[Path]:
             raise ControlError(
                 f"{directory} holds no data of a node",
                 why=f"there is no {MEMBER_FILE} in it or in its subdirectories",
-                try_=suggest("doctor ~/.local/state/zraft/default/n1"),
+                try_=suggest("doctor", Path("~/.local/state/zraft/default/n1").expanduser()),
             )
         former = _replaced(directory)
         found += [path for path in inside if not path.name.startswith(".") and path not in former]
