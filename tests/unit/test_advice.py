@@ -125,6 +125,8 @@ def test_what_holds_on_this_machine_alone_is_not_advised_for_another():
     assert advisor.render(suggest("node list")) == "ZRAFT_HOME='/my tests' zraft -C shop node list"
     assert advisor.render(suggest("node list", on="b")) == "on b: zraft -C shop node list"
     assert Advisor("@access-file").render(suggest("node list", on="b")) == "on b: zraft node list"
+    start = Advisor("@access-file").render(suggest("cluster up"))
+    assert start == "on a host of the cluster: zraft cluster up"
 
 
 def test_advice_for_one_host_names_it_wherever_it_is_read():

@@ -21,8 +21,8 @@ from zraft.client.values.arguments import read_level
 from zraft.errors import Unsupported
 from zraft.kv_text.calls import call_each
 from zraft.kv_text.dumps import SCHEMA
-from zraft.kv_text.listing import Listing, ReadOptions
-from zraft.kv_text.values import encode_text, format_lease, key_fields
+from zraft.kv_text.listing import Listing
+from zraft.kv_text.values import ReadOptions, encode_text, format_lease, key_fields
 from zraft.machine.kv.commands import encode_get, encode_lease_query
 from zraft.machine.kv.results import KeyValue, decode_get_result, decode_lease_facts
 from zraft.protocol.results import to_json

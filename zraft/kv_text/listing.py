@@ -4,20 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from zraft.client.engine.reasons import (
     Reason,
     reason_of,
 )
 from zraft.errors import Compacted, InvalidCommand, RequestError
+from zraft.kv_text.values import ReadOptions
 from zraft.machine.kv.results import KeyValue, RangeResult
 
 if TYPE_CHECKING:
     from zraft.client.sync.kv import KvClient
-    from zraft.client.values.arguments import ReadConsistency
     from zraft.client.values.key_ranges import KeyRange
-    from zraft.protocol.client import Answer
 
 
 Result = TypeVar("Result")
@@ -129,16 +128,3 @@ class Listing:
                 return False
             raise
         return True
-
-
-class ReadOptions(NamedTuple):
-    """The revision, consistency level and staleness bound of a read."""
-
-    revision: int = 0
-    consistency: ReadConsistency = "linearizable"
-    max_staleness: float | None = None
-
-    def fields(self, answer: Answer) -> dict[str, Any]:
-        """Return the JSON fields. The age of a stale read is null if the node cannot know it."""
-        age = {"staleness_ms": answer.staleness_ms} if self.consistency == "stale" else {}
-        return {"consistency": self.consistency, **age}

@@ -5,12 +5,13 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zraft.inputs.text import printable, printable_bytes
 
 if TYPE_CHECKING:
-    pass
+    from zraft.client.values.arguments import ReadConsistency
+    from zraft.protocol.client import Answer
 
 MAX_EXCERPT = 200
 _LEASE_ID = re.compile(r"(?:0[xX])?0*([0-9a-fA-F]{1,16})")
@@ -59,3 +60,16 @@ def key_fields(data: bytes) -> dict[str, Any]:
     """Return the JSON fields of a key; they name the encoding if it is not UTF-8."""
     key, encoding = encode_text(data, None)
     return {"key": key} if encoding == "utf8" else {"key": key, "key_encoding": encoding}
+
+
+class ReadOptions(NamedTuple):
+    """The revision, consistency level and staleness bound of a read."""
+
+    revision: int = 0
+    consistency: ReadConsistency = "linearizable"
+    max_staleness: float | None = None
+
+    def fields(self, answer: Answer) -> dict[str, Any]:
+        """Return the JSON fields. The age of a stale read is null if the node cannot know it."""
+        age = {"staleness_ms": answer.staleness_ms} if self.consistency == "stale" else {}
+        return {"consistency": self.consistency, **age}

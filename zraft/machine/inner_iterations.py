@@ -5,7 +5,7 @@ progress handler, and before each statement. For Python's loops, a timer does
 (`zraft.machine.objects.long_loops`). The node decides whether an iteration is due
 (`zraft.node.server.user_code.long_calls`). Outside a node, an offer does nothing.
 
-No result may depend on when turns are taken. So an offer changes no replicated state, and
+No result may depend on when iterations run. So an offer changes no replicated state, and
 brings its own stack. It raises nothing, except for an interruption that is due in a query.
 """
 

@@ -1,4 +1,4 @@
-"""A node's event loop: it polls and runs turns. No Python threads, no locks, exact deadlines.
+"""A node's event loop: it polls and runs iterations. No Python threads, no locks, exact deadlines.
 
     wait          until something arrives, or exactly until the next deadline
     stall guard   measure the lateness of the wake-up and the length of the last iteration

@@ -6,7 +6,8 @@ import pytest
 
 import zraft
 from tests.cluster.client.test_users import site  # noqa: F401
-from zraft.kv_text.listing import Listing, ReadOptions
+from zraft.kv_text.listing import Listing
+from zraft.kv_text.values import ReadOptions
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -9,7 +9,8 @@ from zraft.client.engine.outcomes import RequestContext, refused
 from zraft.client.sync.kv import KvClient
 from zraft.client.values.results import CallResult
 from zraft.errors import Compacted
-from zraft.kv_text.listing import HELD_PAGES, Listing, ReadOptions
+from zraft.kv_text.listing import HELD_PAGES, Listing
+from zraft.kv_text.values import ReadOptions
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import encode_compact
 from zraft.machine.kv.store import KV

@@ -4,7 +4,7 @@ docs/build/classes.md shows how to use them; ADR 14 explains the design.
 
     classes       the public API: `Replicated`, `@command` and `@query`
     machine       `ObjectMachine`, which runs such a class
-    long_loops    lets a node take turns while a method computes
+    long_loops    lets a node iterate while a method computes
     rules         how its calls run at the newest level
     older_rules   what differs at the levels before
     table         `ObjectTable`: several classes beside the key-value store

@@ -1,6 +1,6 @@
-"""One iteration (turn) of a node's event loop, and graceful shutdown. The simulator runs both too.
+"""One iteration of a node's event loop, and graceful shutdown. The simulator runs both too.
 
-A *full* turn has these steps, in this order:
+A *full* iteration has these steps, in this order:
 
     1  stall guard   `notice_stall`: report a late wake-up before any deadline is checked
     2  operators     the caller handles admin requests: a stop, an election, a fault
@@ -19,12 +19,12 @@ Timers run after the inbox. When a process was paused, its deadlines have passed
 heartbeats that would have reset them are waiting to be read. The thread that reads the sockets was
 paused too, so the inbox may still look empty; the grace of the stall guard covers that.
 
-Most turns bring one message or request, or send a heartbeat. A steady node runs these as *quick*
-turns (ADR 21): steps 1, 3 and 4, a leader's timers in the core, and step 7 without the
+Most iterations bring one message or request, or send a heartbeat. A steady node runs these as
+*quick* iterations (ADR 21): steps 1, 3 and 4, a leader's timers in the core, and step 7 without the
 upkeep. Each one ends by finding the next deadline, and any other than those gets a full iteration
 on time. Upkeep that has no deadline gets one at intervals, which are shorter the more happens.
 
-During a long call of the user's code, *inner* turns run inside step 7 of another turn
+During a long call of the user's code, *inner* iterations run inside step 7 of another iteration
 (`zraft.node.server.user_code.inner_iterations`). They are full iterations without step 5, whose
 flush applies nothing.
 
@@ -114,7 +114,7 @@ class Iteration:
         """Tell the server if this process woke up late enough to matter; return whether it did.
 
         The delay is how much longer than planned the wait took, plus the length of the previous
-        turn.
+        iteration.
         """
         if late_ms <= self._stall_ms:
             return False
@@ -189,7 +189,7 @@ class Iteration:
         self._plan(now_ms)
 
     def _plan(self, now_ms: int) -> None:
-        """Find out until when turns may be quick, and when to wake if nothing arrives."""
+        """Find out until when iterations may be quick, and when to wake if nothing arrives."""
         server = self._server
         position = server.steady.position
         if position != self._position:
@@ -282,7 +282,7 @@ class Iteration:
 
 
 class GracefulStop:
-    """A graceful stop in progress. Requests and messages are still handled, turn by iteration.
+    """A graceful stop in progress. Requests and messages are still handled, as before.
 
     transfers    writes wait for the next leader                   a second at most
     refuses      new requests, until none has come for 20 ms and   half a second at most

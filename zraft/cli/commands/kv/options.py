@@ -15,7 +15,7 @@ from zraft.cli.options import ZraftGroup
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
 from zraft.inputs import units
-from zraft.kv_text.listing import ReadOptions
+from zraft.kv_text.values import ReadOptions
 
 if TYPE_CHECKING:
     from zraft.client.values.arguments import ReadConsistency

@@ -20,8 +20,8 @@ from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import check_encoding, shown
 from zraft.errors import Compacted, ControlError, PermissionDenied, RequestError, TimedOut
 from zraft.inputs.text import printable
-from zraft.kv_text.listing import Listing, ReadOptions
-from zraft.kv_text.values import encode_text, excerpt, key_fields
+from zraft.kv_text.listing import Listing
+from zraft.kv_text.values import ReadOptions, encode_text, excerpt, key_fields
 from zraft.machine.kv.results import Event
 from zraft.protocol.results import to_json
 

@@ -290,7 +290,7 @@ def compare_states(
     """
     st = raft.state
     if settled_index < watch.next_index and watch.idle_for == (st.leader_id, st.term):
-        return  # as in most turns
+        return  # as in most iterations
     view = CoreView(st.term, st.leader_id, st.configurations.newest)
     messages = watch.flush(view, settled_index=settled_index, now_ms=now_ms)
     if messages:

@@ -194,7 +194,7 @@ class Deadlines:
 
     def expired(self, now_ms: int) -> Iterable[Ticket]:
         """Return the tickets that still wait and whose deadline has passed."""
-        return self._take_expired(now_ms) if self.next_ms <= now_ms else ()  # as in most turns
+        return self._take_expired(now_ms) if self.next_ms <= now_ms else ()  # as in most iterations
 
     def _take_expired(self, now_ms: int) -> Iterator[Ticket]:
         while self.next_ms <= now_ms:

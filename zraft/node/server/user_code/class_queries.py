@@ -15,7 +15,7 @@ from zraft.node.server.user_code.long_calls import LongCalls
 
 
 def watch_loops(server: Server) -> None:
-    """Let the ticks of this process offer turns. A query that gets none extends the timeouts."""
+    """Let the ticks of this process offer iterations. A query without any extends timeouts."""
     st = server.raft.state
     query_timer.on_tick = long_loops.on_tick
     long_loops.on_overrun = lambda: server.timeouts.on_long_entry(1, st.now_ms)
@@ -34,7 +34,7 @@ class ClassQueries:
         self.waiting.setdefault(request, []).append(waiter)
 
     def end_iteration(self, now_ms: int) -> bool:
-        """Run the first query, and return whether another turn is due."""
+        """Run the first query, and return whether another iteration is due."""
         if not (self.waiting and self._replica.is_readable):
             return False
         request = next(iter(self.waiting))

@@ -53,7 +53,7 @@ class InnerIterations:
         return RunningEntry(index, describe_entry(entry, self._replica), self.calls.elapsed_ms)
 
     def begin(self, server: Server, now_ms: int) -> None:
-        """Do what the interrupted turn had left for after its entries, before any new input."""
+        """Do what the interrupted iteration left for after its entries, before any new input."""
         server.interrupt_flush(now_ms)
         self._applier.answer_batch_so_far()
         self._verifier.end_slice(now_ms)  # the replies to earlier entries leave in this iteration

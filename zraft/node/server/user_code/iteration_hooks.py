@@ -228,7 +228,7 @@ class UserCode(IterationHooks):
     # Inner iterations
 
     def begin_inner_iteration(self, server: Server, now_ms: int) -> None:
-        """Finish what the interrupted turn had left for later."""
+        """Finish what the interrupted iteration had left for later."""
         self.inner_iterations.begin(server, now_ms)
         calls = self.inner_iterations.calls
         self._copies_first_until_ms = now_ms + min(calls.elapsed_ms, MAX_COPIES_FIRST_MS)

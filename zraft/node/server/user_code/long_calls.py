@@ -1,7 +1,7 @@
 """Keeps a node alive during a long call of the user's code (ADR 41).
 
 The call stays in the node's one thread. Once it has run for 20 ms, its offers
-(`zraft.machine.inner_iterations`) run an *inner* turn of the loop at that interval
+(`zraft.machine.inner_iterations`) run an *inner* iteration of the loop at that interval
 (`zraft.node.server.user_code.inner_iterations`).
 
 If an inner iteration raises, the machine abandons the call, and `call` raises that exception.

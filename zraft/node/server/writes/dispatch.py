@@ -293,7 +293,7 @@ class Dispatcher:
     def retry(self, now_ms: int) -> None:
         """Route the parked requests once there is a leader."""
         if not self._parked and self.retry_ms == FAR_MS:
-            return  # as in most turns
+            return  # as in most iterations
         leader = self._raft.leader_id
         hands_over = leader == self._me and not self._raft.takes_proposals
         if not self._parked or leader == NOBODY or hands_over:

@@ -92,7 +92,7 @@ class MemberPromises:
 
 
 class Invariants:
-    """Checks every Ready, outgoing message and finished turn of every node."""
+    """Checks every Ready, outgoing message and finished iteration of every node."""
 
     def __init__(
         self,

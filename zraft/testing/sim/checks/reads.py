@@ -61,7 +61,7 @@ class ReadChecks:
     # Leases
 
     def on_iteration(self, node: SimNode) -> None:
-        """Check the leases after a leader's turn, or after a hint that may have ended a promise."""
+        """Check the leases after a leader's iteration, or a hint that may have ended a promise."""
         state, server = node.raft.state, node.server
         if state.leadership is None:
             if state.hint is not None and node.plan.settings.lease:

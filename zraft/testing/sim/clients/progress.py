@@ -2,7 +2,7 @@
 
     requests   once the faults have ended, each repeatable request succeeds within `limit_us`
     watchers   likewise, a subscription delivers the next change
-    lockers    likewise, each of two processes gets its iteration at a lock
+    lockers    likewise, each of two processes gets its turn at a lock
     leases     a lease is kept if an answer to its renewal arrives before the holder's count ends
 
 Stale reads and calls with short timeouts share its core, and must not hold up the others.

@@ -232,7 +232,7 @@ class SimNode:
 
     @property
     def is_stalled(self) -> bool:
-        """Whether messages wait for a stalled turn, or for the I/O thread after a pause."""
+        """Whether messages wait for a stalled iteration, or for the I/O thread after a pause."""
         return bool(self._stalled_inbox or self._held)
 
     @property
@@ -501,7 +501,7 @@ class SimNode:
     # An iteration
 
     def iterate(self) -> None:
-        """Run one production turn at the current simulated time, or finish one that stalled."""
+        """Run one production iteration at the simulated time, or finish one that stalled."""
         assert self.server is not None
         scheduler = self._scheduler
         if self._long_entries is not None and not self._long_entries.lets_iteration_run(self):
@@ -611,7 +611,7 @@ class SimNode:
         self._scheduler.at(self.busy_us, self._on_disk_done, self.incarnation)
 
     def _before_receive(self) -> None:
-        """Let the clock of a stalled turn catch up with the world."""
+        """Let the clock of a stalled iteration catch up with the world."""
         if self._stalled_inbox:
             if min(len(self.peers.inbox), self.plan.inbox_frames) > self._stalled_inbox:
                 self._reach("quick_turn_stalled" if self._was_quick else "full_turn_stalled")

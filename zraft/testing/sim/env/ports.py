@@ -1,7 +1,7 @@
 """In-memory queues that replace the sockets of a simulated process.
 
-The world appends incoming frames, and the production turn takes a limited number at a time. The
-queues are lost when the process ends.
+The world appends incoming frames, and the production iteration takes a limited number at a time.
+The queues are lost when the process ends.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ class SlowQueries:
         self._reach = reach
         self._node = node
         self._server = server
-        self._iteration_us = -1  # when the present turn began
+        self._iteration_us = -1  # when the present iteration began
         self._spent_us = 0  # on queries, in that iteration
         self._query = server.replica.query
         assert isinstance(server.user_code, UserCode)

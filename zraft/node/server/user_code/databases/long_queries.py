@@ -168,7 +168,7 @@ class LongQueries:
         self.blocks_entries = self._run is not None and self._is_full(self._run)
 
     def end_iteration(self, now_ms: int) -> bool:
-        """Without a worker, run one query in the node. Return whether another turn is due."""
+        """Without a worker, run one query in the node. Return whether another iteration is due."""
         if not self._queue:
             return False
         if self._worker.is_missing and self._replica.is_readable:
