@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import RequestVote, RequestVoteResponse
 from zraft.core.model import Role, Settings
 from zraft.core.notices import QuorumLost
 from zraft.testing.rafttest.core_cluster import CoreCluster
-from zraft.testing.rafttest.one_core import SingleCore
 
 # Stickiness
 

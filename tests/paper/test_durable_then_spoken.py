@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, RequestVote
 from zraft.core.model import Role, Settings
 from zraft.core.ready import Ready
 from zraft.testing.rafttest.core_cluster import CoreCluster, CrashPoint
-from zraft.testing.rafttest.one_core import SingleCore
 
 
 def next_ready(solo: SingleCore) -> Ready:

@@ -1,7 +1,7 @@
 """Patience stretches every timer that judges silence, and nothing that safety rests on."""
 
+from tests.support.one_core import SingleCore
 from zraft.core.model import Role, Settings
-from zraft.testing.rafttest.one_core import SingleCore
 
 
 def grow(solo, shortest_ms):

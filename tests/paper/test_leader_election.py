@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import AppendEntries, RequestVote, RequestVoteResponse
 from zraft.core.model import HardState, Role, Settings
 from zraft.core.notices import ElectionLost
 from zraft.testing.rafttest.core_cluster import CoreCluster
-from zraft.testing.rafttest.one_core import SingleCore
 
 NO_PRE_VOTE = Settings(pre_vote=False)
 

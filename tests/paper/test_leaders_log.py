@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import AppendEntries, AppendEntriesResponse
 from zraft.core.model import Role, Settings
 from zraft.core.progress import ProgressState
 from zraft.protocol.entries import decode_entry
 from zraft.testing.rafttest.core_cluster import CoreCluster
-from zraft.testing.rafttest.one_core import SingleCore
 
 LEADER_OF_FIGURE_7 = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import (
     AppendEntriesResponse,
     RequestVote,
@@ -11,7 +12,6 @@ from zraft.core.messages import (
 from zraft.core.model import Role, Settings
 from zraft.core.notices import LeaseDropped, TransferEnded
 from zraft.testing.rafttest.core_cluster import CoreCluster
-from zraft.testing.rafttest.one_core import SingleCore
 
 LEASES = Settings(lease=True)
 LEASE_MS = 135  # the minimal election timeout, 150, less 10 %

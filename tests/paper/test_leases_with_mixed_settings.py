@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import AppendEntriesResponse
 from zraft.core.model import Role, Settings
-from zraft.testing.rafttest.one_core import SingleCore
 
 SHORT = Settings(lease=True)
 LONG = Settings(lease=True, election_min_ms=1000, election_max_ms=2000)

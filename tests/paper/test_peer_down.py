@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -20,7 +21,6 @@ from zraft.core.model import Entries, Role, Settings
 from zraft.core.notices import ElectionStarted, HintCancelled, HintTaken
 from zraft.core.progress import ProgressState
 from zraft.testing.rafttest.core_cluster import CoreCluster
-from zraft.testing.rafttest.one_core import SingleCore
 
 
 def follower(members: int = 5, *, leader: int = 2, term: int = 1, seed: int = 1) -> SingleCore:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -12,7 +13,6 @@ from zraft.core.messages import (
 )
 from zraft.core.model import Entries, Settings
 from zraft.testing.rafttest.core_cluster import CoreCluster
-from zraft.testing.rafttest.one_core import SingleCore
 
 
 def leader(members: int = 3) -> SingleCore:

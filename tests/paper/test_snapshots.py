@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore, snapshot_payloads
 from zraft.core.messages import AppendEntries, InstallSnapshotResponse, Message
 from zraft.core.model import EntryId, Settings
 from zraft.core.notices import LogCompacted, SnapshotIgnored, SnapshotInstalled
 from zraft.core.progress import ProgressState
 from zraft.testing.rafttest.core_cluster import CoreCluster, CrashPoint
-from zraft.testing.rafttest.one_core import SingleCore, snapshot_payloads
 
 NO_WINDOW = Settings(trailing_entries=0)
 NO_MERCY = Settings(trailing_entries=0, trailing_bytes=0, held_bytes=0)

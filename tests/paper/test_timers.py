@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import AppendEntries
 from zraft.core.model import Role
 from zraft.core.notices import GraceGranted
 from zraft.testing.rafttest.core_cluster import CoreCluster
-from zraft.testing.rafttest.one_core import SingleCore
 
 
 def graces(solo: SingleCore) -> int:

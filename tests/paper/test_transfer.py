@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.configuration import ConfigurationHistory
 from zraft.core.messages import RequestVote, RequestVoteResponse, TimeoutNow
 from zraft.core.model import NOBODY, ChangeKind, Configuration, Role, Settings
 from zraft.core.notices import TransferEnded
 from zraft.core.transfer import TransferRefusal
 from zraft.testing.rafttest.core_cluster import CoreCluster
-from zraft.testing.rafttest.one_core import SingleCore
 
 
 def leader(members: int = 3, settings: Settings | None = None) -> SingleCore:

@@ -1,6 +1,5 @@
 """The bare core under test: no server, no sockets, no files, no clock.
 
-one_core        one core whose peers are scripted by the test
 core_cluster    several cores with manual control of messages, timers and crashes
 core_disk       the in-memory disk of such a core
 timers          timers that run out one at a time while the clock stands still

@@ -4,10 +4,10 @@ from collections import deque
 
 import pytest
 
+from tests.support.one_core import SingleCore
 from zraft.core.messages import LatencyProbe
 from zraft.core.model import Settings
 from zraft.node.server.members.timeouts import AdaptiveTimeouts, Delay, grown_timeout_for
-from zraft.testing.rafttest.one_core import SingleCore
 
 SHORT = (150, 300)
 
