@@ -4,6 +4,8 @@ __main__    the entry point of scripts/bench, scripts/bars, scripts/bounded and 
 command     argument types, output and error handling of these commands
 place       temporary directories and clusters
 helper      helper processes
+cluster_load   a write load in which every request must succeed
+latency     percentiles and rates
 machine     the machine's baseline figures
 yardstick   the bare loop: Raft's messages and syncs, without Raft
 wakeups     how much other load disturbs a measurement

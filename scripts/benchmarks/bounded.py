@@ -14,9 +14,9 @@ from pathlib import Path
 import msgspec
 import psutil
 
+from scripts.benchmarks.cluster_load import KEYS, ClusterLoad
 from scripts.benchmarks.command import EXIT_CHECK_FAILED, tell, write
 from scripts.benchmarks.place import NAME, Place, open_cluster, open_place
-from zraft.bench.cluster_load import KEYS, ClusterLoad
 from zraft.cluster.control import Cluster
 from zraft.errors import SupervisorError
 

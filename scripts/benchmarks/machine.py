@@ -16,9 +16,9 @@ from statistics import median
 import zmq
 
 from scripts.benchmarks.helper import Helper, say_ready
+from scripts.benchmarks.latency import percentiles
 from scripts.benchmarks.place import describe_host, open_place
 from zraft import clock
-from zraft.bench.latency import percentiles
 
 MODULE = "scripts.benchmarks.machine"
 MESSAGE = b"m" * 128

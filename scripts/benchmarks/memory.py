@@ -11,10 +11,10 @@ from pathlib import Path
 
 import psutil
 
+from scripts.benchmarks.cluster_load import ClusterLoad
 from scripts.benchmarks.command import positive, write
 from scripts.benchmarks.place import open_cluster, open_place
 from zraft import clock
-from zraft.bench.cluster_load import ClusterLoad
 from zraft.cluster.control import Cluster
 from zraft.errors import SupervisorError
 

@@ -12,10 +12,10 @@ from scripts.benchmarks.command import natural, write
 from scripts.benchmarks.compare import command as compare
 from scripts.benchmarks.compare import page, rates
 from scripts.benchmarks.compare.contenders import Sample
+from scripts.benchmarks.latency import Rates
 from scripts.benchmarks.machine import describe_run
 from scripts.benchmarks.wakeups import watch_wakeups
 from zraft.bench.generator import Load
-from zraft.bench.latency import Rates
 
 ROUNDS = 3
 COUNT = 30_000

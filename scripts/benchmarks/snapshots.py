@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from scripts.benchmarks.cluster_load import ClusterLoad
 from zraft import clock
-from zraft.bench.cluster_load import ClusterLoad
 from zraft.cluster.control import Cluster
 from zraft.errors import SupervisorError
 from zraft.protocol.node import Accepted, TakeSnapshot

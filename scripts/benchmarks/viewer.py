@@ -20,6 +20,7 @@ from statistics import median
 import msgspec
 import psutil
 
+from scripts.benchmarks.cluster_load import KEYS, ClusterLoad
 from scripts.benchmarks.command import tell, write
 from scripts.benchmarks.helper import Helper, say_ready
 from scripts.benchmarks.place import (
@@ -32,7 +33,6 @@ from scripts.benchmarks.place import (
     open_place,
 )
 from zraft import clock
-from zraft.bench.cluster_load import KEYS, ClusterLoad
 from zraft.cluster.connect.ports import HIGHEST_PORT, can_bind
 from zraft.errors import Unavailable
 from zraft.topology.addresses import FIRST_PORT

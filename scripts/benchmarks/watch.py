@@ -19,6 +19,7 @@ import msgspec
 
 from scripts.benchmarks.command import positive, tell, write
 from scripts.benchmarks.helper import Helper, say, say_ready
+from scripts.benchmarks.latency import percentiles
 from scripts.benchmarks.place import (
     NAME,
     Place,
@@ -28,9 +29,7 @@ from scripts.benchmarks.place import (
     open_place,
 )
 from zraft import AsyncClient, Client, clock
-from zraft.bench.cluster_load import succeeded
-from zraft.bench.generator import Load, generate
-from zraft.bench.latency import percentiles
+from zraft.bench.generator import Load, generate, succeeded
 from zraft.cluster.control import Settings
 from zraft.machine.kv.results import decode_put_result
 from zraft.protocol.client import Reply

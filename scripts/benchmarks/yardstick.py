@@ -29,8 +29,8 @@ import msgpack
 import zmq
 
 from scripts.benchmarks.helper import Helper, say_ready
+from scripts.benchmarks.latency import Latencies
 from zraft import clock
-from zraft.bench.latency import Latencies
 
 MODULE = "scripts.benchmarks.yardstick"
 HWM = 100_000

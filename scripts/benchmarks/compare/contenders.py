@@ -21,8 +21,7 @@ from scripts.benchmarks.place import BUILD, NAME, Place, cpu_seconds
 from scripts.benchmarks.yardstick import BareLoop
 from tests.support.archives import untar
 from zraft import clock
-from zraft.bench.cluster_load import succeeded
-from zraft.bench.generator import Histogram, Load
+from zraft.bench.generator import Histogram, Load, succeeded
 from zraft.bench.generators import start_generators
 from zraft.cluster.control import Settings
 from zraft.errors import ConfigError

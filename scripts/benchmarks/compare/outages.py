@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from scripts.benchmarks import snapshots
+from scripts.benchmarks.cluster_load import ClusterLoad
 from scripts.benchmarks.command import tell
 from scripts.benchmarks.compare.contenders import (
     ROOT,
@@ -32,7 +33,6 @@ from scripts.benchmarks.place import NAME, Place, open_cluster, open_place
 from tests.releases.programs import has_history
 from zraft import Client, clock
 from zraft.bench import generator
-from zraft.bench.cluster_load import ClusterLoad
 
 KILLS = 20  # in each round
 DEFAULT_NODES = 5  # of `cluster up`

@@ -10,12 +10,12 @@ from functools import partial
 from typing import Any
 
 from scripts.benchmarks import cpu
+from scripts.benchmarks.cluster_load import ClusterLoad
 from scripts.benchmarks.compare.rounds import Plan, Result
 from scripts.benchmarks.compare.shell import usage
 from scripts.benchmarks.place import NAME, open_cluster
 from tests.cluster.harness import STEADY
 from zraft import Client
-from zraft.bench.cluster_load import ClusterLoad
 
 COUNTS = (20_000, 200_000)  # of operations
 TRACE_MB = (10, 100)

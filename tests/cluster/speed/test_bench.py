@@ -15,6 +15,7 @@ import msgspec
 import pytest
 
 from scripts.benchmarks import bounded, watch
+from scripts.benchmarks.cluster_load import ClusterLoad
 from scripts.benchmarks.compare import slow
 from scripts.benchmarks.compare.channel import Channel
 from scripts.benchmarks.compare.objects import PAGE_KEYS, Objects
@@ -24,7 +25,6 @@ from scripts.benchmarks.place import open_cluster, open_place
 from tests.cluster.harness import wait_until
 from tests.releases.programs import LAST, python, unpack
 from zraft.bench import generator
-from zraft.bench.cluster_load import ClusterLoad
 from zraft.errors import Unavailable
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("linux")]

@@ -10,8 +10,8 @@ from scripts.benchmarks import bounded, snapshots
 from scripts.benchmarks.bars import BARS
 from scripts.benchmarks.command import run
 from scripts.benchmarks.compare.command import PARTS
+from scripts.benchmarks.latency import Latencies, percentiles
 from scripts.benchmarks.place import find_disk
-from zraft.bench.latency import Latencies, percentiles
 from zraft.errors import ConfigError
 
 

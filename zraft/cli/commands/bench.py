@@ -122,8 +122,7 @@ def run(
 @contextmanager
 def _own_keys(run: CommandContext, load: Load) -> Iterator[None]:
     """Try one request of each kind, and write the keys that will be read; delete all at the end."""
-    from zraft.bench.cluster_load import succeeded
-    from zraft.bench.generator import generate
+    from zraft.bench.generator import generate, succeeded
     from zraft.cluster.connect.supervisors.record import recorded_config
     from zraft.config import BUILT_IN_MACHINE
 

@@ -2,27 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from types import TracebackType
 
-from zraft.bench.generator import Load, Tally, generate, total
-from zraft.bench.latency import Rates
+from scripts.benchmarks.latency import Rates
+from zraft.bench.generator import Load, generate, succeeded
 from zraft.client.sync.client import Client
-from zraft.errors import Unavailable
 
 KEYS = 1_000
 TIMEOUT_S = 30.0
-
-
-def succeeded(tallies: Iterable[Tally]) -> Tally:
-    """Return the total of a load; Unavailable as soon as a request does not succeed."""
-    return total(map(_checked, tallies))
-
-
-def _checked(tally: Tally) -> Tally:
-    if tally.error:
-        raise Unavailable("a request of the load did not succeed", why=tally.error)
-    return tally
 
 
 class ClusterLoad:
