@@ -114,7 +114,7 @@ CATCH_ALL = {
     "zraft/client/recipes/job_errors.py": "printing a job's exception runs the user's code",
     "zraft/client/aio/workers.py": "the top of each consumer; `work` raises it after the others",
     "zraft/client/sync/workers.py": "the same",
-    "zraft/cli/commands/queue/handlers.py": "a user's module may raise anything at its import",
+    "zraft/cli/commands/queue/work.py": "a user's module may raise anything at its import",
     "zraft/etcd/server/app.py": "the top of each call of the gateway: its client must get a status",
     "zraft/etcd/server/fast_path.py": "the same, for a call without a task",
     "zraft/sqlite/store/file.py": "SQLite must see an I/O error; the caller gets the original",

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import zraft
-from zraft.cli.commands.queue.handlers import job_type
+from zraft.cli.commands.queue.work import job_type
 from zraft.client.values.job_handlers import check_handler
 
 if TYPE_CHECKING:

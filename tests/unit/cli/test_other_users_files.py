@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.in_process import run_in_process
-from zraft.cli.commands.queue.handlers import import_handler
+from zraft.cli.commands.queue.work import import_handler
 from zraft.config import Machine, load_config
 from zraft.errors import ConfigError
 from zraft.machine.object_settings import found_here, load_objects

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 import zraft
-from zraft.cli.commands.queue.handlers import job_type
+from zraft.cli.commands.queue.work import job_type
 
 Cents = Annotated[int, msgspec.Meta(gt=0)]
 

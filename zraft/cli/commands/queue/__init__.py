@@ -1,7 +1,6 @@
 """`zraft queue`.
 
 verbs     list, show, cancel, retry and purge jobs
-work      run a worker
-handlers  importing that worker's function, and the type of its jobs
+work      import a function, and run a worker with it
 tables    the tables of queues, jobs and schedules
 """

@@ -11,14 +11,19 @@ import inspect
 import logging
 import os
 import sys
-from collections.abc import Iterator
+import traceback
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from importlib import import_module
+from operator import attrgetter
+from pathlib import Path
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Annotated, Any, get_args, get_origin, get_type_hints
 
+import zraft
 from zraft import clock
-from zraft.cli.commands.queue.handlers import Handler, function_of, import_handler, job_type
 from zraft.cli.commands.queue.verbs import Name, app
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_INTERRUPTED
@@ -29,13 +34,16 @@ from zraft.cli.shared.connect import connected
 from zraft.client.recipes.job_errors import error_of
 from zraft.client.recipes.job_keys import short_id
 from zraft.client.recipes.stop_signals import heed_sigterm_as_pid_1
-from zraft.client.values.job_handlers import Attempt, WorkOptions, check_handler
+from zraft.client.values.job_handlers import Attempt, WorkOptions, check_handler, signature_of
 from zraft.client.values.job_values import check_job_type
-from zraft.errors import ControlError
+from zraft.errors import ControlError, did_you_mean
+from zraft.system.search_path import refuse_if_skipped, search_in
 
 if TYPE_CHECKING:
     from zraft.client.aio.queueing.pool import AsyncPool
     from zraft.client.sync.queueing.pool import Pool
+
+Handler = Callable[[Any], Any]
 
 USUAL_GC_THRESHOLD = 700  # that of Python 3.11
 USUAL_THREADS = min(32, (os.cpu_count() or 1) + 4)  # those of asyncio's default executor
@@ -176,3 +184,77 @@ def _print_attempt(out: Output, pool: Pool | AsyncPool, attempt: Attempt) -> Non
         if pool.error is None:  # a closed pipe is no error, so nothing else would say why
             logging.getLogger("zraft").warning("stopping, because stdout fails: %s", failure)
         pool.end_with(failure)
+
+
+def import_handler(spec: str, out: Output) -> Handler:
+    """Import a function, first from the working directory; ControlError if that fails."""
+    path, _, name = spec.partition(":")
+    module_name = os.path.normpath(path).removesuffix(".py").replace("/", ".")
+    if not name or not all(module_name.split(".")):
+        raise ControlError(
+            f'"{spec}" is not MODULE:FUNCTION',
+            try_="app.tasks:send    # for the function send in ./app/tasks.py",
+        )
+    search_in(str(Path.cwd()), is_first=True)
+    try:
+        module = import_module(module_name)
+    except (Exception, SystemExit) as error:  # noqa: BLE001  # a module may raise anything
+        missing = error.name if isinstance(error, ModuleNotFoundError) else None
+        refuse_if_skipped(missing or "")
+        if missing and f"{module_name}.".startswith(f"{missing}."):
+            raise ControlError(
+                f'there is no module "{module_name}"',
+                why=f"it is neither in {Path.cwd()} nor installed for {sys.executable}",
+                try_="start the worker in your project's directory",
+            ) from None
+        out.write_err("".join(traceback.format_exception(error)))
+        raise ControlError(
+            f'importing "{module_name}" has failed',
+            why=f"{type(error).__name__}: {error}",
+            try_=f"{sys.executable} -c 'import {module_name}'",
+        ) from None
+    try:
+        handler: Handler = attrgetter(name)(module)
+    except AttributeError:
+        meant = did_you_mean(name, dir(module))
+        raise ControlError(
+            f'{getattr(module, "__file__", None) or module_name} has no "{name}"',
+            try_=f'did you mean "{meant}"?' if meant else (),
+        ) from None
+    return handler
+
+
+def function_of(handler: Handler) -> Handler:
+    """Return the function behind decorators, a `partial` or a callable object."""
+    inner: Any = inspect.unwrap(handler)
+    if isinstance(inner, partial):
+        return function_of(inner.func)
+    function: Handler = inner if inspect.isroutine(inner) else inner.__call__
+    return function
+
+
+def job_type(handler: Handler) -> Any:
+    """Return the T of a parameter `job: zraft.Delivery[T]`, or Any; TypeError for a wrong one."""
+    parameters = [*signature_of(handler, follow_wrapped=True).parameters.values()]
+    # A decorator may pass another argument first.
+    named = [one for one in parameters if "Delivery" in str(one.annotation)]
+    job = next(iter(named or parameters), None)
+    if job is None or job.annotation is job.empty:
+        return Any
+    # Only this annotation counts: others may name what only a type checker imports.
+    alone = SimpleNamespace(__annotations__={"job": job.annotation})
+    names = {"zraft": zraft, "Delivery": zraft.Delivery, "AsyncDelivery": zraft.AsyncDelivery}
+    names |= getattr(function_of(handler), "__globals__", {})
+    try:
+        hint = get_type_hints(alone, names, include_extras=True)["job"]
+    except (NameError, AttributeError, SyntaxError) as error:
+        advice = "the jobs' type must be imported, and not only under TYPE_CHECKING"
+        raise TypeError(f"{error}; {advice}") from None
+    if get_origin(hint) is Annotated:
+        hint = get_args(hint)[0]
+    if (get_origin(hint) or hint) not in (zraft.Delivery, zraft.AsyncDelivery, Any, object):
+        raise TypeError(
+            f"a handler gets the job, and not its value; write `{job.name}:"
+            f" zraft.Delivery[{getattr(hint, '__name__', hint)}]`, and use `{job.name}.value`"
+        )
+    return next(iter(get_args(hint)), Any)

@@ -7,8 +7,7 @@ from contextlib import closing
 from zraft.advice import suggest
 from zraft.cli.commands.shell.remote import advice_on_class
 from zraft.cli.commands.shell.session import Csv, Dialect, Script, Session, check_format
-from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
-from zraft.cli.commands.sqlite.verbs import app
+from zraft.cli.commands.sqlite.verbs import Name, app, need_apsw, opened, turn_timeout_s
 from zraft.cli.options import CommandContext, command
 from zraft.errors import ControlError
 from zraft.machine.objects.shell import Selected

@@ -6,8 +6,15 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 from zraft.advice import suggest
-from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
-from zraft.cli.commands.sqlite.verbs import app, commit_fields, commit_text
+from zraft.cli.commands.sqlite.verbs import (
+    Name,
+    app,
+    commit_fields,
+    commit_text,
+    need_apsw,
+    opened,
+    turn_timeout_s,
+)
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import option, switch

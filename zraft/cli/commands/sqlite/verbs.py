@@ -1,26 +1,31 @@
-"""`zraft sqlite`: move databases in and out, list them, and drop them."""
+"""`zraft sqlite`: open, import, export, list and drop. APSW is imported late, so help needs none."""
 
 from __future__ import annotations
 
+import importlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from zraft.advice import suggest
-from zraft.cli.commands.sqlite.opening import Name, need_apsw, opened, turn_timeout_s
+from zraft.cli.commands.shell.remote import advice_on_class
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Cell
 from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.before import Before, parse_time
 from zraft.cli.shared.connect import connected
-from zraft.errors import ControlError, PermissionDenied
+from zraft.errors import ConfigError, ControlError, PermissionDenied
 from zraft.inputs.files import STDIN
+from zraft.inputs.text import install_hint
 from zraft.inputs.times import format_time
 from zraft.inputs.units import rounded_size
 from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
     from zraft.sqlite.admin.catalog import Summary
+    from zraft.sqlite.store.database import StoredDatabase
     from zraft.sqlite.store.layout import Stamp
 app = noun(
     "sqlite",
@@ -34,7 +39,42 @@ app = noun(
     ],
 )
 
+TURN_TIMEOUT_MS = 20_000  # longer than a killed writer keeps its turn
+Name = Annotated[str, argument("NAME", "The database's name in the cluster.")]
 File = Annotated[str, argument("FILE", "An SQLite file on this machine.")]
+
+
+def need_apsw() -> None:
+    """Raise ConfigError unless `zraft.sqlite` can be imported."""
+    try:
+        importlib.import_module("zraft.sqlite")
+    except ModuleNotFoundError as error:
+        if error.name not in {"apsw", "isal"}:
+            raise
+        raise ConfigError(
+            "zraft sqlite needs the libraries APSW and isal",
+            why="this zraft was installed without its extra `sqlite`",
+            try_=install_hint("sqlite"),
+        ) from None
+
+
+def turn_timeout_s(run: CommandContext) -> float:
+    """Return for how long a write waits for another writer."""
+    return run.timeout_ms(TURN_TIMEOUT_MS) / 1000
+
+
+@contextmanager
+def opened(run: CommandContext, name: str) -> Iterator[StoredDatabase]:
+    """Yield a database, which need not exist."""
+    from zraft.sqlite.admin.catalog import database_in
+    from zraft.sqlite.admin.failures import NoSuchDatabase
+
+    with connected(run, None) as (client, _):
+        try:
+            yield database_in(client, name)
+        except NoSuchDatabase as error:
+            error.advice = (*advice_on_class(client, name), *error.advice)
+            raise
 
 
 @command(app, "sqlite import", examples=["zraft sqlite import shop db.sqlite3"])
