@@ -16,13 +16,7 @@ from zraft.cli.durations import format_ms
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import plural
 from zraft.cli.parameters import argument, switch
-from zraft.cli.shared.connect import (
-    connected,
-    needing_lease,
-    no_such_lease,
-    repeatable,
-    writing,
-)
+from zraft.cli.shared.connect import connected, needing_lease, no_such_lease, repeatable, writing
 from zraft.cli.shared.values import format_left, parse_lease, served_fields, shown
 from zraft.errors import Busy, ControlError, NotFound, OutcomeUnknown, Unavailable
 from zraft.kv_text.values import format_lease, key_fields
@@ -58,15 +52,8 @@ def grant(
         raise
     with writing(run, at, request_id, suggest("lease grant", ttl)) as (kv, target):
         result = kv.grant(ttl_ms / 1000, at=target)
-    lease = format_lease(result.lease)
-    document = {
-        "schema": "zraft.lease.grant/1",
-        "ok": True,
-        "lease": lease,
-        "ttl_ms": ttl_ms,
-        **served_fields(result),
-    }
-    run.out.result(document, lambda: run.out.line(lease))
+    fields = {"ttl_ms": ttl_ms, **served_fields(result)}
+    _report(run, "grant", result.lease, fields, format_lease(result.lease))
 
 
 @command(app, "lease renew", examples=["zraft lease renew 1f", "zraft lease renew 1f --keep-alive"])
@@ -86,13 +73,7 @@ def renew(
 
         renew_once()
         ttl_ms = _facts(client.kv, lease_id, target, limit=0).ttl_ms
-        document = {
-            "schema": "zraft.lease.renew/1",
-            "ok": True,
-            "lease": format_lease(lease_id),
-            "ttl_ms": ttl_ms,
-        }
-        run.out.result(document, lambda: run.out.line(f"OK  renewed for {format_ms(ttl_ms)}"))
+        _report(run, "renew", lease_id, {"ttl_ms": ttl_ms}, f"OK  renewed for {format_ms(ttl_ms)}")
         if keep_alive:
             run.out.stdout.flush()
             _keep_alive(run, renew_once, ttl_ms)
@@ -133,16 +114,9 @@ def revoke(run: CommandContext, lease: LeaseId, at: At = None) -> None:
             while result.more:
                 result = session.kv.revoke(lease_id, at=target)
                 deleted += result.deleted
-    document = {
-        "schema": "zraft.lease.revoke/1",
-        "ok": True,
-        "lease": format_lease(lease_id),
-        "deleted": deleted,
-        "rev": result.revision,
-        **served_fields(result),
-    }
+    fields = {"deleted": deleted, "rev": result.revision, **served_fields(result)}
     line = f"OK  deleted {plural(deleted, 'key')}  rev {result.revision}"
-    run.out.result(document, lambda: run.out.line(line))
+    _report(run, "revoke", lease_id, fields, line)
 
 
 @command(app, "lease show", examples=["zraft lease show 1f", "zraft lease show 1f --field left_ms"])
@@ -192,6 +166,11 @@ def list_(run: CommandContext, at: At = None) -> None:
         run.out.table(("LEASE", "TTL", "LEFT", "KEYS"), rows)
 
     run.out.result(document, human)
+
+
+def _report(run: CommandContext, verb: str, lease: int, fields: dict[str, Any], line: str) -> None:
+    document = {"schema": f"zraft.lease.{verb}/1", "ok": True, "lease": format_lease(lease)}
+    run.out.result(document | fields, lambda: run.out.line(line))
 
 
 def _facts(kv: KvClient, lease: int, at: str | None, *, limit: int | None) -> LeaseFacts:

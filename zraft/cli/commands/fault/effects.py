@@ -12,6 +12,7 @@ from zraft.cluster.connect.targets import NodeView, electorate_of
 from zraft.cluster.faults.descriptions import percent, where
 from zraft.cluster.faults.views import FaultView
 from zraft.cluster.health.quorum import majority
+from zraft.faults.kinds import KINDS
 
 
 def expected_effects(fault: FaultView, goal: ResolvedTargets) -> Sequence[Text]:
@@ -80,17 +81,10 @@ def explain(
 ) -> list[str]:
     """Return what a fault of links means now: which nodes reach each other, and what to expect."""
     low, high = timing.get("election_min_ms", 150), timing.get("election_max_ms", 300)
-    match fault.kind:
-        case "partition":
-            return _partition(fault, nodes, leader, f"{low}–{high}ms")
-        case "isolate":
-            return _isolate(fault, nodes, leader, f"{low}–{high}ms")
-        case "one-way":
-            return _one_way(fault, nodes, leader, f"{low}–{high}ms")
-        case "delay":
-            return _delay(fault, low)
-        case _:
-            return _probabilistic(fault)
+    explainers = {"partition": _partition, "isolate": _isolate, "one-way": _one_way}
+    if fault.kind in explainers:
+        return explainers[fault.kind](fault, nodes, leader, f"{low}–{high}ms")
+    return _delay(fault, low) if fault.kind == "delay" else _probabilistic(fault)
 
 
 def _partition(
@@ -202,8 +196,6 @@ def _delay(fault: FaultView, election_min_ms: int) -> list[str]:
 
 
 def _probabilistic(fault: FaultView) -> list[str]:
-    from zraft.faults.kinds import KINDS
-
     kind = KINDS[fault.kind]
     lines = [f"{_share(fault)} on {where(fault)} {kind.happens}", kind.means]
     if kind.as_if_lost and fault.rate > 0.5 and _hits_appends(fault):

@@ -161,18 +161,10 @@ def _print_result(run: CommandContext, result: object) -> None:
 
 
 def _print_methods(run: CommandContext, name: str, found: shell.Methods) -> None:
-    document = {
-        "schema": "zraft.call.methods/1",
-        "ok": True,
-        "class": name,
-        "methods": msgspec.to_builtins(found.methods),
-    }
     rows = [
-        [
-            "command" if method.writes else "query",
-            method.name + method.signature,
-            method.summary,
-        ]
-        for method in found.methods
+        ["command" if one.writes else "query", one.name + one.signature, one.summary]
+        for one in found.methods
     ]
+    methods = msgspec.to_builtins(found.methods)
+    document = {"schema": "zraft.call.methods/1", "ok": True, "class": name, "methods": methods}
     run.out.result(document, lambda: run.out.table(["KIND", "METHOD", ""], rows))

@@ -1,4 +1,4 @@
-"""`zraft sqlite`: open, import, export, list and drop. APSW is imported late, so help needs none."""
+"""`zraft sqlite`: import, export, list and drop. APSW is imported late, so help needs none."""
 
 from __future__ import annotations
 
