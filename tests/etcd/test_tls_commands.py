@@ -13,8 +13,8 @@ from tests.etcd.certificates import AUTHORITY, issue
 from tests.support.data_directories import make_cluster
 from zraft import clock
 from zraft.advice import Advisor
+from zraft.cli.commands.cluster.up_report import _etcd_text
 from zraft.cli.main import main
-from zraft.cli.render.up import _etcd_text
 from zraft.cluster.checks.gateway_tls import certificates_in
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.doctor.environment import check_clusters

@@ -4,7 +4,6 @@ main           the entry point; imports only the command that runs
 options        global flags, command registration, help layout and usage errors
 commands/      the commands, one module or package per noun
 shared/        what the commands of several nouns use
-render/        text and JSON output that is shared or too long for a command
 output         output formats, tables, colour and progress
 held_warnings  warnings that wait for the end of a command with --json
 stdout         keeping what a user's module prints out of a result

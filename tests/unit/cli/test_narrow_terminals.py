@@ -10,7 +10,7 @@ from tests.unit.cli.commands.test_logs_story import Scene
 from tests.unit.cli.test_tables import lines, output
 from zraft.cli.main import main
 from zraft.cli.output import Output, wrapped
-from zraft.cli.render.tables import print_fitted
+from zraft.cli.shared.tables import print_fitted
 
 __all__ = ["cluster"]
 

@@ -10,4 +10,6 @@ etcd_flags      the `--etcd…` flags of `cluster up` and `backup restore`
 hosts           the steps of `cluster up` that bootstrap from a hosts file
 recordings      building the recordings that the dashboard plays
 recorded_calls  their part about the calls of a `zraft run`
+tables          tables that fit a narrow terminal
+prose           line breaks for English and Chinese
 """

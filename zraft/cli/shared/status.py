@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from zraft.advice import Advice, Command, Text, parts_of
 from zraft.cli.durations import format_ms
 from zraft.cli.output import Cell, Output, join_and, plural
-from zraft.cli.render.tables import print_fitted
+from zraft.cli.shared.tables import print_fitted
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.connect.view import survey
 from zraft.cluster.faults.descriptions import cut_off, fault_document, one_line

@@ -16,11 +16,11 @@ from zraft.cli.commands.backup.contents import (
 )
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen, parse_host_flags
 from zraft.cli.commands.cluster.up import Absent, Directory, Host, Http, Nodes, first_invitation
+from zraft.cli.commands.cluster.up_report import join_command, print_etcd_api, show_progress
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext
 from zraft.cli.output import plural
 from zraft.cli.parameters import option, switch
-from zraft.cli.render.up import join_command, print_etcd_api, show_progress
 from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdFlags, EtcdInsecure, EtcdKey
 from zraft.cli.shared.hosts import wait_for_hosts
 from zraft.cluster.backup.results import RestoreResult

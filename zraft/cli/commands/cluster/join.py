@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 
 from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import Listen, app, parse_host_flags
+from zraft.cli.commands.cluster.up_report import join_command
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and, plural
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.render.up import join_command
 from zraft.cli.stdout import make_file_private
 from zraft.cluster.health.voters import may_fail
 from zraft.errors import ControlError

@@ -14,13 +14,13 @@ import typer
 from zraft.advice import Advice, suggest
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, app
 from zraft.cli.commands.cluster.status import report_strays
+from zraft.cli.commands.cluster.up_report import home_short
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Cell, join_and
-from zraft.cli.render.tables import print_fitted
-from zraft.cli.render.up import home_short
+from zraft.cli.shared.tables import print_fitted
 from zraft.errors import NotRunning
 
 if TYPE_CHECKING:

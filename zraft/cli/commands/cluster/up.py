@@ -1,7 +1,7 @@
 """`zraft cluster up`: create or start a cluster.
 
 The command turns its flags into an `UpSpec`, passes that to `Cluster.up`, and prints the result
-with `zraft.cli.render.up`. A new flag is a parameter of `up`, and a field of `UpSpec`.
+with `up_report`. A new flag is a parameter of `up`, and a field of `UpSpec`.
 """
 
 from __future__ import annotations
@@ -16,29 +16,14 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from zraft.advice import suggest
-from zraft.cli.commands.cluster.group import (
-    UP_TIMEOUT_MS,
-    Listen,
-    app,
-    parse_host_flags,
-)
+from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen, app, parse_host_flags
+from zraft.cli.commands.cluster.up_report import print_changes, print_up, show_progress
 from zraft.cli.commands.config import ConfigFile, cluster_settings
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import option, switch
-from zraft.cli.render.up import print_changes, print_up, show_progress
-from zraft.cli.shared.etcd_flags import (
-    Etcd,
-    EtcdCa,
-    EtcdCert,
-    EtcdFlags,
-    EtcdInsecure,
-    EtcdKey,
-)
-from zraft.cli.shared.hosts import (
-    hosts_path,
-    wait_for_hosts,
-)
+from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdFlags, EtcdInsecure, EtcdKey
+from zraft.cli.shared.hosts import hosts_path, wait_for_hosts
 from zraft.cli.stdout import make_file_private
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.protocol.results import Result

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 from zraft.cli.commands.backup.restore import print_restored
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS
+from zraft.cli.commands.cluster.up_report import show_progress
 from zraft.cli.commands.doctor.replay import replay_options
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext
-from zraft.cli.render.up import show_progress
 from zraft.cluster.backup.recovery.plan import RecoverySpec, plan_recovery
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.render.prose import WIDTH, wrap
 from zraft.cli.shared.language import Language, chosen_language
+from zraft.cli.shared.prose import WIDTH, wrap
 from zraft.errors import ControlError, did_you_mean
 
 if TYPE_CHECKING:

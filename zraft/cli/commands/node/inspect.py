@@ -11,7 +11,7 @@ from zraft.cli.errors import usage_error
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, join_and
 from zraft.cli.parameters import argument, option
-from zraft.cli.render.tables import print_fitted
+from zraft.cli.shared.tables import print_fitted
 from zraft.cluster.connect.targets import select
 from zraft.errors import ControlError
 
