@@ -45,6 +45,7 @@ def recover_cluster(
     from zraft.cluster.backup.recovery.recover import recover  # a refusal does not need it
 
     run.cluster = name  # from here on, advice is for the new cluster
+    run.out.render = run.advisor.render
     restored, source = recover(plan, run.out, partial(show_progress, run.out))
     print_restored(run, restored, source)
     index, best, path = source.backup.meta.index, plan.survivor, plan.backup_path

@@ -52,6 +52,7 @@ def rescue(monkeypatch, capsys):
         assert main(words) == 5
         assert refusal in capsys.readouterr().err
         assert main([*words, "--accept-loss"]) == 0, capsys.readouterr().err
+        assert "zraft -C rescued cluster status" in capsys.readouterr().out
         return open_backup(Path(specs[0].restore)).meta.index
 
     return run
