@@ -347,12 +347,12 @@ def _security_warnings(source: Source, cluster: ClusterFile, advisor: Advisor) -
     lost_tls = saved.get("cert") and not now.cert
     if needs_credentials(cluster, now) or not (had_credentials or lost_tls):
         return warnings
-    with_tls = "cluster up --etcd-cert FILE --etcd-key FILE --etcd-ca FILE"
+    up = suggest("cluster up --etcd-cert FILE --etcd-key FILE --etcd-ca FILE", cluster=cluster.name)
     warning = (
         f"the backup had {'credentials' if had_credentials else 'TLS'}, but this etcd API serves"
         " only this user and root, without credentials; to admit its clients: "
     )
-    return [*warnings, advisor.render(warning + suggest(with_tls, cluster=cluster.name))]
+    return [*warnings, advisor.render(warning + up)]
 
 
 def changed_settings(backup: Backup, settings: Sections) -> list[Difference] | None:

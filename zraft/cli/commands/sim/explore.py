@@ -143,8 +143,10 @@ def _summary(
             yield from (f"  {number}. {move}", f"       {state}")
         if file is not None:
             yield "  replay: " + suggest("sim play", file, break_=broken)
-            export = "dashboard export counterexample.html"
-            yield "  see it: " + suggest(export, from_=file, break_=broken, cluster="")
+            see = suggest(
+                "dashboard export counterexample.html", from_=file, break_=broken, cluster=""
+            )
+            yield "  see it: " + see
     elif report.verdict is Verdict.CLEAN:
         yield f"✓ no violation, exhaustive within these bounds: {effort}"
     elif report.limit == "interrupt":
