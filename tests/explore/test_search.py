@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from tests.support.golden_files import rewritten
 from zraft.core import reads, replication
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
@@ -25,7 +26,7 @@ from zraft.testing.explore.runner import Limits, Verdict, explore
 from zraft.testing.explore.search import Finding, Search
 from zraft.testing.planted_bugs.catalog import planted
 from zraft.testing.rafttest import core_cluster, watchdog
-from zraft.testing.rafttest.interaction import Interaction, parse_script, rewritten
+from zraft.testing.rafttest.interaction import Interaction, parse_script
 from zraft.testing.rafttest.views import view_of
 
 EVERYTHING = Options(cuts=True, crashes=True, busy=True)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.golden_files import rewritten
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -15,7 +16,7 @@ from zraft.core.messages import (
 )
 from zraft.core.model import Entries
 from zraft.testing.rafttest.core_disk import payload_at
-from zraft.testing.rafttest.interaction import Interaction, parse_script, rewritten
+from zraft.testing.rafttest.interaction import Interaction, parse_script
 from zraft.testing.rafttest.notation import ScriptError, message_text, parse_message, parse_terms
 
 FILES = sorted(Path(__file__).parent.glob("*.txt"))

@@ -19,6 +19,7 @@ from tests.sim import (
 )
 from tests.support import witness_bench
 from tests.support.frames import lose_the_end_of_a_run
+from tests.support.golden_files import rewritten
 from tests.support.server_bench import ServerBench
 from tests.support.sim_worlds import (
     MS,
@@ -42,7 +43,6 @@ from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Code, Flag, Request
 from zraft.protocol.entries import EntryCodec
 from zraft.testing.planted_bugs.catalog import PLANTED_BUGS, planted
-from zraft.testing.rafttest.interaction import rewritten
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
 

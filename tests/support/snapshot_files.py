@@ -8,6 +8,7 @@ from pathlib import Path
 from tests.support.wal_logs import CONFIGURATION, IDENTITY
 from zraft.core.model import Configuration, MemberInfo, SnapshotMeta
 from zraft.storage.base import Identity
+from zraft.storage.snapshots.reader import read_snapshot_meta
 from zraft.storage.snapshots.store import IncomingSnapshot, SnapshotStore, SnapshotWriter
 from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
 
@@ -55,7 +56,7 @@ def take(
     sections: Iterable[tuple[str, bytes]] = SECTIONS,
 ) -> SnapshotMeta:
     """Take a whole snapshot, and free what it replaces; the directory is made if need be."""
-    store.list()
+    store._directory.snapshots()
     writer = store.begin(meta)
     write_all(writer, sections)
     taken = writer.finish()
@@ -92,3 +93,9 @@ def stops(disk: SimulatedDisk, step_number: int) -> None:
 def goes_on(disk: SimulatedDisk) -> None:
     """Let every step pass again."""
     disk.on_step = lambda step, path: None
+
+
+def listed(store: SnapshotStore) -> list[SnapshotMeta]:
+    """Return the snapshots in the store's directory, oldest first."""
+    paths = store._directory.snapshots()
+    return [read_snapshot_meta(path, store.identity, files=store._files) for path in paths]

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from pathlib import Path
 
 from zraft.testing.checker.history import Status
 from zraft.testing.checker.store_history import (
@@ -12,10 +13,12 @@ from zraft.testing.checker.store_history import (
     Get,
     Item,
     Lease,
+    Line,
     Put,
     Step,
     Txn,
     WatchResponse,
+    encode_line,
 )
 
 MS = 1_000_000
@@ -108,3 +111,9 @@ def made(key: str, value: str, revision: int, lease_id: int = 0) -> Item:
 def gone(key: str, revision: int) -> Item:
     """Return a key that a revision deleted."""
     return Item(key, None, 0, revision, 0)
+
+
+def write_store_history(path: Path, lines: Iterable[Line]) -> None:
+    """Write a whole history, and replace an existing file."""
+    with path.open("wb") as file:
+        file.writelines(encode_line(line) + b"\n" for line in lines)

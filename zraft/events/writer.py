@@ -24,7 +24,7 @@ import math
 import os
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Protocol
@@ -165,7 +165,6 @@ class Telemetry:
 
     `context` is called for each line and returns the current values (role, term, leader, commit,
     applied, last). `label` turns a member id into the node's name. The owner sets both when it can.
-    `identify` may set `inc` later.
     """
 
     def __init__(
@@ -223,11 +222,6 @@ class Telemetry:
     def dropped_lines(self) -> int:
         """Return how many lines could not be written since the start."""
         return self._log.dropped_lines + self._trace.dropped_lines
-
-    def identify(self, *, incarnation: int) -> None:
-        """Add the incarnation to every line from now on."""
-        self._identity["inc"] = incarnation
-        self._log_lines = self._log_lines.bind(**self._identity)
 
     def emit(self, event: str, /, **fields: object) -> None:
         """Write one event of the catalog, with exactly its declared fields, to its stream.
@@ -367,11 +361,6 @@ class Telemetry:
     def report(self, event: str, /, **fields: object) -> None:
         """Write an event with member ids, which become names."""
         self.emit(event, **with_names(fields, self.label))
-
-    def notices(self, facts: Iterable[Fact]) -> None:
-        """Write all facts of one `Ready`, in order."""
-        for fact in facts:
-            self.notice(fact)
 
     def flush(self, now_ms: int) -> None:
         """Write lines that have waited for 100 ms. Called at the end of each turn of the loop.

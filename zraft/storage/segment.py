@@ -131,7 +131,7 @@ def pack_record(
     compacted: EntryId | None = None,
     restart: EntryId | None = None,
 ) -> PackedRecord:
-    """Return a record for `pack_records`."""
+    """Return a record in the form in which a batch stores it."""
     packed = None
     if entries is not None:
         first_index, terms, payloads = entries
@@ -151,11 +151,6 @@ def _runs(terms: list[int]) -> list[int]:
             runs += (terms[start], i - start)
             start = i
     return runs
-
-
-def pack_records(records: Sequence[PackedRecord]) -> bytes:
-    """Return the body of a records batch."""
-    return _encoder.encode(records)
 
 
 def start_batch(records: Sequence[PackedRecord]) -> bytearray:

@@ -216,10 +216,6 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             try_=suggest("node list"),
         )
 
-    def member_name(self, member_id: int) -> str | None:
-        """Return the name of a member, or None if it is not known."""
-        return next((name for name in self.names if self.member_id(name) == member_id), None)
-
     def address(self, name: str) -> NodeAddress:
         """Return where a node of this host listens, with tcp."""
         member = self.member(name)

@@ -16,7 +16,7 @@ from zraft.core.model import MemberId
 from zraft.errors import CopiedDataError, OutdatedDataError
 from zraft.events.spec import EventReporter
 from zraft.protocol.wire import REJECTED_COPY, REJECTED_REMOVED, REJECTED_ROLLED_BACK, Rejected
-from zraft.transport.reports import REPORT_MS, RollbackRecord
+from zraft.transport.reports import REPORT_MS
 
 MAX_KEPT = 16
 _ADVICE = suggest("doctor", note="says whether the other nodes can replace this member")
@@ -43,11 +43,7 @@ class Rejections:
         self._label = label
         self._sent_ms: dict[MemberId, int] = {}
         self._copies: deque[tuple[MemberId, int]] = deque(maxlen=MAX_KEPT)
-        self._rolled_back: deque[RollbackRecord] = deque(maxlen=MAX_KEPT)
-
-    def rolled_back(self) -> list[RollbackRecord]:
-        """Return the distinct cases of an old incarnation that was seen after a newer one."""
-        return list(self._rolled_back)
+        self._rolled_back: deque[tuple[MemberId, int, int]] = deque(maxlen=MAX_KEPT)
 
     def reject_removed(self, peer: MemberId, index: int, now_ms: int) -> bool:
         """Notify a member that the configuration committed at `index` removed it.
@@ -60,7 +56,7 @@ class Rejections:
         """Send a peer the highest incarnation seen from it; it checks for a rollback itself."""
         if not self._reject(peer, REJECTED_ROLLED_BACK, seen, now_ms):
             return
-        rolled_back = RollbackRecord(peer, incarnation, seen)
+        rolled_back = peer, incarnation, seen
         if rolled_back not in self._rolled_back:
             self._rolled_back.append(rolled_back)
             self._emit(

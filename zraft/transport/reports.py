@@ -72,14 +72,6 @@ class FrameTracer(Protocol):
         ...
 
 
-class RollbackRecord(NamedTuple):
-    """A frame of `incarnation` that arrived after one of the higher incarnation `seen`."""
-
-    peer: MemberId
-    incarnation: int
-    seen: int
-
-
 class PeerObserver(Protocol):
     """Callbacks through which the transport reports peer discovery and membership events."""
 

@@ -310,13 +310,9 @@ def test_facts_of_the_core_show_labels_instead_of_member_ids(
     """People read n1; 0 is none."""
     telemetry = opened["auto"]
     telemetry.label = {7: "n1", 9: "n2"}.__getitem__
-    telemetry.notices(
-        [
-            FakeWon(term=4, pre_vote=False, votes=(7, 9), quorum=2, elapsed_ms=3),
-            FakeLeader(leader=9, term=4),
-            FakeLeader(leader=0, term=5),
-        ]
-    )
+    telemetry.notice(FakeWon(term=4, pre_vote=False, votes=(7, 9), quorum=2, elapsed_ms=3))
+    telemetry.notice(FakeLeader(leader=9, term=4))
+    telemetry.notice(FakeLeader(leader=0, term=5))
     telemetry.write_out()
     won, led, lost = lines(tmp_path / "auto")
     assert won["votes"] == ["n1", "n2"]

@@ -16,6 +16,7 @@ from tests.support.snapshot_files import (
     SNAPSHOTS,
     clean_up,
     goes_on,
+    listed,
     meta_at,
     new_snapshot_disk,
     open_store,
@@ -55,7 +56,7 @@ def test_what_is_written_comes_back() -> None:
         size_bytes=len(disk.read(SNAPSHOTS / snapshot_name(50, 4))), crc=meta.crc
     )
     assert open_store(disk).load() == meta == store.newest
-    assert open_store(disk).list() == [meta]
+    assert listed(open_store(disk)) == [meta]
 
 
 def test_a_machine_without_state_has_a_snapshot() -> None:
@@ -92,7 +93,7 @@ def test_the_newer_one_replaces_the_older() -> None:
     first = take(store, meta_at(50))
     writer = store.begin(meta_at(60))
     write_all(writer)
-    assert open_store(disk).list() == [first]
+    assert listed(open_store(disk)) == [first]
     second = writer.finish()
     clean_up(store)
     assert disk.listdir(SNAPSHOTS) == [snapshot_name(60, 4)]
@@ -108,7 +109,7 @@ def test_what_was_replaced_is_freed_in_pieces(monkeypatch: pytest.MonkeyPatch) -
     writer = store.begin(meta_at(60))
     write_all(writer)
     new = writer.finish()
-    assert [meta.index for meta in store.list()] == [60]
+    assert [meta.index for meta in listed(store)] == [60]
     sizes = []
     while store.clean_up():
         (aside,) = [name for name in disk.listdir(SNAPSHOTS) if name.endswith(".tmp")]
@@ -172,7 +173,7 @@ def test_an_aborted_one_leaves_nothing() -> None:
     store.begin(meta_at(52))
     store.receive(53, 4, 1000, 1)
     store.close()
-    assert store.list() == [meta]
+    assert listed(store) == [meta]
     assert disk.listdir(SNAPSHOTS) == [snapshot_name(51, 4)]
     assert disk.open_count == 0
 
@@ -261,7 +262,7 @@ def test_a_refusing_disk_ends_the_file_only() -> None:
     assert caught.value.exit_code == 74
     disk.on_step = lambda step, path: None
     writer.abort()
-    assert store.list() == [first]
+    assert listed(store) == [first]
     assert take(store, meta_at(61)).index == 61
 
 

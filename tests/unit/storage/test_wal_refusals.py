@@ -8,6 +8,7 @@ import random
 from pathlib import Path
 
 import msgpack
+import msgspec
 import pytest
 
 from tests.support.wal_logs import (
@@ -33,7 +34,6 @@ from zraft.storage.batch import BatchType, encode_batch, make_seed
 from zraft.storage.segment import (
     SEAL_BODY,
     encode_segment_header,
-    pack_records,
     read_segment,
     read_segment_header,
 )
@@ -219,7 +219,7 @@ def test_records_that_contradict_each_other_are_corrupt(records: list[object]) -
     data = disk.read(segment_path(1))
     segment = read_segment(segment_path(1), data, is_last=True)
     seed = make_seed(IDENTITY.cluster_id, IDENTITY.member_id, 1)
-    body = pack_records(records)  # type: ignore[arg-type]  # what save would never pack
+    body = msgspec.msgpack.encode(records)  # what save would never pack
     batch, _ = encode_batch(
         BatchType.RECORDS, segment.next_number, body, chain=segment.chain, seed=seed
     )

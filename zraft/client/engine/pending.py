@@ -161,7 +161,6 @@ class Pending(msgspec.Struct, eq=False):
     wait_ms: int = 0  # of a watch request: how long a healthy node may take to reply
     wait_ends_ms: int = 0  # a later attempt waits only for the rest
     idle_ms: int = 0  # a default timeout, which restarts while a transfer makes progress
-    was_renewed: bool = False  # a keep-alive has postponed `wait_ends_ms`
     stalls: int = 0  # how often a pause of this process postponed the deadline
     opens: ClientSession | None = None
     subscription: Subscription | None = None

@@ -144,7 +144,7 @@ def _renew(pending: Pending, subscription: Subscription, now_ms: int) -> None:
     pending.wait_ends_ms = now_ms + WATCH_MS
     deadline_ms = min(pending.wait_ends_ms, subscription.ends_ms) + subscription.timeout_ms
     pending.deadline_ms = max(pending.deadline_ms, deadline_ms)
-    pending.was_renewed, pending.refusal, pending.refusals, pending.stalls = True, None, 0, 0
+    pending.refusal, pending.refusals, pending.stalls = None, 0, 0
     pending.overdue, pending.overdue_at = 0, ()
 
 
@@ -155,4 +155,4 @@ def resume(pending: Pending, subscription: Subscription) -> None:
         assert isinstance(watch, Watch), "a node has accepted it"
         if subscription.through > watch.after:
             pending.body = encode_watch(watch._replace(after=subscription.through, extra=0))
-    subscription.received, pending.was_renewed = 0, False
+    subscription.received = 0

@@ -129,19 +129,6 @@ class SnapshotStore:
             self._directory.delete_all_but(self._path(self.newest))
         return self.newest
 
-    def list(self) -> list[SnapshotMeta]:
-        """Return the snapshots, oldest first, by first and last records; leave out damaged ones.
-
-        Raises:
-            ForeignDataError: a snapshot belongs to another cluster, or has a newer format.
-            StorageError: an I/O error.
-        """
-        found: list[SnapshotMeta] = []
-        for path in self._directory.snapshots():
-            with contextlib.suppress(CorruptLogError):
-                found.append(read_snapshot_meta(path, self.identity, files=self._files))
-        return found
-
     def lacks(self, index: int) -> bool:
         """Return whether the newest snapshot ends at `index`, and its file is gone or damaged."""
         if self.newest is None or self.newest.index != index:

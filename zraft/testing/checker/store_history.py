@@ -30,7 +30,6 @@ write's revision. An *enqueue* line is the put of the job `name`, which no other
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Literal, get_args
 
@@ -224,9 +223,3 @@ def encode_line(line: Line) -> bytes:
 def read_store_history(path: Path) -> list[Line]:
     """Return the lines of a file, in its order; HistoryError names file and line."""
     return read_decoded(path, decode_line)
-
-
-def write_store_history(path: Path, lines: Iterable[Line]) -> None:
-    """Write a whole history, and replace an existing file."""
-    with path.open("wb") as file:
-        file.writelines(encode_line(line) + b"\n" for line in lines)

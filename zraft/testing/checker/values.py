@@ -193,9 +193,3 @@ class Effects:
             return OTHER_TEXT if output is None else ILLEGAL
         result = (value or "") + text
         return self.number(result) if output in {None, result} else ILLEGAL
-
-    def spell(self, state: int) -> Value | None:
-        """Return the value for a number; the two shared ones are described in words."""
-        if state in {OTHER_TEXT, OTHER_NUMBER}:
-            return "(a value that no one read)"
-        return self.values[state]

@@ -31,7 +31,7 @@ class Finding(NamedTuple):
 
 
 class Search:
-    """The search of one profile. Call `deepen` until `is_complete`, or until there is a finding."""
+    """The search of one profile. Call `deepen` once for each move, or until there is a finding."""
 
     def __init__(self, profile: Profile) -> None:
         self.profile = profile
@@ -45,11 +45,6 @@ class Search:
         self._levels: list[Level] = []
         self._election: Trail = None
         self._elect()
-
-    @property
-    def is_complete(self) -> bool:
-        """Whether all runs within the bounds were checked."""
-        return self.depth == self.profile.moves
 
     @property
     def width(self) -> int:

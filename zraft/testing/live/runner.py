@@ -47,7 +47,6 @@ from zraft.testing.live.resources import Resources, grown
 NAME = "check"
 HISTORY = "history.jsonl"
 PROCESSES = 2
-MAX_KEYS = 1_000
 OPERATION_MS = 800
 AFTER_HEAL_MS = 1_000  # of traffic after everything was healed
 RECONNECT_MS = 10_000

@@ -556,13 +556,3 @@ def parse_script(text: str) -> Iterator[Block]:
             raise ScriptError(f"no line {SEPARATOR} after: {commands[-1]}")
         comments = [line for line in head if line.startswith("#")]
         yield Block(comments, commands, lines[len(head) + 1 :])
-
-
-def rewritten(text: str) -> str:
-    """Run a script; return it with its current output."""
-    interaction = Interaction()
-    parts: list[str] = []
-    for block in parse_script(text):
-        output = [line for command in block.commands for line in interaction.run(command)]
-        parts.append(Block(block.comments, block.commands, output or ["ok"]).text())
-    return "\n\n".join(parts) + "\n"

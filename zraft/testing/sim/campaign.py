@@ -37,23 +37,13 @@ SEARCH_STEP = 4  # seeds between two looks at what is missing
 class CampaignWorker:
     """One process of a campaign, and the seed that it is running."""
 
-    def __init__(self, time_s: float, bug: str | None = None, world: str = "") -> None:
-        """Start the process; `bug` names a bug from the zoo to plant in it."""
+    def __init__(self, time_s: float, world: str) -> None:
         self.seed: int | None = None
         self.since_ms = 0
         self._bytes = b""
+        arguments = "--time-s", f"{time_s:g}", "--world", world
         self.process = subprocess.Popen(
-            [
-                sys.executable,
-                "-P",
-                "-m",
-                "zraft.testing.sim.worker",
-                "--time-s",
-                f"{time_s:g}",
-                "--world",
-                world,
-                *(() if bug is None else ("--bug", bug)),
-            ],
+            [sys.executable, "-P", "-m", "zraft.testing.sim.worker", *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.store_histories import heard, put
+from tests.support.store_histories import heard, put, write_store_history
 from zraft.cli.main import main
-from zraft.testing.checker.store_history import Line, write_store_history
+from zraft.testing.checker.store_history import Line
 from zraft.web.export import packed_in
 
 

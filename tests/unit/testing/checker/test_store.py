@@ -6,7 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.store_histories import delete, get, gone, heard, lease, made, put, txn
+from tests.support.store_histories import (
+    delete,
+    get,
+    gone,
+    heard,
+    lease,
+    made,
+    put,
+    txn,
+    write_store_history,
+)
 from zraft.testing.checker.history import HistoryError
 from zraft.testing.checker.store import check_store
 from zraft.testing.checker.store_history import (
@@ -18,7 +28,6 @@ from zraft.testing.checker.store_history import (
     Put,
     Scan,
     read_store_history,
-    write_store_history,
 )
 
 A1, B1 = made("a", "1", 2), made("b", "1", 3)

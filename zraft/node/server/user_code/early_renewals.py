@@ -51,7 +51,6 @@ class EarlyRenewals:
         self, st: RaftState, replica: Replica, store: KV, pending: Pending, replies: ReplyPort
     ) -> None:
         """`replies` must not defer a reply until the user's code is settled."""
-        self.answered = 0
         self._st = st
         self._replica = replica
         self._store = store
@@ -146,7 +145,6 @@ class EarlyRenewals:
             if ttls_ms.keys() >= {*renewal.leases}:
                 own_ttls_ms = [ttls_ms[lease_id] for lease_id in renewal.leases]
                 result = encode_result((self._store.revision, [], own_ttls_ms))
-                self.answered += 1
                 self._outcomes.finish(ticket)
                 if self._outcomes.trace is not None:
                     self._outcomes.trace.answered(ticket, Code.OK, index)

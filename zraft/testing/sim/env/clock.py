@@ -18,10 +18,6 @@ class NodeClock:
         self._offset_us = offset_us
         self._rate = MILLION + drift_ppm
 
-    def local_us(self, true_us: int) -> int:
-        """Return what the clock shows at a true time, in microseconds."""
-        return self._offset_us + true_us * self._rate // MILLION
-
     def local_ms(self, true_us: int) -> int:
         """Return what `clock.now_ms` reads at a true time."""
         return (self._offset_us + true_us * self._rate // MILLION) // 1000

@@ -94,8 +94,6 @@ class Network:
         """Called for each vote request that arrives."""
         self._seq = 0
         self._very_late_us = 2_000 * scene.plan.settings.election_max_ms
-        self.sent = 0
-        self.lost = 0
         self.links = {a: {b: Link(a, b) for b in ids if b != a} for a in ids}
         self._filters: dict[MemberId, tuple[HeaderFilter, ...]] = {}  # one per lane
         self._newest: dict[MemberId, dict[MemberId, int]] = {}
@@ -186,7 +184,6 @@ class Network:
         discovery = node.discovery
         for message in messages:
             link = row[message.dst]
-            self.sent += 1
             self._listener.on_sent(message)
             origin, is_queued = node.origins.of_outgoing(message), link.backlog.holds(at_us)
             if (
@@ -252,7 +249,6 @@ class Network:
         return len(kept)
 
     def _lose(self, message: Message) -> None:
-        self.lost += 1
         self._trace.message(self._scheduler.now_us, "lost", message)
         self._listener.on_lost(message)
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.store_histories import heard, made, put
+from tests.support.store_histories import heard, made, put, write_store_history
 from zraft.cli.main import main
 from zraft.testing.checker.history import Operation, write_history
-from zraft.testing.checker.store_history import Line, write_store_history
+from zraft.testing.checker.store_history import Line
 
 STALE = [
     Operation(
