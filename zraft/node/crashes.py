@@ -3,7 +3,7 @@
 For the data, such a restart equals one after kill -9. So a bug in the node's I/O need not cost the
 cluster a member. But a node whose log or state is in doubt stays down, because it could spread the
 damage. Only the node has the traceback, so it writes the verdict into `exit.json`. Without that
-verdict, as from an older node or on a full disk, the supervisor leaves the node down.
+verdict, as on a full disk, the supervisor leaves the node down.
 """
 
 from __future__ import annotations

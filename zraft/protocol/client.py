@@ -59,7 +59,7 @@ QUERIES_WAIT = b"too many queries wait"
 LONG_QUERIES_WAIT = b"too many long queries wait"
 QUERY_GAVE_WAY = b"this long query had to give way to many writes, or to a copy of the tables"
 POSTPONEMENTS = frozenset({QUERIES_WAIT, LONG_QUERIES_WAIT, QUERY_GAVE_WAY})
-"""The refusals of queries that 0.7.0 would have run. A client repeats those even with `at=`."""
+"""The refusals that only put a query off. A client repeats those even with `at=`."""
 
 USER_SHIFT = 16
 FLAG_BITS = (1 << USER_SHIFT) - 1

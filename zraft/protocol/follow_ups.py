@@ -38,5 +38,5 @@ def decode_follow_up(body: bytes) -> FollowUp:
 
 
 def decode_held(body: bytes) -> HeldRequests:
-    """Decode the answer to a follow-up; DecodeError if it is malformed, or an older node's."""
+    """Decode the answer to a follow-up; DecodeError if it is malformed."""
     return read(_decode_held, body, "a list of held requests")

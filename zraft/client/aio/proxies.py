@@ -69,8 +69,8 @@ async def request_for(
 ) -> bytes:
     """Return the request for an encoded call: with the class's name if the cluster has the store.
 
-    A cluster that replicates only the class takes the bare call, and its nodes may be too old for
-    anything else. So each client asks once, with a query that only the store answers.
+    A cluster that replicates only the class takes the bare call. So each client asks once, with a
+    query that only the store answers.
     """
     client = sender.client
     if client._has_store is None:

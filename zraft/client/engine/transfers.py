@@ -68,10 +68,7 @@ class Transfers:
         return max(self.due_ms, min(looks)) if looks else None
 
     def on_answer(self, node: Node, reply: Reply, now_ms: int) -> bool:
-        """Take a reply if it answers a question; return whether it does.
-
-        Even a node that is too old to know questions names its leader when it refuses one.
-        """
+        """Take a reply if it answers a question; return whether it does."""
         if reply.request_id not in self._questions:
             return False
         if reply.leader and now_ms < _replicated_by_ms(node):

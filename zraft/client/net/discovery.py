@@ -246,7 +246,7 @@ def _members_at(endpoints: str | Sequence[str]) -> list[Member]:
     if any(is_tcp(endpoint) for endpoint in found):
         raise ConfigError(
             "a client needs keys to reach a cluster over tcp",
-            why="since 0.3.0 there is no tcp without keys, and an endpoint alone has none",
+            why="there is no tcp without keys, and an endpoint alone has none",
             try_=(
                 'where the nodes run: zraft.Client("NAME"), '
                 + suggest("kv get KEY", cluster="NAME"),

@@ -258,7 +258,7 @@ class Gateway:
         except ExceptionGroup as group:
             error = as_rpc_error(group)
             can_resume = call.user != 0 and method.request_type is not pb.SnapshotRequest
-            # Other clients know etcd's error, on which they log in again, and 0.7.0 has sent that.
+            # Other clients know etcd's error, on which they log in again.
             is_go = b"grpc-go/" in exchange.headers.get(b"user-agent", b"")
             if can_resume and is_go and error.status in LOGGED_OUT:
                 return RpcError(*LOG_IN_AGAIN)

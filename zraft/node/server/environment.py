@@ -45,4 +45,4 @@ class Environment(NamedTuple):
     links: LinkFaultSet | None = None
     trace: RequestTrace | None = None
     cluster_time_ms: Callable[[], tuple[int, int]] | None = None
-    """Bounds of the cluster's time. Without it, this node refuses that query, as 0.8.0 does."""
+    """Bounds of the cluster's time. Without it, this node refuses that query."""

@@ -46,7 +46,7 @@ class CodeAhead:
 
     def _could_decide(self, name: str, now_ms: int) -> bool:
         st, reports = self._raft.state, self._verifier.reports
-        # This goes by builds, because a node before 0.11.0 does not report that it is ahead.
+        # A report does not say that its sender is ahead, so this goes by builds.
         ahead = {
             peer.report.build
             for peer in reports.by_member.values()

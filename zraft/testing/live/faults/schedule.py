@@ -14,7 +14,7 @@ from zraft.testing.live.faults.target import InjectedFault, TargetCluster
 FAULTS = "faults.jsonl"
 STEP_MS = (100, 900)  # between two faults
 WEIGHTED = frozenset({"disk", "power", "clock"})
-"""A run without these kinds draws as 0.4.3 did, so that a saved seed chooses the same faults."""
+"""A run without these kinds draws without weights, so that a saved seed keeps its faults."""
 
 
 class FaultSchedule:

@@ -49,7 +49,7 @@ def read_replay(given: Path) -> Replay:
     if not path.is_file():
         raise ControlError(
             f"--replay: {printable(str(given))} is not a run that can be replayed",
-            why=f'it has no {REPLAY}, which "zraft run" writes since 0.6.0'
+            why=f'it has no {REPLAY}, which "zraft run" writes'
             if given.is_dir()
             else "there is no such directory or file",
             try_=suggest("run --replay runs/NAME -- COMMAND"),
