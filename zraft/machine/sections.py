@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import repeat
-from typing import TYPE_CHECKING
 
 from zraft.core.model import SnapshotMeta
 from zraft.errors import DecodeError, VersionError
@@ -23,9 +22,6 @@ from zraft.machine.hashing import MASK, MULTIPLIER
 from zraft.machine.holds import Hold, freeze_hold
 from zraft.machine.levels import FIRST, WITH_HOLDS, Level, decode_level, encode_level, leap
 from zraft.protocol.entries import naturals, pack, unpack
-
-if TYPE_CHECKING:
-    pass
 
 FORMAT = 2  # of the section "sessions"; 1, without a level, is what level 1 has
 SESSIONS = "sessions"

@@ -21,15 +21,12 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, NamedTuple
+from typing import IO, NamedTuple
 
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.system import commands
 from zraft.system.processes import parents_and_groups
-
-if TYPE_CHECKING:
-    pass
 
 EXIT_NOT_RUN = 126  # the shells' exit code for a command that cannot be executed
 SHELL = "/bin/sh"

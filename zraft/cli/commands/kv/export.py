@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zraft.advice import suggest
 from zraft.cli.commands.kv.bounds import Bounds, End, Exact
@@ -32,10 +31,6 @@ from zraft.kv_text.exporting import (
 )
 from zraft.kv_text.listing import Listing
 from zraft.kv_text.values import excerpt
-
-if TYPE_CHECKING:
-    pass
-
 
 verbs = verb_group()
 

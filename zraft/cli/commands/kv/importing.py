@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections import Counter
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from zraft.advice import Advice, suggest
 from zraft.cli.commands.kv.options import parse_ttl_ms, verb_group
@@ -30,10 +30,6 @@ from zraft.kv_text.values import excerpt
 from zraft.machine.kv.commands import (
     MAX_REVISION,
 )
-
-if TYPE_CHECKING:
-    pass
-
 
 verbs = verb_group()
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from zraft.advice import quoted
 from zraft.call_faults.kinds import key_text
@@ -13,10 +12,6 @@ from zraft.cli.output import Output, plural
 from zraft.protocol.results import to_json
 from zraft.testing.live.run.places import describe
 from zraft.testing.live.run.results import Failure, Search, Trial, Verdict
-
-if TYPE_CHECKING:
-    pass
-
 
 WORDS: dict[Verdict, str] = {
     "survived": "survived",
