@@ -22,7 +22,7 @@ _EXPORT = re.compile(r"^export ((?:async )?(?:function|class|const) ([\w$]+))", 
 
 
 def one_file(recording: object, language: str | None = None) -> str:
-    """Return the page with a recording in it: see `zraft.cli.shared.recordings`.
+    """Return the page with a recording in it: see `zraft.recordings.building`.
 
     Without a language, "en" or "zh", it takes that of the browser.
     """

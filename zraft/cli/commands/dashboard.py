@@ -27,7 +27,7 @@ from zraft.inputs.text import install_hint, printable
 from zraft.web.tokens import Permission, read_tokens
 
 if TYPE_CHECKING:
-    from zraft.cli.shared.recordings import PageRecording
+    from zraft.recordings.building import PageRecording
 
 START_TIMEOUT_MS = 15_000
 POLL_MS = 50
@@ -277,7 +277,7 @@ def _record_seed(
     broken: str | None,
     last_ms: int | None,
 ) -> PageRecording:
-    from zraft.cli.shared.recordings import of_seed
+    from zraft.recordings.building import of_seed
     from zraft.testing.sim.recorder import Recorder
 
     recorder = Recorder()
@@ -292,7 +292,7 @@ def _is_script(from_: str) -> bool:
 
 def _record_script(file: str, broken: str | None, since: str | None) -> PageRecording:
     from zraft.cli.commands.sim.explore import play_file
-    from zraft.cli.shared.recordings import of_script
+    from zraft.recordings.building import of_script
     from zraft.testing.rafttest.recorder import ScriptRecorder
 
     if since is not None:
@@ -305,7 +305,7 @@ def _record_script(file: str, broken: str | None, since: str | None) -> PageReco
 
 
 def _record_logs(run: CommandContext, from_: str | None, last_ms: int | None) -> PageRecording:
-    from zraft.cli.shared.recordings import LOGS, of_check, of_logs
+    from zraft.recordings.building import LOGS, of_check, of_logs
 
     if from_ is None:
         run.cluster_file()  # raises if there is no such cluster

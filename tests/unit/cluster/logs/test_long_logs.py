@@ -11,7 +11,6 @@ from tests.unit.cli.commands.test_logs import cluster, record, tail, write
 from tests.unit.cluster.logs.test_remote import Host
 from zraft.cli.commands.logs import verbs as logs
 from zraft.cli.main import main
-from zraft.cli.shared import recordings
 from zraft.cluster.logs import blocks as logblocks
 from zraft.cluster.logs import files as logfiles
 from zraft.cluster.logs import streams as logstreams
@@ -20,6 +19,7 @@ from zraft.cluster.logs.heartbeats import HeartbeatClassifier
 from zraft.cluster.logs.merge import Merger
 from zraft.cluster.logs.remote import RemoteLogs
 from zraft.cluster.logs.search import Filters, search
+from zraft.recordings import building
 from zraft.web.export import packed_in
 from zraft.web.feed import is_beat
 
@@ -146,7 +146,7 @@ def test_a_plain_tail_says_where_it_stopped(cluster, capsys, monkeypatch):
 )
 def test_memory_does_not_grow_with_the_logs(cluster, monkeypatch, words):
     monkeypatch.setattr(logblocks, "HELD_LINES", 100)
-    monkeypatch.setattr(recordings, "IDLE_BYTES", 100_000)
+    monkeypatch.setattr(building, "IDLE_BYTES", 100_000)
     traffic = Traffic(cluster)
     traffic.say("n1", "request.taken", request="1f-3", place="proposed", index=3, peer="")
     traffic.rounds(1500)
@@ -176,8 +176,8 @@ def test_an_old_request_is_found_and_its_later_outcome(cluster, capsys):
 
 @pytest.mark.parametrize(("most", "more"), [(1000, False), (50, True)])
 def test_an_export_says_what_it_left_out(cluster, capsys, monkeypatch, most, more):
-    monkeypatch.setattr(recordings, "MAX_EVENTS", most)
-    monkeypatch.setattr(recordings, "IDLE_BYTES", 20_000)
+    monkeypatch.setattr(building, "MAX_EVENTS", most)
+    monkeypatch.setattr(building, "IDLE_BYTES", 20_000)
     traffic = Traffic(cluster)
     traffic.say("n1", "election.won", "log.jsonl")
     traffic.rounds(30, heartbeat=False)
@@ -310,6 +310,6 @@ def test_an_export_keeps_the_newest_up_to_its_limit(cluster, capsys, monkeypatch
     whole, _ = export()
     assert len(whole) > 10
     for most in (len(whole), len(whole) - 1, 2):
-        monkeypatch.setattr(recordings, "MAX_HEARTBEATS" if heartbeat else "MAX_EVENTS", most)
+        monkeypatch.setattr(building, "MAX_HEARTBEATS" if heartbeat else "MAX_EVENTS", most)
         events, more = export()
         assert (events, more) == (whole[-most:], most < len(whole))

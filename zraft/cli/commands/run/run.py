@@ -397,7 +397,7 @@ def _refuse_beside_search(flags: dict[str, object]) -> None:
 @contextmanager
 def _recorded(cluster: LocalCluster, directory: Path, *, values: bool) -> Iterator[None]:
     """Start a cluster; on exit, keep its logs and remove everything else."""
-    from zraft.cli.shared.recordings import keep_entries
+    from zraft.recordings.building import keep_entries
     from zraft.testing.live.directory import keep_logs
 
     try:

@@ -8,7 +8,7 @@ import json
 import msgspec
 import pytest
 
-from tests.unit.cli.shared.test_recordings import export, line, write_logs
+from tests.unit.recordings.test_recordings import export, line, write_logs
 from zraft.call_faults.records import CallRecord, EndedLease
 from zraft.cli.commands.run.summary import write_summary
 from zraft.cli.output import Output

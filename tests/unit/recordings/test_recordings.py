@@ -62,7 +62,7 @@ def test_old_logs_of_another_machine(tmp_path: Path) -> None:
 @pytest.mark.parametrize("words", [("--since", "100ms"), ()])
 def test_what_began_before_a_recording_and_lasts_is_in_it(tmp_path, monkeypatch, words):
     """Whether the time or the limit on events cuts it off."""
-    monkeypatch.setattr("zraft.cli.shared.recordings.MAX_EVENTS", 1)
+    monkeypatch.setattr("zraft.recordings.building.MAX_EVENTS", 1)
     write_logs(logs := tmp_path / "gone")
     told = [("fault.injected", {"fault": "f1"}), ("fault.injected", {"fault": "f2"})]
     told += [("process.paused", {"name": "n1"}), ("process.paused", {"name": "n2"})]

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from zraft.cli.shared.recorded_calls import page_calls
 from zraft.cluster.logs.blocks import BackwardScan, Selection
 from zraft.cluster.logs.files import BOOT_SLACK_NS, SUPERVISOR, LogFiles, stamp
 from zraft.cluster.logs.merge import Line
@@ -27,6 +26,7 @@ from zraft.cluster.logs.streams import STDERR, Stream
 from zraft.errors import EXIT_IO, ControlError
 from zraft.inputs.text import printable
 from zraft.machine.kv.describe import entry_text, operation_text
+from zraft.recordings.calls import page_calls
 from zraft.testing.live.directory import read_document
 from zraft.testing.live.run.calls import read_kept_calls, without_keys
 from zraft.web.feed import OMITTED_EVENTS, Carryover, Event, Feed, is_beat
