@@ -153,7 +153,7 @@ def _write_page(
     from zraft.web.export import one_file
 
     recording = picture_of(exercise.name, judgement, language)
-    recording["repeat"] = suggest("lab check", path)
+    recording["repeat"] = run.out.render(suggest("lab check", path))
     stem = Path(path).stem if path.endswith(".py") else exercise.name
     page = f"{stem}.run.html" if stem == exercise.name else f"{stem}.{exercise.name}.run.html"
     try:
