@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from zraft.cli.options import CommandContext
 from zraft.cluster.health.voters import may_fail
+from zraft.errors import ControlError
 
 if TYPE_CHECKING:
     from zraft.cluster.provision.hosts_file import HostsFile
@@ -20,6 +21,12 @@ def hosts_path(run: CommandContext, given: Path | None) -> Path | None:
     """Return the hosts file that a flag or the environment names."""
     named = run.environ.get(HOSTS_VARIABLE)
     return given or (Path(named) if named else None)
+
+
+def check_absent(absent: Sequence[str] | None, path: Path | None) -> None:
+    """Refuse `--absent` without a hosts file: ControlError (exit 2)."""
+    if absent and path is None:
+        raise ControlError("--absent needs --hosts", why="it leaves out a host of that file")
 
 
 def wait_for_hosts(run: CommandContext, hosts: HostsFile, absent: Sequence[str]) -> list[str]:

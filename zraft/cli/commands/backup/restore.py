@@ -22,7 +22,7 @@ from zraft.cli.options import CommandContext
 from zraft.cli.output import plural
 from zraft.cli.parameters import option, switch
 from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdFlags, EtcdInsecure, EtcdKey
-from zraft.cli.shared.hosts import wait_for_hosts
+from zraft.cli.shared.hosts import check_absent, wait_for_hosts
 from zraft.cluster.backup.results import RestoreResult
 from zraft.cluster.backup.revisions import revision_warnings
 from zraft.cluster.checks.gateway_texts import gateway_cause
@@ -184,6 +184,7 @@ def _parse_host(flags: RestoreFlags) -> tuple[str, int, str | None]:
     """Return the advertised address, its port and the bind address."""
     from zraft.cluster.connect.ports import check_own_name
 
+    check_absent(flags.absent, flags.hosts)
     if flags.hosts is not None and flags.dir is not None:
         raise ControlError(
             "--dir and --hosts exclude each other",

@@ -95,7 +95,7 @@ def _with_dash(line: Text, path: str) -> Advice:
     """Return advice whose commands read standard input instead of this file."""
     return Advice(
         *(
-            part
+            part.replace(path, DASH)  # in the command of another program
             if isinstance(part, str)
             else part._replace(argv=(*(DASH if word == path else word for word in part.argv),))
             for part in parts_of(line)

@@ -23,7 +23,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import option, switch
 from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdFlags, EtcdInsecure, EtcdKey
-from zraft.cli.shared.hosts import hosts_path, wait_for_hosts
+from zraft.cli.shared.hosts import check_absent, hosts_path, wait_for_hosts
 from zraft.cli.stdout import make_file_private
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.protocol.results import Result
@@ -146,8 +146,7 @@ def up(
     if address != previous_host:
         check_own_name(address, ours=listen is None)
     path = hosts_path(run, hosts)
-    if absent and path is None:
-        raise ControlError("--absent needs --hosts", why="it leaves out a host of that file")
+    check_absent(absent, path)
     hosts_file = None if path is None else read_hosts_file(path)
     settings = cluster_settings(run, file, faults, machine, objects or (), is_new_code=True)
     http = parse_http(http)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gzip
+import io
 import json
 import os
 
@@ -196,6 +198,18 @@ def test_a_named_pipe_is_refused_with_its_reason(save, capsys, verb):
     os.mkfifo("pipe")
     assert main(["backup", verb, "pipe"]) == 74
     assert "cannot be read from a pipe by its name" in capsys.readouterr().err
+
+
+def test_no_advice_names_the_deleted_copy_of_standard_input(save, monkeypatch, capsys):
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(gzip.compress(b"backup"))))
+    assert main(["backup", "verify", "-"]) == 65
+    assert "gzip -dc - > FILE" in capsys.readouterr().err
+
+
+def test_no_host_is_absent_without_a_hosts_file(save, capsys):
+    save()
+    assert main(["backup", "restore", "b.zbak", "--absent", "b"]) == 2
+    assert "--absent needs --hosts" in capsys.readouterr().err
 
 
 def test_a_file_may_be_called_like_standard_input(save, monkeypatch):
