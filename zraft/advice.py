@@ -10,6 +10,7 @@ program. There `Advisor.render` adds the cluster's name and the shell's quoting.
 # Without `from __future__ import annotations`, which would make `import zraft` 15 % slower here.
 import os
 from collections.abc import Iterable
+from itertools import takewhile
 from typing import NamedTuple
 
 _DELETES_DATA = (
@@ -43,7 +44,8 @@ class Command(NamedTuple):
 
     def is_one_of(self, kinds: str) -> bool:
         """Return whether it has one of these nouns, verbs or flags, which `|` separates."""
-        flags = [word for word in self.argv if word.startswith("--")]
+        own = takewhile(lambda word: word != "--", self.argv)  # a user's key may look like a flag
+        flags = [word for word in own if word.startswith("--")]
         return not {*self.argv[:1], " ".join(self.argv[:2]), *flags}.isdisjoint(kinds.split("|"))
 
 

@@ -51,7 +51,7 @@ def test_an_outdated_access_file_is_named_and_renewed():
         site.a.sh("zraft backup save b.zbak && zraft cluster down")
         site.a.sh("zraft backup restore b.zbak -C again -n 1 --yes && zraft cluster down -C again")
         site.a.sh("zraft cluster up -C again --host 10.77.0.1 --http off")
-        site.a.sh("zraft host code -C again")
+        assert "  zraft cluster renew " in site.a.sh("zraft host code -C again")  # without -C
         assert "--restored" in site.e.sh("zraft cluster renew zh1:… -C prod", expect=5)
         site.e.sh("zraft cluster renew zh1:… -C prod --restored")
         assert site.e.sh("zraft kv get again -C prod") == "1\n"

@@ -105,6 +105,12 @@ def test_a_shell_reads_back_what_a_user_typed(word):
     assert words == ["-C", "shop", "kv", "delete", *rest]
 
 
+def test_a_key_that_looks_like_a_flag_changes_neither_cluster_nor_host():
+    for key in ("--help", "--here"):
+        line = Advisor("shop", host="a").render(suggest("kv delete", key))
+        assert line == f"zraft -C shop kv delete -- {key}"
+
+
 def test_only_the_default_cluster_goes_unnamed_and_only_where_nothing_is_deleted():
     assert DEFAULT.render(suggest("cluster down")) == "zraft cluster down"
     assert DEFAULT.render(suggest("cluster down", purge=True)).startswith("zraft -C default ")

@@ -217,7 +217,7 @@ def code(run: CommandContext) -> None:
 
     def human() -> None:
         run.out.message("On each outdated machine, with the -C NAME that the cluster has there:")
-        run.out.line("  " + suggest("cluster renew", text))
+        run.out.line("  " + suggest("cluster renew", text, cluster=""))
 
     run.out.result(result, human)
 
