@@ -55,7 +55,7 @@ def test_one_image_is_refused_and_images_of_all_hosts_make_a_new_cluster() -> No
             host.sh(f"zraft node start {name}")
         refusal, _ = site.run(recipe("A disk was restored from an image, a VM snapshot or a copy"))
         assert "knows that this member has reached" in refusal
-        assert "zraft node replace n3" in refusal
+        assert "zraft -C default node replace n3" in refusal
         assert c.sh("zraft kv get hello") == "world\n"
 
         take_image(a, "n1")

@@ -93,7 +93,7 @@ def test_mistakes_are_refused_before_anything_changes() -> None:
         up(b)
         told = b.zraft("cluster", "join", code, "--host", b.address, expect=2)
         assert "this machine holds another cluster of 1 node" in told
-        assert "zraft cluster down --purge" in told
+        assert "zraft -C default cluster down --purge" in told
         b.zraft("cluster", "down", "--purge", "--yes")
         told = b.zraft("cluster", "join", code, "--host", "192.0.2.1", expect=2)
         assert "is not an address of this machine" in told
