@@ -10,11 +10,11 @@ import pytest
 from tests.support.sqlite_bench import KEYS, LARGE, error_of, lose_reply, lose_request, one
 from zraft.advice import Advisor, suggest
 from zraft.errors import OutcomeUnknown, PermissionDenied, Unavailable
-from zraft.sqlite.store import file
+from zraft.sqlite.store import file, writer
 from zraft.sqlite.store.database import StoredDatabase
 from zraft.sqlite.store.layout import KEPT_HINTS, State
 from zraft.sqlite.store.write_lock import WriteLock
-from zraft.sqlite.store.writer import Writer
+from zraft.sqlite.store.writer import NESTED_BATCHES, Writer
 
 UNKNOWN = "SQLITE_IOERR_COMMIT_ATOMIC"
 
@@ -181,6 +181,19 @@ def test_a_failed_first_commit_leaves_no_key(site):
     assert error_of(db.execute, "CREATE TABLE t AS SELECT randomblob(3000000)")[0] == "SQLITE_FULL"
     assert site.kv.count("sqlite/new/") == 0
     db.execute("CREATE TABLE t (v)")
+
+
+@pytest.mark.parametrize(("blob", "most_puts"), [("zeroblob", 480), ("randomblob", 128)])
+def test_a_large_commit_fills_its_transactions_by_count_or_size(site, monkeypatch, blob, most_puts):
+    monkeypatch.setattr(writer, "NESTED_BATCHES", NESTED_BATCHES)
+    site.connect().execute("UPDATE t SET v = printf('%.*c', 4500000, 'x')")
+    process = site.process()
+    process.connect().execute(f"UPDATE t SET v = {blob}(4500000)")
+    for prefix in KEYS.next_blocks, KEYS.blocks:  # staged, and then moved
+        puts = [sum(key.startswith(prefix) for key in one.puts) for one in process.requests]
+        assert most_puts - 2 <= max(puts) <= most_puts + 2
+    assert site.rows("SELECT typeof(v), length(v) FROM t") == [("blob", 4500000)]
+    assert_tidy(site)
 
 
 def test_a_large_commit_that_fills_the_store_is_undone(site):

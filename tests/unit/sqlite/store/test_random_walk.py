@@ -108,6 +108,7 @@ class Walk:
 @pytest.mark.parametrize("seed", range(4))
 def test_a_random_walk_agrees_with_a_dict(site, monkeypatch, seed):
     monkeypatch.setattr(writer, "BATCH_BLOCKS", 8)
+    monkeypatch.setattr(writer, "NESTED_BATCHES", 1 + seed // 2)
     if seed % 2:
         monkeypatch.setattr(cache, "MAX_BYTES", 40_000)
     walk = Walk(site, seed)
