@@ -27,6 +27,7 @@ from functools import partial
 import zraft
 import zraft.sqlite
 from zraft import clock
+from zraft.sqlite.store import writer
 from zraft.sqlite.store.writer import Writer
 
 ACCOUNTS = 200
@@ -258,6 +259,7 @@ class Victim(Teller):
         self.signal = signal.Signals[signal_name]
         self.steps = [*map(int, steps)]
         self.writes_left = 0
+        writer.NESTED_BATCHES = 1  # so that a large transfer takes several writes
         write = Writer._write
 
         def count_and_write(*arguments):
