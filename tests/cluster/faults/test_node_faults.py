@@ -106,7 +106,8 @@ def test_a_start_that_a_slow_disk_blocks_names_the_fault(live):
     fault = live.cluster.faults.disk_slow(name, 60_000)
     (start,) = live.cluster.act("start", [name])
     assert start.failure.message.endswith(f"; its disk is slow (fault {fault.id})")
-    assert start.failure.try_[0] == f"zraft -C t fault heal {fault.id}"
+    home = live.environ["ZRAFT_HOME"]  # which is not that of this process
+    assert start.failure.try_[0] == f"ZRAFT_HOME={home} zraft -C t fault heal {fault.id}"
     live.cluster.faults.heal()
 
 
