@@ -122,12 +122,13 @@ def keys_of(cluster, prefix):
 
 
 def test_rule_1_what_would_be_ignored_is_refused(project):
+    command = f"zraft -C {os.environ['ZRAFT_CLUSTER']} sqlite import"
     wrong = {
         "host": ({"HOST": "db", "PORT": 1}, "has HOST, PORT, which zraft does not use"),
         "user": ({"USER": "me", "PASSWORD": "x"}, "has USER, PASSWORD, which"),
         "option": ({"OPTIONS": {"clustr": "prod"}}, "has the unknown key 'clustr'"),
-        "path": ({"NAME": Path("/srv/db.sqlite3")}, "zraft sqlite import app /srv/db.sqlite3"),
-        "file": ({"NAME": "db.sqlite3"}, "zraft sqlite import db db.sqlite3"),
+        "path": ({"NAME": Path("/srv/db.sqlite3")}, f"{command} app /srv/db.sqlite3"),
+        "file": ({"NAME": "db.sqlite3"}, f"{command} db db.sqlite3"),
     }
     project.others = {alias: project.database | changes for alias, (changes, _) in wrong.items()}
     program = f"""
