@@ -43,7 +43,7 @@ def test_a_calm_world_holds():
 def test_a_planted_bug_is_found(monkeypatch, complaint):
     monkeypatch.setattr(*BUGS[complaint])
     with pytest.raises(Violation, match=complaint):
-        run_calm_world()
+        run_calm_world(seed=2)  # a query outlives its deadline in about two of three worlds
 
 
 def test_a_query_without_a_read_index_is_found(monkeypatch):

@@ -53,7 +53,7 @@ def grant(
     with writing(run, at, request_id, suggest("lease grant", ttl)) as (kv, target):
         result = kv.grant(ttl_ms / 1000, at=target)
     fields = {"ttl_ms": ttl_ms, **served_fields(result)}
-    _report(run, "grant", result.lease, fields, format_lease(result.lease))
+    _report(run, "zraft.lease.grant/1", result.lease, fields, format_lease(result.lease))
 
 
 @command(app, "lease renew", examples=["zraft lease renew 1f", "zraft lease renew 1f --keep-alive"])
@@ -73,7 +73,13 @@ def renew(
 
         renew_once()
         ttl_ms = _facts(client.kv, lease_id, target, limit=0).ttl_ms
-        _report(run, "renew", lease_id, {"ttl_ms": ttl_ms}, f"OK  renewed for {format_ms(ttl_ms)}")
+        _report(
+            run,
+            "zraft.lease.renew/1",
+            lease_id,
+            {"ttl_ms": ttl_ms},
+            f"OK  renewed for {format_ms(ttl_ms)}",
+        )
         if keep_alive:
             run.out.stdout.flush()
             _keep_alive(run, renew_once, ttl_ms)
@@ -116,7 +122,7 @@ def revoke(run: CommandContext, lease: LeaseId, at: At = None) -> None:
                 deleted += result.deleted
     fields = {"deleted": deleted, "rev": result.revision, **served_fields(result)}
     line = f"OK  deleted {plural(deleted, 'key')}  rev {result.revision}"
-    _report(run, "revoke", lease_id, fields, line)
+    _report(run, "zraft.lease.revoke/1", lease_id, fields, line)
 
 
 @command(app, "lease show", examples=["zraft lease show 1f", "zraft lease show 1f --field left_ms"])
@@ -168,8 +174,10 @@ def list_(run: CommandContext, at: At = None) -> None:
     run.out.result(document, human)
 
 
-def _report(run: CommandContext, verb: str, lease: int, fields: dict[str, Any], line: str) -> None:
-    document = {"schema": f"zraft.lease.{verb}/1", "ok": True, "lease": format_lease(lease)}
+def _report(
+    run: CommandContext, schema: str, lease: int, fields: dict[str, Any], line: str
+) -> None:
+    document = {"schema": schema, "ok": True, "lease": format_lease(lease)}
     run.out.result(document | fields, lambda: run.out.line(line))
 
 

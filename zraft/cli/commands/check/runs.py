@@ -38,7 +38,7 @@ def check_live(run: CommandContext, spec: RunSpec, root: Path) -> int:
         result = run_check(spec, directory, run.environ, partial(_show_progress, out))
     code = EXIT_CHECK_FAILED if result.stalls else _exit_code(result)
     faults = {kind: result.faults[kind] for kind in spec.nemeses}
-    document = _document("run", result, code, directory) | {
+    document = _document("zraft.check.run/1", result, code, directory) | {
         "spec": msgspec.to_builtins(result.spec),
         "counts": msgspec.to_builtins(result.counts),
         "faults": faults,
@@ -94,7 +94,7 @@ def check_broken(run: CommandContext, bug: str, root: Path, *, is_control: bool)
         tell = partial(_show_step, run.out)
         result = run_broken(bug, directory, run.environ, tell, is_control=is_control)
     out, code, explanation = run.out, _exit_code(result), SCHEDULES[bug].explanation
-    document = _document("break", result, code, directory) | {
+    document = _document("zraft.check.break/1", result, code, directory) | {
         "bug": bug,
         "control": is_control,
         "caught": result.is_caught,
@@ -163,9 +163,11 @@ def _exit_code(result: RunResult | BrokenResult) -> int:
     return EXIT_OF[result.check.verdict] or (EXIT_INCONCLUSIVE if result.shortfalls else EXIT_OK)
 
 
-def _document(kind: str, result: RunResult | BrokenResult, code: int, path: Path) -> dict[str, Any]:
+def _document(
+    schema: str, result: RunResult | BrokenResult, code: int, path: Path
+) -> dict[str, Any]:
     return {
-        "schema": f"zraft.check.{kind}/1",
+        "schema": schema,
         "ok": code == EXIT_OK,
         "directory": str(path),
         "crashes": result.crashes,
