@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 ANSWERS = """
 import sys, msgspec, zmq
 from zraft.errors import StorageError
+from zraft.protocol.node import ControlFailure
 with zmq.Context() as context, context.socket(zmq.ROUTER) as router:
     router.bind(sys.argv[1])
     assert router.poll(30_000)
