@@ -8,7 +8,6 @@ import msgspec
 import pytest
 
 from tests.support.statuses import HOSTS, NAMES, answer, document, row, shown
-from zraft import clock
 from zraft.cluster.health.conditions import last_heard
 from zraft.cluster.health.voters import may_fail, weak_spot
 from zraft.protocol.node import FaultRule, FaultStatus, NodeStatus, PeerStatus
@@ -133,12 +132,12 @@ def test_a_full_disk_and_a_long_start_are_said():
 
 def test_disagreement_names_both_sides_and_who_is_cut_off() -> None:
     """An isolated old leader still thinks it leads; the others follow somebody else."""
-    until_ms = clock.now_ms() + 9_140
+    until_ms = 20_000 + 9_140
     links = [pair for n in ("n2", "n3", "n4", "n5") for pair in (("n1", n), (n, "n1"))]
     rule = FaultRule(id="f3", kind="isolate", links=links, groups=[["n1"]], until_ms=until_ms)
     fault = FaultStatus(kind="isolate", peers=["n2"], hits=120, left_ms=9100, id="f3", rule=rule)
     doc = document(
-        {"n1": answer("n1", role="leader", leader="n1", term=3, faults=[fault])},
+        {"n1": answer("n1", role="leader", leader="n1", term=3, faults=[fault], now_ms=20_000)},
     )
     text = shown(doc)
     assert doc["agree"] is False
