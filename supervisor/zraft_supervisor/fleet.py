@@ -202,7 +202,7 @@ class Fleet:
     def _find_owners(self, directories: list[Path]) -> dict[Path, Owner]:
         program = self._program.name
         owners = {directory: find_owner(directory, program=program) for directory in directories}
-        free = [directory for directory, owner in owners.items() if owner.kind == "nobody"]
+        free = [directory for directory, owner in owners.items() if owner.kind == "none"]
         return {**owners, **find_starting(free, program=program)}
 
     def end_start_delay(self) -> None:
@@ -262,7 +262,7 @@ class Fleet:
                     self._telemetry.emit("process.foreign", name=node.name, holder_pid=owner.pid)
                 self.do(node, node.process.on_foreign(owner.pid, now_ms))
                 return True
-            case "nobody":
+            case "none":
                 pass
         if delays:
             self._absent.add(node.name)
@@ -413,7 +413,7 @@ class Fleet:
         self._unwatch(node, child)
         if last.code == EXIT_LOCKED:
             owner = find_owner(node.directory, program=self._program.name)
-            if owner.kind != "nobody" and self._attach(node, owner):
+            if owner.kind != "none" and self._attach(node, owner):
                 return  # another process took the lock first; it counts, ours or not
         if not child.killed and self._oom.explains(last):
             last = msgspec.structs.replace(last, out_of_memory=True)

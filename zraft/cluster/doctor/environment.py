@@ -338,7 +338,7 @@ def _unusable(
     """Yield what keeps nodes from using their directories."""
     directory = link.resolve()
     refusals = {
-        node: _refusal(directory / node, is_unused=owner.kind == "nobody")
+        node: _refusal(directory / node, is_unused=owner.kind == "none")
         for node, owner in owners.items()
     }
     whole = [node for node, refusal in refusals.items() if refusal is None]

@@ -132,7 +132,7 @@ class NodeDisk:
             if isinstance(status, NodeStatus):
                 self._commit = min(status.commit, status.persisted_index)
         self.member = open_member(directory)
-        self._log = audit_member(self.member, writing=self.owner.kind != "nobody")
+        self._log = audit_member(self.member, writing=self.owner.kind != "none")
         # The snapshot is read after the log: it covers any entry that was compacted meanwhile.
         self._configuration = newest_configuration(self._log, newest_snapshot(directory))
         self._incarnation = read_incarnation(directory)

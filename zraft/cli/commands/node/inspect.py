@@ -119,7 +119,7 @@ def _print_meta(meta: Meta, disk: NodeDisk, out: Output) -> None:
     rows = {
         "node": f"{meta.node} of cluster {disk.member.cluster}",
         "member id": f"{meta.member_id} of {meta.cluster_id}",
-        "process": "none" if owner.kind == "nobody" else f"pid {owner.pid}, {state}",
+        "process": "none" if owner.kind == "none" else f"pid {owner.pid}, {state}",
         "incarnation": f"{meta.incarnation} (starts from this directory)",
         "term": meta.term,
         "voted for": meta.voted_for or "no node in this term",

@@ -25,16 +25,16 @@ T = TypeVar("T")
 
 
 class Owner(NamedTuple):
-    """The holder of a directory's lock. Kind `nobody`: unlocked; `foreign`: not our node."""
+    """The holder of a directory's lock. Kind `none`: unlocked; `foreign`: not our node."""
 
-    kind: Literal["nobody", "ours", "foreign"]
+    kind: Literal["none", "ours", "foreign"]
     pid: int = 0
     start_ticks: int = 0
     incarnation: int | None = None
     stopped: bool = False
 
 
-NO_OWNER = Owner("nobody")
+NO_OWNER = Owner("none")
 
 
 class NodeFile(msgspec.Struct, frozen=True):

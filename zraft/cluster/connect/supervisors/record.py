@@ -184,7 +184,7 @@ def row_without_supervisor(name: str, directory: Path, record: NodeRecord | None
     if record is None:
         record = NodeRecord(desired="up" if owner.kind == "ours" else "down")
     last_exit = record.last_exit
-    noted = last_exit_noted(directory) if owner.kind == "nobody" else None
+    noted = last_exit_noted(directory) if owner.kind == "none" else None
     if noted is not None and (last_exit is None or last_exit.pid != noted.pid):
         last_exit = noted  # it ended after the record was written
     loading = read_load_state(directory, owner.pid)
@@ -237,13 +237,13 @@ def _state(owner: Owner, record: NodeRecord) -> ProcessState:
             return "foreign"
         case "ours":
             return "paused" if owner.stopped else "running"
-        case "nobody":
+        case "none":
             return "fatal" if record.fatal else "down"
 
 
 def _message(owner: Owner, record: NodeRecord) -> str:
     if owner.kind == "foreign":
         return f"process {owner.pid}, which is not ours, holds the lock of the directory"
-    if owner.kind == "nobody" and record.desired != "down" and not record.fatal:
+    if owner.kind == "none" and record.desired != "down" and not record.fatal:
         return "ended while no supervisor ran"
-    return record.fatal if owner.kind == "nobody" else ""
+    return record.fatal if owner.kind == "none" else ""
