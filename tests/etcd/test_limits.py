@@ -150,18 +150,20 @@ def test_slow_senders_are_cut_off_but_idle_clients_are_not(url, client):
     assert len(watch.receive().events) == 1
 
 
-def test_connections_are_limited_and_their_places_come_back(url):
+def test_connections_are_limited_and_their_places_come_back():
     def try_one(stack):
         try:
             return stack.enter_context(GrpcClient(url)).call(GET)
         except ConnectionError:
             return None
 
-    for _ in range(2):
-        with ExitStack() as stack:
-            for _ in range(TIGHT["connections"]):
-                wait_until("a free place", lambda: try_one(stack), timeout_ms=10_000)
-            assert try_one(stack) is None
+    # Not the shared gateway, which would still be full when the next test connects.
+    with gateway(connections=TIGHT["connections"]) as (url, _):
+        for _ in range(2):
+            with ExitStack() as stack:
+                for _ in range(TIGHT["connections"]):
+                    wait_until("a free place", lambda: try_one(stack), timeout_ms=10_000)
+                assert try_one(stack) is None
 
 
 def test_a_client_that_closes_its_sending_side_gets_its_answer(url):
