@@ -186,7 +186,7 @@ NEWER_FIELDS: dict[type, int] = {
     AppendEntries: 1,
     AppendEntriesResponse: 5,
     Watermarks: 1,
-    DigestReport: 9,
+    DigestReport: 10,
 }
 """How many fields of a message a decoder has a default for: they came after the first format."""
 
@@ -206,8 +206,12 @@ def test_a_digest_report_of_0_14_0_has_no_vote_and_is_settled_alone():
     (old,) = (message for message in EXAMPLES if type(message) is DigestReport)
     old = old._replace(needed_versions=(("Till", 2),))
     new = old._replace(vote_index=9, vote_digest=6, promise_index=9, settles_alone=False)
+    new = new._replace(commit=(9, old.term, 9, 2))
     assert decode(encode(new)) == new
-    assert decode(pack(unpack(encode(new))[:-4])) == old
+    assert decode(pack(unpack(encode(new))[:-5])) == old
+    for commit in [9, old.term + 1, 9, 2], [9]:
+        with pytest.raises(DecodeError):
+            decode(encode(new._replace(commit=commit)))
 
 
 def test_a_field_that_is_newer_has_a_default() -> None:

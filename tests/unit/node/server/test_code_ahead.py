@@ -155,8 +155,8 @@ def test_an_acknowledged_command_that_is_older_than_the_records_is_not_refused(n
 
 
 def test_nor_is_one_that_a_leader_of_0_14_0_has_acknowledged_without_votes(nodes, monkeypatch):
-    def as_in_0_14_0(self, member, position):
-        made = report(self, member, position)
+    def as_in_0_14_0(*arguments):
+        made = report(*arguments)
         return made._replace(settles_alone=made.src == 1)
 
     report = Reports._report

@@ -409,3 +409,19 @@ def test_a_leader_does_not_wait_to_hand_over_to_a_voter_that_leaves(events):
         nodes.run_for(3000)
         assert not nodes.first.raft.configuration.is_joint
         assert nodes.totals() == {1: 17, 2: 17}
+
+
+def test_the_proposal_of_a_short_command_carries_the_commit_unless_its_receiver_is_old(nodes):
+    def lose_nothing(report):
+        reports.append(report)
+        return True
+
+    nodes.call("pay", 1)
+    old, reports = nodes.verifier(1).reports.by_member[3], []
+    old.report = old.report._replace(settles_alone=True, number=2**40)
+    nodes.passes = lose_nothing
+    nodes.servers[1]._wants_followers_to_apply = lambda: False  # as in a burst
+    request = nodes.send("pay", 1)
+    nodes.settle()  # no time passes, so no heartbeat announces the commit
+    assert {report.dst for report in reports if report.commit} == {2}
+    assert (nodes.result("pay", request), nodes.totals()) == (15, {1: 15, 2: 15, 3: 15})

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from zraft.core.messages import DigestReport, LatencyProbe, TableScan
+from zraft.core.messages import DigestReport, LatencyProbe, Message, TableScan
 from zraft.machine.build import TAG_VARIABLE
 from zraft.machine.replica import Replica
 from zraft.node.server.applying import Applier
@@ -136,7 +136,7 @@ class UserCode(IterationHooks):
                 self.busy_followers.on_message(message, now_ms)
             case DigestReport():
                 self.verifier.on_report(message, now_ms)
-                self._use_settled_state(now_ms)
+                self.use_settled_state(now_ms)
             case TableScan():
                 if self.scans is not None:
                     self.scans.on_message(message, now_ms)
@@ -155,13 +155,13 @@ class UserCode(IterationHooks):
         verifier = self.verifier
         verifier.is_stopping = self._is_stopping and not self.routing.undecided
         verifier.begin_iteration(now_ms)
-        self._use_settled_state(now_ms)
+        self.use_settled_state(now_ms)
         self.applier.is_blocked = now_ms < self._copies_first_until_ms and self._is_copying()
         if self.long_queries is not None:
             self.long_queries.begin_iteration(now_ms)
             self.applier.is_blocked |= self.long_queries.blocks_entries
 
-    def _use_settled_state(self, now_ms: int) -> None:
+    def use_settled_state(self, now_ms: int) -> None:
         """Do what has waited for that. The next entries would defer it again."""
         verifier = self.verifier
         if verifier.was_unsettled and verifier.is_settled() and not self.replica.is_mid_call:
@@ -170,17 +170,10 @@ class UserCode(IterationHooks):
             if self.scans is not None:
                 self.scans.on_settled(now_ms)
 
-    def send_claim(self) -> None:
-        """Send the report that a burst has deferred, if there is one."""
+    def send_reports(self, notifications: list[Message]) -> None:
+        """Send this node's digests, its claim or its vote."""
         if self.verifier.reports.has_news:
-            self.verifier.send_reports()
-
-    def send_reports(self, now_ms: int) -> None:
-        """Send this node's digests or its vote."""
-        if self.verifier.reports.has_news:
-            self.verifier.send_reports()
-        if self.verifier.was_unsettled:
-            self._use_settled_state(now_ms)
+            self.verifier.send_reports(notifications)
 
     def _is_copying(self) -> bool:
         """Return whether this node writes a copy of its state, for a scan or as a snapshot."""

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.core.messages import DigestReport, NeededVersions
+from zraft.core.messages import AppendEntries, DigestReport, Message, NeededVersions
 from zraft.core.model import NOBODY, EntryId, MemberId
 from zraft.core.records import new_record
 from zraft.core.state import RaftState
@@ -199,8 +199,8 @@ class Reports:
         self._due |= self._asked
         self.has_news = True
 
-    def send(self, position: Position) -> None:
-        """Report to the members that need it."""
+    def send(self, position: Position, notifications: list[Message]) -> None:
+        """Report to the members that need it, and take their commit notifications along."""
         st, due, told, leadership = self._st, self._due, self._results, self._st.leadership
         self.has_news = False
         results: object = position.vote
@@ -220,13 +220,15 @@ class Reports:
         elif told.get(st.leader_id) != results and st.leader_id != NOBODY:
             due.add(st.leader_id)
         if due:
-            self._peers.send([self._report(member, position) for member in sorted(due)])
+            self._peers.send([self._report(one, position, notifications) for one in sorted(due)])
             told.update(dict.fromkeys(due, results))
             due.clear()
             self._askers.clear()
             self._asked.clear()
 
-    def _report(self, member: MemberId, position: Position) -> DigestReport:
+    def _report(
+        self, member: MemberId, position: Position, notifications: list[Message]
+    ) -> DigestReport:
         st, history, peer = self._st, self._history, self.by_member.get(member)
         loses_ties, claim, settled_index, last, vote, promisers = position
         first = settled_index + 1
@@ -237,6 +239,7 @@ class Reports:
         offset = history.first_index
         first = max(first, last - 2 * WINDOW, offset)
         knows_me = peer is not None and peer.report.dst_incarnation == self._incarnation
+        reads_commit = peer is not None and not peer.report.settles_alone  # 0.14.0 does not
         self._number += 1
         fields = (
             st.me,
@@ -264,8 +267,18 @@ class Reports:
             vote.digest,
             last if member in promisers and last == position.last_index else 0,
             False,
+            _take_commit(notifications, member, st.durable.term) if reads_commit else (),
         )
         return new_record(DigestReport, fields)
+
+
+def _take_commit(notifications: list[Message], member: MemberId, term: int) -> tuple[int, ...]:
+    """Remove a member's commit notification, which would wake it once more; return its fields."""
+    for one in notifications:
+        if type(one) is AppendEntries and one.dst == member and one.term == term:
+            notifications.remove(one)
+            return one.prev_log_index, one.prev_log_term, one.leader_commit, one.round
+    return ()
 
 
 def answer_while_loading(

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from zraft.core.messages import DigestReport
+from zraft.core.messages import DigestReport, Message
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.records import new_record
 from zraft.core.state import FAR_MS
@@ -350,9 +350,9 @@ class ResultVerifier:
             self._limit.blocked_polls += self._limit.blocked_polls > 0
         self.repairs.count_poll(self._awaiting_snapshot(), now_ms)
 
-    def send_reports(self) -> None:
+    def send_reports(self, notifications: list[Message]) -> None:
         """Tell the peers what they wait for. Call this after each iteration's replies have left."""
-        self.reports.send(self._position())
+        self.reports.send(self._position(), notifications)
 
     def _position(self) -> Position:
         claim, (index, _, digest) = self._claim, self._recorder.verified
