@@ -14,7 +14,7 @@ from zraft.node.open_tables import NodeDirectories
 from zraft.storage.base import Identity
 from zraft.storage.files import OS_FILES
 from zraft.storage.restore_proofs import HeldToken, TokenRecord, read_tokens
-from zraft.storage.settled import VerifiedDigestFile
+from zraft.storage.settled import VerifiedDigest, VerifiedDigestFile
 from zraft.topology.paths import read_cluster_file
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
@@ -35,6 +35,13 @@ file = RecordFile(pathlib.Path(), {MEMBER!r})
 file.unchecked_index = 5
 file.replace(Record(7, 2, 1), {BUILD!r})
 file.write(Record(9, 2, 2**64 - 1))
+"""
+START_WITH_SETTLED = f"""
+import pathlib
+from zraft.storage.base import Identity
+from zraft.storage.settled import VerifiedDigestFile
+file = VerifiedDigestFile(pathlib.Path(), {MEMBER!r})
+file.replace(file.verified, file.build)
 """
 WRITE_OPEN = """
 import pathlib, types
@@ -95,6 +102,21 @@ def test_the_verified_digest_of_0_8_0_is_read(tmp_path):
     subprocess.run([*old, "-c", WRITE_SETTLED], cwd=tmp_path, check=True)
     file = VerifiedDigestFile(tmp_path, MEMBER)
     assert (file.verified, file.build, file.unchecked_index) == ((9, 2, 2**64 - 1), BUILD, 5)
+
+
+def test_a_rollback_keeps_the_verified_digest_and_no_outdated_vote(last_release, tmp_path):
+    """Both releases call this format 1, because the last one would refuse a higher number."""
+    file = VerifiedDigestFile(tmp_path, MEMBER)
+    file.unchecked_index, file.unrecorded_index, file.lost_index = 5, 3, 4
+    file.refused, file.boot_id, file.vote = range(6, 8), "boot", VerifiedDigest(8, 2, 2)
+    file.replace(VerifiedDigest(7, 2, 1), BUILD)
+    file.vote = VerifiedDigest(10, 2, 3)
+    file.write(VerifiedDigest(9, 2, 2**64 - 1))
+    file.close()
+    subprocess.run([*last_release, "-c", START_WITH_SETTLED], cwd=tmp_path, check=True)
+    file = VerifiedDigestFile(tmp_path, MEMBER)
+    assert (file.verified, file.build, file.unchecked_index) == ((9, 2, 2**64 - 1), BUILD, 5)
+    assert (file.vote, file.refused, file.unrecorded_index) == ((0, 0, 0), range(0), None)
 
 
 def test_the_hosts_file_and_the_access_files_of_0_11_0_are_read(tmp_path):
