@@ -24,7 +24,7 @@ It also injects faults and serves the control requests of `zraft.protocol.superv
     members          crash-safe addition, replacement and removal of a member on disk
     inviting         answering a new host's join request, after checking that it is reachable
     faults           the registry of faults, pushed to the nodes
-    damage  flipping a bit in the files of a stopped node, or shortening its log
+    damage           flipping a bit in the files of a stopped node, or shortening its log
     files            remote reads of logs and snapshots
     helpers          auxiliary processes: the web server and the resolver
     naming           the resolver process for hostnames

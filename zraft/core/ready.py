@@ -25,7 +25,7 @@ order (in a node, `Server._process` takes the first eight, and `Server.send_comm
    Proposals of term `aborted_term` are undecided until an entry with their index is committed: with
    the same term they succeeded, with another term they failed.
 9. Send `messages_after_replies`, the commit notifications, after the replies to clients: no client
-waits for them.
+   waits for them.
 """
 
 from collections.abc import Sequence

@@ -171,9 +171,7 @@ class ClientSockets:
         self._me = me
         self._listener: Listener | None = None
         self._ready: Polled = {}
-        self._is_full_iteration = (
-            False  # a quick one reads only the sockets that the poller reports
-        )
+        self._is_full_iteration = False  # a quick one reads only the sockets that are ready
         self._is_full = False  # of connections, which are counted only in full iterations
         self._connections: dict[MemberId, _Connection] = {}
         self._former: dict[_Connection, int] = {}  # and until when each is read

@@ -74,9 +74,8 @@ class Housekeeping:
 
         An inner iteration collects no garbage: a command's result may depend on its live cursors.
         """
-        self._book.on_iteration(
-            now_ms
-        )  # these follow what the iteration has changed, so they cannot wait
+        # These follow what the iteration has changed, so they cannot wait.
+        self._book.on_iteration(now_ms)
         if self._known_file is not None:
             self._known_file.on_iteration()
         for chore in self.prompt_chores:

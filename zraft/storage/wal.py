@@ -7,7 +7,7 @@ what to write.
 One `sync` is one batch, one write and one fdatasync, into space that was filled with zeros before.
 The file's size and blocks do not change, so the disk has no metadata to write, which makes this two
 to four times faster than appending. `prepare` fills that space in slices and syncs each slice some
-turns later, when the disk has already started on it, so that no iteration of the loop waits for
+iterations later, when the disk has already started on it, so that none of them has to wait for
 long. If writes are faster than `prepare`, batches are appended to the end of the file: that is
 slower, but as safe. While batches are large, `prepare` fills nothing: writing each byte twice would
 cost more than the metadata. They also leave the page cache once they are synced.

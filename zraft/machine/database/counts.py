@@ -48,9 +48,7 @@ class Counts:
         for table in self._counted[sql]:
             if changes - self._walked_at.get(table, -MAX_CHANGES) >= MAX_CHANGES:
                 self._select(f"SELECT 1 FROM {quoted(table)} LIMIT 1 OFFSET {2**62}")
-                if (
-                    inner_iterations.host is None
-                ):  # with inner iterations, even a long walk reaches its end
+                if inner_iterations.host is None:  # with a host, even a long walk reaches its end
                     self._walked_at[table] = changes
 
     def _find_tables(self, sql: str, parameters: Any) -> list[str]:

@@ -16,9 +16,7 @@ These rules make the files safe without a sync for each write:
 6. After a failure of the files, nothing calls the machine again: a second sync could succeed
    although the first has lost pages.
 7. The node commits only settled entries (`zraft.node.server.user_code.verification`). Otherwise
-wrong
-   rows would
-   be stored, the journal would vouch for them, and undoing an edit would no longer help.
+   wrong rows would be stored, the journal would vouch for them, and undoing an edit would not help.
 """
 
 from __future__ import annotations
@@ -103,9 +101,7 @@ class DurableRunner:
         self._digest = self._own_digest()  # after `last_index`
         self._group_bytes = 0
         self._replayed: Iterator[Record] = self._records_after(0)
-        self._note_sizes: deque[tuple[int, int]] = (
-            deque()
-        )  # index and bytes, of those not forgotten
+        self._note_sizes: deque[tuple[int, int]] = deque()  # index and bytes of the kept ones
         self._is_open = False
         self._synced_index = -1  # the open files are known to be durable through this entry
         with self._using_files():

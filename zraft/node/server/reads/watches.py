@@ -37,9 +37,7 @@ from zraft.protocol.client import Code, Flag, KeptAlive
 from zraft.protocol.entries import pack
 from zraft.protocol.wire import decode_keep_alive, encode_part
 
-SLICE_NS = (
-    2_000_000  # time per iteration for evaluating watches; the rest waits for the next iteration
-)
+SLICE_NS = 2_000_000  # per iteration, for evaluating watches; the rest waits for the next one
 MAX_ANSWERS = 250  # per iteration
 MAX_BYTES = 1 << 20  # of replies per iteration; the last reply may exceed it
 CONFIRMATIONS = 4  # read index requests per two election timeouts
@@ -73,9 +71,7 @@ class WatchRegistry:
         self._subscriptions = Subscriptions()
         self._keep_alives: dict[Ticket, None] = {}  # in order of arrival
         self._asked_ms = -timeout_ms
-        self._timer_ms = (
-            0  # of the last full iteration: only such an iteration ends watches by the clock
-        )
+        self._timer_ms = 0  # of the last full iteration: only those end watches by the clock
         self.has_more = False
         """Whether `answers` has work left for the next iteration."""
 

@@ -142,7 +142,7 @@ def _make_replica(
     ports: UserCodePorts,
     sender: SnapshotSender,
 ) -> tuple[Replica, ResultVerifier]:
-    """Make the replica and its settler, which must hear of a failure before its reply is queued."""
+    """Make the replica and its verifier, which must hear of a failure before any reply."""
 
     def on_error(ctx: Ctx, error: BaseException) -> None:
         if not isinstance(error, SuspectRefusal):

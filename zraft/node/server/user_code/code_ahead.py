@@ -4,8 +4,8 @@ Such a migration converts rows (`zraft.machine.database.conversions`), including
 methods have already written in the new form. So a leader takes no command of that class while
 members that are ahead could decide its result.
 
-That also holds after the migration has failed. `settling.early_commands` deals with the commands
-that are in the log when the old nodes stop.
+That also holds after the migration has failed. `verification.early_commands` deals with the
+commands that are in the log when the old nodes stop.
 """
 
 from __future__ import annotations

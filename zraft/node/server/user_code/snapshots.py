@@ -35,7 +35,7 @@ from zraft.node.server.user_code.verification.verifier import ResultVerifier
 
 
 class SettledSnapshotter(Snapshotter):
-    """A `Snapshotter` that waits for its settler."""
+    """A `Snapshotter` that waits for its verifier."""
 
     def __init__(
         self,

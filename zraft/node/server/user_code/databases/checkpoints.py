@@ -154,9 +154,8 @@ class Checkpointer(SettledSnapshotter):
         if self._is_settled():
             super().on_entries(size_bytes + self._durables.commit_full_groups())
             if self._commit_ms == FAR_MS and self._durables.has_open_groups:
-                self._commit_ms = (
-                    self._raft.state.now_ms + COMMIT_MS
-                )  # a quick iteration skips `work`
+                # A quick iteration skips `work`.
+                self._commit_ms = self._raft.state.now_ms + COMMIT_MS
         else:
             super().on_entries(size_bytes)
             self.owed_bytes = 0  # no snapshot can advance before more entries are applied
