@@ -162,8 +162,7 @@ class RequestRouter:
         if self._hooks is None:
             return []
         _, queue, long_reads = self._hooks
-        in_worker = [] if long_reads is None else long_reads.of_client(client)
-        return queue.of_client(client) + in_worker
+        return queue.of_client(client) + long_reads.of_client(client)
 
     # Input
 
@@ -284,8 +283,8 @@ class RequestRouter:
         """Refuse new requests; those in the log may still be decided."""
         self._admission.stopping = self.client_confirmed.stopping = True
         watches = *self.watching.waiting(), *self.queries.pending
-        long_reads = None if self._hooks is None else self._hooks.long_reads
-        for ticket in [*self._parked, *watches, *(long_reads or ())]:
+        long_reads = () if self._hooks is None else self._hooks.long_reads
+        for ticket in [*self._parked, *watches, *long_reads]:
             self.outcomes.refuse(ticket, Code.NOT_LEADER, "the node is stopping")
         self.dispatcher.retry_ms = FAR_MS
 

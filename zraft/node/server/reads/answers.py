@@ -126,7 +126,7 @@ class ReadAnswers:
             code, answer = self._users.query(ticket.request)
             if code and not is_final and answer.startswith(_DENIED):
                 return False
-        if code and answer == LONG_ANSWER and self._hooks and self._hooks.long_reads is not None:
+        if code and answer == LONG_ANSWER and self._hooks:
             self._hooks.long_reads.add(ticket)
             return True
         age_ms = self._reading.age_ms(ticket, now_ms)
