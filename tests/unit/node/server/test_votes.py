@@ -295,7 +295,8 @@ def test_a_command_that_draws_a_number_has_one_result_and_stops_no_node(events, 
         assert all("Till.pay" in nodes.verifier(node).findings.odd_result for node in nodes.ids)
 
 
-def test_a_leader_saves_a_result_that_only_it_has_before_a_follower_asks(nodes):
+def impose_a_result(nodes):
+    """Return the leader, before a follower has asked for its snapshot."""
     nodes.restart_with([BY_CHANCE], *nodes.ids)
     nodes.run_for(1000)
     leader, index = nodes.leader(), nodes.first.applied_index + 1
@@ -304,10 +305,30 @@ def test_a_leader_saves_a_result_that_only_it_has_before_a_follower_asks(nodes):
         nodes.run_for(10)
     nodes.run_for(40)
     assert not nodes.gave_way
-    nodes.start(leader)
+    return leader
+
+
+def test_a_leader_saves_a_result_that_only_it_has_before_a_follower_asks(nodes):
+    nodes.start(impose_a_result(nodes))
     nodes.run_for(4000)
     assert not nodes.exits
     assert len({*nodes.totals().values()}) == 1
+
+
+@pytest.mark.parametrize("form", [FORMS[0], FORMS[2]], ids=str)
+def test_followers_wait_for_a_lost_leader_that_alone_has_the_result(events, form):
+    with closing(Voters(3, form)) as nodes:
+        leader = impose_a_result(nodes)
+        nodes.down.add(leader)
+        nodes.run_for(10_000)
+        assert not nodes.exits
+        for node in {*nodes.ids} - {leader}:
+            assert nodes.verifier(node).awaited_voters == [leader]
+        nodes.start(leader)
+        nodes.run_for(4000)
+        assert not nodes.exits
+        assert len({*nodes.totals().values()}) == 1
+        assert not any(nodes.verifier(node).awaited_voters for node in nodes.ids)
 
 
 def disagree_while_one_is_down(nodes):

@@ -1,7 +1,8 @@
 """Gets a snapshot for a node that cannot reproduce a result, so that it need not stop.
 
 The node applies nothing more, and asks for a snapshot in its reports. Only a leader sends one, and
-only of settled state. So a leader that needs one first hands over to a voter that does not.
+only of settled state. So a leader that needs one first hands over to a voter that does not. If
+the only voters with the result fall silent, the node waits for them: nobody would start it again.
 
 A snapshot repairs the state, and not the code. So the node stops after all if no voter can help it,
 or if it differs a second time while the others are a quorum without it. The commands from before
@@ -32,11 +33,14 @@ class Repairs:
         """While this node waits for a snapshot: the error with which it stops if none can come."""
         self.last_cause = ""
         """What the last snapshot has repaired; empty if there was none."""
+        self.awaited_voters: list[MemberId] = []
+        """The silent voters that had the result, while no other one can help."""
         self._raft = raft
         self._st = raft.state
         self._reports = reports
         self._report = report
         self._helpless_polls = 0
+        self._settled_index = 0  # when the wait began
 
     def claim_to_pass_on(self) -> Claim:
         """Return the furthest claim that a waiting node knows. Its leader may not have heard it."""
@@ -57,13 +61,13 @@ class Repairs:
         is_spared = holds_quorum(further, st.configuration)
         if not st.peers or (self.last_cause and is_own_fault and is_spared):
             raise error
-        self.cause, self._helpless_polls = error, 0
+        self.cause, self._helpless_polls, self._settled_index = error, 0, settled_index
         self._report("repair.begun", reason=error.what)
 
     def on_restored(self) -> None:
         """Note that a snapshot has replaced the state."""
         if self.cause is not None:
-            self.last_cause, self.cause = self.cause.what, None
+            self.last_cause, self.cause, self.awaited_voters = self.cause.what, None, []
             self._report("repair.ended", index=self._st.applied_index)
 
     def count_poll(self, lagging: Iterable[MemberId], now_ms: int) -> None:
@@ -76,15 +80,22 @@ class Repairs:
         if self.cause is None or not st.wanted_snapshot_index:
             return
         helper = self._choose_helper({*lagging}, now_ms)
-        if helper == NOBODY:
+        self.awaited_voters = [] if helper != NOBODY else self._voters_with_result()
+        if helper == NOBODY and not self.awaited_voters:
             self._helpless_polls += 1
             has_heard_all = self._reports.by_member.keys() >= {*st.peers}
             if self._helpless_polls > (WAIT_POLLS if has_heard_all else START_POLLS):
                 raise self.cause
             return
         self._helpless_polls = 0
-        if st.leadership is not None and self._raft.transfer_to == NOBODY:
+        if helper != NOBODY and st.leadership is not None and self._raft.transfer_to == NOBODY:
             self._raft.transfer(helper, now_ms=now_ms)
+
+    def _voters_with_result(self) -> list[MemberId]:
+        reports = (peer.report for peer in self._reports.by_member.values())
+        further = (one for one in reports if one.settled_index > self._settled_index)
+        sound = {one.src for one in further if not one.wanted_index}
+        return sorted(sound.intersection(self._st.configuration.voters))
 
     def _choose_helper(self, lagging: set[MemberId], now_ms: int) -> MemberId:
         st = self._st

@@ -61,7 +61,7 @@ class VerificationPorts(NamedTuple):
     boot_id: str = ""
 
     def answer_while_loading(self, question: DigestReport) -> DigestReport:
-        """Return the answer to a peer's report, before the node has a settler."""
+        """Return the answer to a peer's report, before the node has a verifier."""
         return answer_while_loading(question, self.incarnation, self.build, self.file.verified)
 
 
@@ -172,7 +172,9 @@ class ResultVerifier:
 
     @property
     def dispute(self) -> str:
-        """Why this leader settles nothing, once it has waited for a while; to follow its name."""
+        """Why this node settles nothing, once it has waited for a while; to follow its name."""
+        if self.repairs.cause is not None:
+            return "lacks a result that no running voter has" if self.repairs.awaited_voters else ""
         if self._stalled_polls <= 2 * WAIT_POLLS or self._st.leadership is None:
             return ""
         index, _, digest = self._recorder.vote
@@ -181,6 +183,8 @@ class ResultVerifier:
     @property
     def awaited_voters(self) -> list[MemberId]:
         """The silent voters that could end the dispute."""
+        if self.repairs.cause is not None:
+            return self.repairs.awaited_voters
         heard = {self._st.me, *self.reports.recent(self._st.now_ms)}
         return sorted({*self._st.configuration.electorate} - heard) if self.dispute else []
 
