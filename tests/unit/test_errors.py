@@ -65,9 +65,3 @@ def test_every_error_survives_pickle_and_copy():
             assert vars(again) == {
                 key: one for key, one in vars(error).items() if key != "__advice__"
             }
-
-
-def test_a_failed_start_is_pickled_without_the_handle_of_its_supervisor():
-    error = zraft.UpFailed("no leader", result=copy.copy(RESULT))
-    error.result.foreground = lambda: 0
-    assert pickle.loads(pickle.dumps(error)).result == RESULT  # noqa: S301

@@ -20,9 +20,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from itertools import islice
-from typing import Any, Literal, TextIO, cast
-
-import msgspec.json
+from typing import Any, Literal, TextIO
 
 from zraft import clock
 from zraft.advice import Advisor, Text
@@ -145,7 +143,7 @@ class Output:
         """
         self.clear_progress()
         if isinstance(document, Result):
-            document = cast("dict[str, Any]", msgspec.to_builtins(document, enc_hook=self.render))
+            document = document.document(self.render)
         if self.field is not None:
             self.value(_scalar(_lookup(document, self.field)))
         elif self.mode == "json":

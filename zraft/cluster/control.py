@@ -17,7 +17,6 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import cast
 
 import msgspec
 from msgspec import field
@@ -131,7 +130,7 @@ CUT_GRACE_MS = 30_000  # the tracking for a power cut ends by itself if the cut 
 ENDING_MS = 5_000  # how long the supervisor may take to exit after its last reply
 
 
-class DownResult(Result, tag="zraft.cluster.down/1", kw_only=True, dict=True):
+class DownResult(Result, tag="zraft.cluster.down/1", kw_only=True):
     """The result of `down`. Afterwards no process or socket remains."""
 
     name: str = field(name="cluster")
@@ -146,9 +145,10 @@ class DownResult(Result, tag="zraft.cluster.down/1", kw_only=True, dict=True):
     warnings: list[str] = field(default_factory=list)  # what a purge left alone, and what is lost
     messages: dict[str, str] = field(default_factory=dict, name="failures")  # of `failures`
     elapsed_ms: int = 0
+    # The hosts where stopping failed or was not confirmed. `messages` has taken its name.
+    failures: Mapping[str, ControlFailure] = field(default_factory=dict, name="replies")
 
-    # The hosts where stopping failed or was not confirmed. It is no field, so not in JSON.
-    failures = cast("Mapping[str, ControlFailure]", {})
+    not_in_json = ("failures",)
 
 
 def clean_up(link: Path, *, purge: bool) -> DownResult | None:
@@ -604,7 +604,7 @@ class Cluster(ClusterView):
             for host, reply in replies.items()
             if isinstance(reply, ControlFailure)
         }
-        result = DownResult(
+        return DownResult(
             ok=not failures and not any(reply.foreign for reply in done),
             name=self.name,
             directory=str(self.directory),
@@ -617,9 +617,8 @@ class Cluster(ClusterView):
             messages={host: failure.message for host, failure in failures.items()},
             warnings=[*warnings, *lost.values()],
             lost=[*lost],
+            failures=failures,
         )
-        result.failures = failures
-        return result
 
     def _why_a_copy(self, timeout_ms: int) -> str:
         """Return why this directory may not be the host that the others know; else nothing."""

@@ -1,6 +1,8 @@
 """The base of what an operation returns, and what its command prints with `--json`."""
 
 import json
+from collections.abc import Callable
+from typing import Any, ClassVar
 
 import msgspec.json
 
@@ -14,6 +16,14 @@ class Result(msgspec.Struct, tag_field="schema", kw_only=True):
     """
 
     ok: bool = True
+
+    not_in_json: ClassVar[tuple[str, ...]] = ()
+    """The fields that are only for callers in Python, such as the handle of a process."""
+
+    def document(self, render: Callable[[Any], str] | None = None) -> dict[str, Any]:
+        """Return the JSON document. `render` turns advice into text."""
+        shown = msgspec.structs.replace(self, **dict.fromkeys(self.not_in_json, msgspec.UNSET))
+        return dict(msgspec.to_builtins(shown, enc_hook=render))
 
 
 def to_json(value: object) -> str:

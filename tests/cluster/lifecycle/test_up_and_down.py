@@ -63,6 +63,7 @@ def test_up_makes_a_cluster_and_a_second_up_finds_it() -> None:
         assert second.pids == first.pids
         (summary,) = list_clusters(place.environ)
         assert (summary.name, summary.nodes, summary.up, summary.state) == (NAME, 5, 5, "running")
+        assert summary.supervisor_pid == place.supervisor_pid()
 
 
 @pytest.mark.thorough

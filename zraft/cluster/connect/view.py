@@ -11,7 +11,7 @@ import contextlib
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple, Self, TypeVar, cast
+from typing import NamedTuple, Self, TypeVar
 
 from zraft import clock
 from zraft.advice import Advisor, Text, suggest
@@ -105,15 +105,16 @@ def with_leader(
     return check
 
 
-class WaitResult(Result, tag="zraft.cluster.wait/1", dict=True):
+class WaitResult(Result, tag="zraft.cluster.wait/1"):
     """The state of the cluster at the moment when all conditions held."""
 
     conditions: list[str]
     leader: str | None
     term: int | None
     elapsed_ms: int
+    statuses: Statuses
 
-    statuses = cast("Statuses", {})  # no field, so not in JSON
+    not_in_json = ("statuses",)
 
 
 class ClusterView:
@@ -335,9 +336,7 @@ class ClusterView:
                 return NotYet("; ".join(f"{name}: {why}" for name, why in reasons.items() if why))
             leader = leader_status(statuses)
             name, term = (None, None) if leader is None else (leader.name, leader.term)
-            result = WaitResult([*conditions], name, term, deadline.elapsed_ms)
-            result.statuses = statuses
-            return result
+            return WaitResult([*conditions], name, term, deadline.elapsed_ms, statuses)
 
         return self.watch(all_hold, deadline, f"{' and '.join(conditions)} did not hold")
 

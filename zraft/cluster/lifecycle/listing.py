@@ -6,7 +6,7 @@ import contextlib
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Literal, cast
+from typing import Literal
 
 import msgspec
 
@@ -27,7 +27,7 @@ from zraft.topology.paths import (
 ClusterState = Literal["running", "degraded", "stopped", "elsewhere", "broken"]
 
 
-class ClusterSummary(msgspec.Struct, kw_only=True, dict=True):
+class ClusterSummary(msgspec.Struct, kw_only=True):
     """One line of `cluster list`. `up` counts running processes, by their locks."""
 
     name: str
@@ -39,15 +39,17 @@ class ClusterSummary(msgspec.Struct, kw_only=True, dict=True):
     directory: str = msgspec.field(name="dir")
     error: str = ""  # why it is broken
 
-    supervisor_pid = cast("int | None", None)  # no field, so not in JSON
+    @property
+    def supervisor_pid(self) -> int | None:
+        """The process of this host's supervisor, if one runs."""
+        holder = find_supervisor(Path(self.directory))
+        return None if holder is None else holder.pid
 
     def with_other_hosts(self, answering: Sequence[bool]) -> ClusterSummary:
         """Add the nodes of other hosts to those that run here, given which of them answer."""
         nodes, up = self.nodes + len(answering), self.up + sum(answering)
         state = "running" if up == nodes else "degraded"
-        summary = msgspec.structs.replace(self, nodes=nodes, up=up, state=state)
-        summary.supervisor_pid = self.supervisor_pid
-        return summary
+        return msgspec.structs.replace(self, nodes=nodes, up=up, state=state)
 
 
 class ClusterList(Result, tag="zraft.cluster.list/1"):
@@ -98,7 +100,4 @@ def _summary(name: str, environ: Mapping[str, str]) -> ClusterSummary:
     if up == len(cluster.members):
         state = "running" if up else "elsewhere"
     nodes = len(cluster.members or read_cluster(link).names)
-    summary = ClusterSummary(name=name, directory=str(directory), nodes=nodes, up=up, state=state)
-    if (holder := find_supervisor(directory)) is not None:
-        summary.supervisor_pid = holder.pid
-    return summary
+    return ClusterSummary(name=name, directory=str(directory), nodes=nodes, up=up, state=state)

@@ -14,7 +14,7 @@ import subprocess
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import FrameType
-from typing import Literal, cast
+from typing import Literal
 
 import msgspec
 
@@ -129,7 +129,7 @@ class NodePid(msgspec.Struct):
     pid: int | None
 
 
-class UpResult(Result, tag="zraft.cluster.up/1", kw_only=True, dict=True):
+class UpResult(Result, tag="zraft.cluster.up/1", kw_only=True):
     """The result of `up`: what it did, and the state of the cluster."""
 
     name: str = msgspec.field(name="cluster")
@@ -152,11 +152,11 @@ class UpResult(Result, tag="zraft.cluster.up/1", kw_only=True, dict=True):
     join: str | None = None  # an invitation, if the cluster has just got an address
     changes: list[Difference]  # of an existing cluster
     dashboard: str | msgspec.UnsetType = msgspec.UNSET  # its URL
+    upgraded_from: str = ""  # the version of an older supervisor that this call has replaced
+    silent: Sequence[str] = ()  # the hosts whose supervisors do not answer
+    foreground: Foreground | None = None
 
-    # Without annotations these are no fields, so neither JSON nor a pickle has them.
-    upgraded_from = ""  # the version of an older supervisor that this call has replaced
-    silent = cast("Sequence[str]", ())  # the hosts whose supervisors do not answer
-    foreground = cast("Foreground | None", None)
+    not_in_json = ("upgraded_from", "silent", "foreground")
 
     @property
     def pids(self) -> dict[str, int | None]:
@@ -480,7 +480,6 @@ class UpOperation:
                 rows = view.table() if leader is None else view.supervisor_table() or {}
                 failed = [row for row in rows.values() if has_failed(row)]
         result = self._result(cluster, reply, leader)
-        result.silent = self._silent
         for warning in result.warnings:
             self._report(UpEvent("warning", message=warning))
         if failed:
@@ -554,6 +553,7 @@ class UpOperation:
             etcd_urls=cluster.etcd_urls,
             etcd_insecure=bool(cluster.etcd_listen and cluster.settings["etcd"].get("insecure")),
             changes=recorded_changes(self._existing, cluster),
+            silent=self._silent,
         )
 
     def _some_failed(self, result: UpResult, failed: list[NodeRow]) -> UpFailed:

@@ -112,7 +112,7 @@ class JoinEvent(NamedTuple):
     text: str
 
 
-class JoinResult(Result, tag="zraft.cluster.join/1", kw_only=True, dict=True):
+class JoinResult(Result, tag="zraft.cluster.join/1", kw_only=True):
     """The result of `join`, returned once this host's node is a voter."""
 
     cluster: str
@@ -126,8 +126,9 @@ class JoinResult(Result, tag="zraft.cluster.join/1", kw_only=True, dict=True):
     voters: list[str]
     failed_voters: list[str]  # those that are down, cut off or stuck
     elapsed_ms: int
+    snapshot: bool  # whether it took one
 
-    snapshot = False  # whether it took one; no field, so not in JSON
+    not_in_json = ("snapshot",)
 
 
 class _Intent(msgspec.Struct, frozen=True):
@@ -557,7 +558,7 @@ class JoinOperation:
             f"{node.name} has joined, but does not vote",
             try_=(suggest("cluster status"), "the same command again: it resumes the join"),
         )
-        result = JoinResult(
+        return JoinResult(
             cluster=cluster.name,
             node=node.name,
             host=cluster.file.host,
@@ -569,9 +570,8 @@ class JoinOperation:
             replaced=self._spec.replace or None,
             changed=changed,
             elapsed_ms=self._deadline.elapsed_ms,
+            snapshot=covered > 0,
         )
-        result.snapshot = covered > 0
-        return result
 
 
 def _with_own_objects(offer: JoinOffer) -> JoinOffer:

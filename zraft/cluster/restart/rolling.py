@@ -17,7 +17,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
-from typing import Any, Literal, Protocol, Self, cast
+from typing import Any, Literal, Protocol, Self
 
 import msgspec
 
@@ -72,7 +72,7 @@ class RestartedNode(msgspec.Struct):
     incarnation: int | None
 
 
-class RestartResult(Result, tag="zraft.cluster.restart/1", kw_only=True, dict=True):
+class RestartResult(Result, tag="zraft.cluster.restart/1", kw_only=True):
     """The result of a restart."""
 
     rolling: bool
@@ -83,8 +83,9 @@ class RestartResult(Result, tag="zraft.cluster.restart/1", kw_only=True, dict=Tr
     handovers_ms: list[int] = msgspec.field(default_factory=list)
     elapsed_ms: int
     nodes: list[RestartedNode]
+    results: list[ActionResult]  # with the failures
 
-    results = cast("Sequence[ActionResult]", ())  # with the failures; no field, so not in JSON
+    not_in_json = ("results",)
 
     @classmethod
     def of(
@@ -92,17 +93,16 @@ class RestartResult(Result, tag="zraft.cluster.restart/1", kw_only=True, dict=Tr
     ) -> Self:
         """Return the result of these actions."""
         done = [one for one in results if one.failure is None or one.changed]
-        result = cls(
+        return cls(
             ok=not fields.get("left") and all(one.failure is None for one in results),
             restarted=[one.name for one in done],
             leader=None if leader is None else leader.name,
             term=None if leader is None else leader.term,
             elapsed_ms=elapsed_ms,
             nodes=[RestartedNode(one.name, one.pid, one.incarnation) for one in done],
+            results=results,
             **fields,
         )
-        result.results = results
-        return result
 
 
 Progress = Callable[[RestartEvent], None]
