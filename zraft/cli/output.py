@@ -80,6 +80,11 @@ def displayed(text: str, *, keeps_lines: bool = False) -> str:
     return escape_controls(text, keeps_lines=keeps_lines).replace(_STYLE_MARK, "\x1b[")
 
 
+def document_of(schema: str, /, **fields: object) -> dict[str, Any]:
+    """Return the JSON of a command that has no `Result`. A field may set `ok` to false."""
+    return {"schema": schema, "ok": True, **fields}
+
+
 class Output:
     """The output streams and the output format of one invocation."""
 

@@ -17,7 +17,7 @@ from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, GroupWithDefault, command, noun
-from zraft.cli.output import plural, printable
+from zraft.cli.output import document_of, plural, printable
 from zraft.cli.parameters import option, switch
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, check_runs, connected
 from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
@@ -203,17 +203,17 @@ def _report(
 ) -> int:
     kinds = {"writes": tally.writes, "reads": tally.reads}
     misses = {"failed": tally.failed, "unknown": tally.unknown, "unsent": tally.unsent}
-    document = {
-        "schema": "zraft.bench/1",
-        "ok": not any(misses.values()),
-        "clients": clients,
-        "load": msgspec.to_builtins(load),
-        "elapsed_s": tally.until_s,
+    document = document_of(
+        "zraft.bench/1",
+        ok=not any(misses.values()),
+        clients=clients,
+        load=msgspec.to_builtins(load),
+        elapsed_s=tally.until_s,
         **{kind: _figures(latencies, tally.until_s) for kind, latencies in kinds.items()},
         **misses,
-        "first_error": tally.error or None,
-        "timeline": timeline,
-    }
+        first_error=tally.error or None,
+        timeline=timeline,
+    )
     lines = {kind: [*_percentiles(found).values()] for kind, found in kinds.items() if found}
 
     def human() -> None:
@@ -294,7 +294,7 @@ def failover(
             run.out.progress(f"round {number} of {rounds}: {format_ms(rounds_ms[-1])}")
     found, title = _percentiles(times), "ms from kill -9 to the next accepted write"
     chart = Chart(title, "percentile", [*PERCENTILES], {plural(rounds, "round"): [*found.values()]})
-    document = {"schema": "zraft.bench.failover/1", "ok": True, **found, "rounds_ms": rounds_ms}
+    document = document_of("zraft.bench.failover/1", **found, rounds_ms=rounds_ms)
     run.out.result(document, lambda: run.out.lines(bars(chart)))
     if picture is not None:
         each = Chart(title, "round", [*map(str, range(1, rounds + 1))], {"each round": rounds_ms})

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import GLOBAL_FLAGS, CommandContext, command, noun
-from zraft.cli.output import MODES
+from zraft.cli.output import MODES, document_of
 from zraft.cli.parameters import argument
 from zraft.errors import ZraftError
 from zraft.topology.paths import cluster_dir, read_cluster_file, state_root
@@ -121,7 +121,7 @@ def fish(run: CommandContext) -> int:
 
 
 def _print_script(run: CommandContext, shell: str, script: str) -> int:
-    document = {"schema": "zraft.completion/1", "ok": True, "shell": shell, "script": script}
+    document = document_of("zraft.completion/1", shell=shell, script=script)
     run.out.result(document, lambda: run.out.value(script.strip()))
     return EXIT_OK
 
@@ -138,11 +138,9 @@ def words(
 
     given = typed or [""]
     found = list(suggest(make_program(), given, run.environ))
-    document = {
-        "schema": "zraft.completion.words/1",
-        "ok": True,
-        "words": [{"word": word.text, "help": word.help} for word in found],
-    }
+    document = document_of(
+        "zraft.completion.words/1", words=[{"word": word.text, "help": word.help} for word in found]
+    )
 
     def human() -> None:
         for word in found:

@@ -20,6 +20,7 @@ from zraft.cli.commands.sim.options import COUNTEREXAMPLE
 from zraft.cli.commands.sim.verbs import DEFAULT_TIME, Break, Nodes, Scenario, Time, simulate
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.options import CommandContext, GroupWithDefault, command, noun
+from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.stdout import STDOUT_PATHS, make_file_private
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
@@ -138,7 +139,7 @@ def open_(
     cluster.serve(dashboard_address(run, None) or cluster.file.http_address)
     with run.out.working("starting the web process"):
         url = page_url(run, "look" if read_only else "act")
-    document = {"schema": "zraft.dashboard/1", "ok": True, "url": url, "read_only": read_only}
+    document = document_of("zraft.dashboard/1", url=url, read_only=read_only)
     run.out.result(document, lambda: run.out.line(url))
 
 
@@ -229,20 +230,19 @@ def _write_page(
             try_="name a file in a directory that you may write to",
         ) from None
     lasts_ms = recording.events[-1]["t"]
-    document = {
-        "schema": "zraft.dashboard.export/1",
-        "ok": True,
-        "file": str(Path(file)),
-        "bytes": len(page),
-        "nodes": recording.names,
-        "events": len(recording.events),
-        "lasts_ms": round(lasts_ms),
-        "values": recording.values,
-        "more": recording.more,
-        "more_heartbeats": recording.more_heartbeats,
-        "calls": len(recording.calls),
-        "calls_left_out": recording.total_calls - len(recording.calls),
-    }
+    document = document_of(
+        "zraft.dashboard.export/1",
+        file=str(Path(file)),
+        bytes=len(page),
+        nodes=recording.names,
+        events=len(recording.events),
+        lasts_ms=round(lasts_ms),
+        values=recording.values,
+        more=recording.more,
+        more_heartbeats=recording.more_heartbeats,
+        calls=len(recording.calls),
+        calls_left_out=recording.total_calls - len(recording.calls),
+    )
 
     def human() -> None:
         size = f"{len(page) / 1000:.0f} KB"

@@ -14,7 +14,7 @@ from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Limit, RequestId, parse_ttl_ms
 from zraft.cli.durations import format_ms
 from zraft.cli.options import CommandContext, command, noun
-from zraft.cli.output import plural
+from zraft.cli.output import document_of, plural
 from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.connect import connected, needing_lease, no_such_lease, repeatable, writing
 from zraft.cli.shared.values import format_left, parse_lease, served_fields, shown
@@ -52,8 +52,8 @@ def grant(
         raise
     with writing(run, at, request_id, suggest("lease grant", ttl)) as (kv, target):
         result = kv.grant(ttl_ms / 1000, at=target)
-    fields = {"ttl_ms": ttl_ms, **served_fields(result)}
-    _report(run, "zraft.lease.grant/1", result.lease, fields, format_lease(result.lease))
+    line = format_lease(result.lease)
+    _report(run, "zraft.lease.grant/1", result.lease, line, ttl_ms=ttl_ms, **served_fields(result))
 
 
 @command(app, "lease renew", examples=["zraft lease renew 1f", "zraft lease renew 1f --keep-alive"])
@@ -73,13 +73,8 @@ def renew(
 
         renew_once()
         ttl_ms = _facts(client.kv, lease_id, target, limit=0).ttl_ms
-        _report(
-            run,
-            "zraft.lease.renew/1",
-            lease_id,
-            {"ttl_ms": ttl_ms},
-            f"OK  renewed for {format_ms(ttl_ms)}",
-        )
+        line = f"OK  renewed for {format_ms(ttl_ms)}"
+        _report(run, "zraft.lease.renew/1", lease_id, line, ttl_ms=ttl_ms)
         if keep_alive:
             run.out.stdout.flush()
             _keep_alive(run, renew_once, ttl_ms)
@@ -122,7 +117,7 @@ def revoke(run: CommandContext, lease: LeaseId, at: At = None) -> None:
                 deleted += result.deleted
     fields = {"deleted": deleted, "rev": result.revision, **served_fields(result)}
     line = f"OK  deleted {plural(deleted, 'key')}  rev {result.revision}"
-    _report(run, "zraft.lease.revoke/1", lease_id, fields, line)
+    _report(run, "zraft.lease.revoke/1", lease_id, line, **fields)
 
 
 @command(app, "lease show", examples=["zraft lease show 1f", "zraft lease show 1f --field left_ms"])
@@ -132,13 +127,12 @@ def show(run: CommandContext, lease: LeaseId, limit: Limit = None, at: At = None
     with connected(run, at) as (client, target):
         facts = _facts(client.kv, lease_id, target, limit=limit)
     more = len(facts.keys) < facts.total
-    document = {
-        "schema": "zraft.lease.show/1",
-        "ok": True,
+    document = document_of(
+        "zraft.lease.show/1",
         **_fields(lease_id, facts),
-        "keys": [key_fields(key) for key in facts.keys],
-        "more": more,
-    }
+        keys=[key_fields(key) for key in facts.keys],
+        more=more,
+    )
 
     def human() -> None:
         times = f"{format_left(facts.left_ms)} of {format_ms(facts.ttl_ms)} left"
@@ -155,11 +149,7 @@ def list_(run: CommandContext, at: At = None) -> None:
     """List all leases, including those of locks and of keys with --ttl."""
     with connected(run, at) as (client, target):
         leases = client.kv.leases(at=target)
-    document = {
-        "schema": "zraft.lease.list/1",
-        "ok": True,
-        "leases": [_fields(one.lease, one) for one in leases] if run.out.machine else [],
-    }
+    listed = [_fields(one.lease, one) for one in leases] if run.out.machine else []
 
     def human() -> None:
         if not leases:
@@ -171,14 +161,12 @@ def list_(run: CommandContext, at: At = None) -> None:
         ]
         run.out.table(("LEASE", "TTL", "LEFT", "KEYS"), rows)
 
-    run.out.result(document, human)
+    run.out.result(document_of("zraft.lease.list/1", leases=listed), human)
 
 
-def _report(
-    run: CommandContext, schema: str, lease: int, fields: dict[str, Any], line: str
-) -> None:
-    document = {"schema": schema, "ok": True, "lease": format_lease(lease)}
-    run.out.result(document | fields, lambda: run.out.line(line))
+def _report(run: CommandContext, schema: str, lease: int, line: str, **fields: object) -> None:
+    document = document_of(schema, lease=format_lease(lease), **fields)
+    run.out.result(document, lambda: run.out.line(line))
 
 
 def _facts(kv: KvClient, lease: int, at: str | None, *, limit: int | None) -> LeaseFacts:

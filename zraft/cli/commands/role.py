@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from zraft.cli.errors import usage_error
 from zraft.cli.options import CommandContext, command, noun
-from zraft.cli.output import plural
+from zraft.cli.output import document_of, plural
 from zraft.cli.parameters import argument, option
 from zraft.cli.shared.users import RoleName, ask, change, print_rights, right_fields
 from zraft.cli.shared.values import to_bytes
@@ -110,15 +110,14 @@ def _ranges(scope: Scope) -> list[KeyRange]:
 def show(run: CommandContext, role: RoleName) -> None:
     """Show the rights of a role."""
     found = ask(run, messages.GetRole(role), messages.Role)
-    document = {"schema": "zraft.role.show/1", "ok": True, **_fields(found)}
-    run.out.result(document, lambda: _print(run, [found]))
+    run.out.result(document_of("zraft.role.show/1", **_fields(found)), lambda: _print(run, [found]))
 
 
 @command(app, "role list", examples=["zraft role list"])
 def list_(run: CommandContext) -> None:
     """List the roles with their rights."""
     roles = ask(run, messages.ListRoles(), list[messages.Role])
-    document = {"schema": "zraft.role.list/1", "ok": True, "roles": [*map(_fields, roles)]}
+    document = document_of("zraft.role.list/1", roles=[*map(_fields, roles)])
     run.out.result(document, lambda: _print(run, roles) if roles else run.out.message("no roles"))
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from zraft.advice import suggest
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.users import RoleName, UserName, ask, change, print_rights, right_fields
 from zraft.errors import ControlError
@@ -107,7 +108,7 @@ def show(
     """Show a user's roles, and the rights that they give."""
     info = ask(run, messages.GetUser(user), messages.UserInfo)
     rights = [*map(right_fields, info.rights)]
-    document = {"schema": "zraft.user.show/1", "ok": True, **_fields(info.user), "rights": rights}
+    document = document_of("zraft.user.show/1", **_fields(info.user), rights=rights)
 
     def human() -> None:
         run.out.line(f"user {info.user.name}, roles: {_roles(info.user)}")
@@ -121,7 +122,9 @@ def list_(run: CommandContext) -> None:
     """List the users, and say whether etcd's authentication is enabled."""
     users = ask(run, messages.ListUsers(), list[messages.User])
     is_enabled = ask(run, messages.GetAuth(), messages.AuthState).is_enabled
-    fields = {"auth_enabled": is_enabled, "users": [*map(_fields, users)]}
+    document = document_of(
+        "zraft.user.list/1", auth_enabled=is_enabled, users=[*map(_fields, users)]
+    )
 
     def human() -> None:
         rows = [
@@ -131,7 +134,7 @@ def list_(run: CommandContext) -> None:
         run.out.table(("USER", "ID", "PASSWORD", "ROLES"), rows)
         run.out.message(f"etcd's authentication is {'enabled' if is_enabled else 'not enabled'}")
 
-    run.out.result({"schema": "zraft.user.list/1", "ok": True, **fields}, human)
+    run.out.result(document, human)
 
 
 def _fields(user: messages.User) -> dict[str, Any]:

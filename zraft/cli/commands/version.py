@@ -9,6 +9,7 @@ import typer
 
 from zraft._version import __version__
 from zraft.cli.options import CommandContext, command
+from zraft.cli.output import document_of
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -21,17 +22,16 @@ def version_document() -> dict[str, Any]:
     from zraft.protocol.client import PROTOCOL_VERSION
     from zraft.protocol.node import CONTROL_VERSION
 
-    return {
-        "schema": "zraft.version/1",
-        "ok": True,
-        "zraft": __version__,
-        "python": platform.python_version(),
-        "pyzmq": zmq.__version__,
-        "libzmq": zmq.zmq_version(),
-        "msgpack": ".".join(map(str, msgpack.version)),
-        "protocol": PROTOCOL_VERSION,
-        "control": CONTROL_VERSION,
-    }
+    return document_of(
+        "zraft.version/1",
+        zraft=__version__,
+        python=platform.python_version(),
+        pyzmq=zmq.__version__,
+        libzmq=zmq.zmq_version(),
+        msgpack=".".join(map(str, msgpack.version)),
+        protocol=PROTOCOL_VERSION,
+        control=CONTROL_VERSION,
+    )
 
 
 @command(app, "version", examples=["zraft version --json"])

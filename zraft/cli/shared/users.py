@@ -8,6 +8,7 @@ from typing import Annotated, Any, TypeVar
 
 from zraft.advice import suggest
 from zraft.cli.options import CommandContext
+from zraft.cli.output import document_of
 from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import shown
@@ -30,8 +31,7 @@ RoleName = Annotated[str, argument("ROLE", "The name of the role.")]
 def change(run: CommandContext, verb: str, request: messages.Change, done: str) -> None:
     """Make a change once, and report it as the result of a command such as `user.add`."""
     _call(run, request, Consistency.WRITE)
-    document = {"schema": f"zraft.{verb}/1", "ok": True}
-    run.out.result(document, lambda: run.out.line(done))
+    run.out.result(document_of(f"zraft.{verb}/1"), lambda: run.out.line(done))
 
 
 def ask(run: CommandContext, query: messages.Query, kind: type[T]) -> T:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import traceback
 from collections.abc import Iterator
 from pathlib import Path
-from typing import NamedTuple
 
 from zraft.core.messages import Message
 from zraft.core.ready import Ready
 from zraft.errors import ConfigError
 from zraft.inputs.text import printable
+from zraft.protocol.results import Result
 from zraft.testing.rafttest.core_cluster import ImpossibleCall, Member, Watcher
 from zraft.testing.rafttest.interaction import SEPARATOR, Interaction
 from zraft.testing.rafttest.notation import ScriptError, message_text, ready_text
@@ -22,12 +22,12 @@ FAILURES = (AssertionError, ArithmeticError, AttributeError, LookupError, TypeEr
 _BARE = Path(__file__).parent
 
 
-class Played(NamedTuple):
+class Played(Result, tag="zraft.sim.play/1", kw_only=True):
     """The comments, commands and output of a script, up to the violation that ended it, if any."""
 
-    lines: list[str]
-    violation: str | None
+    violation: str | None = None
     differs_at: int | None  # the first line whose recorded output is not what happened
+    trace: list[str]
 
 
 def describe(error: Exception) -> str:
@@ -127,7 +127,9 @@ def play(text: str, watcher: Watcher | None = None) -> Played:
                 lines += [line, *(f"  {one}" for one in output)]
                 outputs += map(_plain, output)
                 if player.violation is not None:
-                    return Played(lines, player.violation, differs_at)
+                    return Played(
+                        ok=False, violation=player.violation, differs_at=differs_at, trace=lines
+                    )
             if (
                 recorded
                 and differs_at is None
@@ -137,7 +139,7 @@ def play(text: str, watcher: Watcher | None = None) -> Played:
                 differs_at = next((n for (n, one), now in pairs if one != now), recorded[-1][0])
     if all(line.startswith("#") for line in lines):
         raise ScriptError("the script has no commands", try_="begin with: nodes 3")
-    return Played(lines, None, differs_at)
+    return Played(differs_at=differs_at, trace=lines)
 
 
 def _run(player: Player, number: int, line: str) -> list[str]:

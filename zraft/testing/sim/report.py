@@ -8,29 +8,10 @@ from zraft.testing.sim.features import PLAIN
 from zraft.testing.sim.marks import ENDINGS
 from zraft.testing.sim.runner import Outcome
 
-SCHEMA = "zraft.sim.run/1"
-
 
 def to_document(outcome: Outcome) -> dict[str, Any]:
     """Return an outcome as `--json` prints it."""
-    return {
-        "schema": SCHEMA,
-        "ok": not outcome.violations,
-        "seed": outcome.seed,
-        "time_s": outcome.time_s,
-        "features": list(outcome.features),
-        "trace_hash": outcome.trace_hash,
-        "events": outcome.events,
-        "simulated_ms": outcome.simulated_ms,
-        "elapsed_ms": outcome.elapsed_ms,
-        "operations": outcome.operations,
-        "statuses": outcome.statuses,
-        "faults": outcome.faults,
-        "marks": outcome.marks,
-        "undecided_keys": outcome.undecided_keys,
-        "violations": outcome.violations,
-        "replay": outcome.replay,
-    }
+    return outcome.document() | {"replay": outcome.replay}
 
 
 def summary(outcome: Outcome) -> list[str]:

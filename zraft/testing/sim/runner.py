@@ -18,8 +18,10 @@ import gc
 import platform
 import shlex
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
+
+from msgspec import field
 
 from zraft import clock
 from zraft._version import __version__
@@ -36,6 +38,7 @@ from zraft.node.server.members.timeouts import (
 )
 from zraft.node.server.snapshots.transfers import SnapshotTransfer
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.results import Result
 from zraft.testing.rng import RandomStream
 from zraft.testing.sim.checks.edits import LimitReached
 from zraft.testing.sim.checks.linearizability import check_linearizable, check_store_history
@@ -75,12 +78,12 @@ RESENT = 6
 """How often a chunk of a snapshot may be sent until it arrives in order."""
 
 
-@dataclass(slots=True)
-class Outcome:
+class Outcome(Result, tag="zraft.sim.run/1"):
     """The outcome of a seed."""
 
     seed: int
     time_s: float
+    features: list[str] = field(default_factory=list)
     trace_hash: str = ""
     events: int = 0
     simulated_ms: int = 0
@@ -89,14 +92,15 @@ class Outcome:
     statuses: dict[str, int] = field(default_factory=dict)
     faults: dict[str, int] = field(default_factory=dict)
     marks: dict[str, int] = field(default_factory=dict)
+    undecided_keys: int = 0  # keys on which the checker gave up
     violations: list[str] = field(default_factory=list)
     phase: str = "safety"
-    undecided_keys: int = 0  # keys on which the checker gave up
     trace: list[str] = field(default_factory=list)  # the last steps, as text
     flags: str = ""  # extra flags for `replay`
     machine: str = ""  # a user's state machine, if any
     world: str = ""  # as it was named; empty: the seed drew it
-    features: tuple[str, ...] = ()
+
+    not_in_json = ("phase", "trace", "flags", "machine", "world")
 
     @property
     def replay(self) -> str:
@@ -127,7 +131,7 @@ class Simulation:
         self._wants_trace = trace
         self.plan = plan
         self.outcome = Outcome(
-            plan.seed, time_s, machine="" if plan.edits else plan.machine, features=plan.features
+            plan.seed, time_s, [*plan.features], machine="" if plan.edits else plan.machine
         )
         self.world = World(plan, steps=steps, listener=listener)
         self._scene = self.world.scene
@@ -155,6 +159,7 @@ class Simulation:
             self._close_files()
             if collected:
                 gc.enable()
+        outcome.ok = not outcome.violations
         outcome.elapsed_ms = clock.monotonic_ms() - started_ms
         outcome.trace_hash = self._scene.trace.hexdigest()
         if outcome.violations or self._wants_trace:

@@ -13,7 +13,7 @@ from zraft.advice import suggest
 from zraft.cli.commands.check.verdict import EXIT_OF, verdict_document, write_verdict
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK
 from zraft.cli.options import CommandContext
-from zraft.cli.output import Output, plural
+from zraft.cli.output import Output, document_of, plural
 from zraft.errors import ControlError, did_you_mean
 from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals
@@ -166,14 +166,14 @@ def _exit_code(result: RunResult | BrokenResult) -> int:
 def _document(
     schema: str, result: RunResult | BrokenResult, code: int, path: Path
 ) -> dict[str, Any]:
-    return {
-        "schema": schema,
-        "ok": code == EXIT_OK,
-        "directory": str(path),
-        "crashes": result.crashes,
-        "shortfalls": result.shortfalls,
-        "check": verdict_document(result.check),
-    }
+    return document_of(
+        schema,
+        ok=code == EXIT_OK,
+        directory=str(path),
+        crashes=result.crashes,
+        shortfalls=result.shortfalls,
+        check=verdict_document(result.check),
+    )
 
 
 def _write_failures(out: Output, label: str, failures: list[str]) -> None:

@@ -14,6 +14,7 @@ from zraft.advice import suggest
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import name_of
@@ -101,17 +102,17 @@ def file(
         result.verdict = "undecided"
     with run.out.working(f"checking with --model {history.other_model}"):
         other = _other_verdict(history, EXIT_OF[result.verdict], ends_ms)
-    document = {
-        "schema": "zraft.check.store/1" if is_of_store else "zraft.check/1",
-        "ok": EXIT_OF[result.verdict] == EXIT_OK,
-        "file": printable(path),
+    document = document_of(
+        "zraft.check.store/1" if is_of_store else "zraft.check/1",
+        ok=EXIT_OF[result.verdict] == EXIT_OK,
+        file=printable(path),
         **verdict_document(result),
-        "succeeded": history.succeeded,
-        "format": history.format,
-        "model": history.model or None,
-        "assumptions": history.assumptions,
-        "disagreeing_model": history.other_model if other else None,
-    }
+        succeeded=history.succeeded,
+        format=history.format,
+        model=history.model or None,
+        assumptions=history.assumptions,
+        disagreeing_model=history.other_model if other else None,
+    )
 
     def human() -> None:
         write_verdict(run.out, result)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, RequestId, verb_group
 from zraft.cli.options import CommandContext, command
+from zraft.cli.output import document_of
 from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected, writing
 from zraft.cli.shared.values import served_fields
@@ -22,13 +23,9 @@ def compact(
     """Discard the history before a revision, which frees its memory."""
     with writing(run, at, request_id, suggest("kv compact", revision)) as (kv, target):
         result = kv.compact(revision, at=target)
-    document = {
-        "schema": "zraft.kv.compact/1",
-        "ok": True,
-        "oldest": revision,
-        "rev": result.revision,
-        **served_fields(result),
-    }
+    document = document_of(
+        "zraft.kv.compact/1", oldest=revision, rev=result.revision, **served_fields(result)
+    )
     run.out.result(document, lambda: run.out.line(f"OK  the oldest revision is {revision}"))
 
 
@@ -51,15 +48,14 @@ def resolve_request(
     with connected(run, None) as (client, _):
         found = client.resolve(request_id)
     fate = found.fate.name.lower()
-    document = {
-        "schema": "zraft.kv.resolve/1",
-        "ok": True,
-        "request_id": request_id,
-        "fate": fate,
-        "applied_index": found.applied_index or None,
-        "refused": bool(found.code),
+    document = document_of(
+        "zraft.kv.resolve/1",
+        request_id=request_id,
+        fate=fate,
+        applied_index=found.applied_index or None,
+        refused=bool(found.code),
         **served_fields(found),
-    }
+    )
     refused = ", and refused by the state machine" if found.code else ""
     run.out.result(
         document, lambda: run.out.line(FATES[fate].format(index=found.applied_index) + refused)

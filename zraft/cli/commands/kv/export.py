@@ -19,7 +19,7 @@ from zraft.cli.commands.kv.options import (
 )
 from zraft.cli.errors import SystemFailure
 from zraft.cli.options import CommandContext, command
-from zraft.cli.output import plural
+from zraft.cli.output import document_of, plural
 from zraft.cli.parameters import option
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import explain_no_match, write_bytes
@@ -89,15 +89,14 @@ def export(
         of = f" ({bounds.describe()})"
     summary = f"exported {plural(listing.count, 'key')}{of} at revision {listing.revision}"
     if file != "-":
-        document = {
-            "schema": "zraft.kv.exported/1",
-            "ok": True,
-            "file": file,
-            "prefix": prefix,
+        document = document_of(
+            "zraft.kv.exported/1",
+            file=file,
+            prefix=prefix,
             **bounds.flags(),
-            "keys": listing.count,
-            "revision": listing.revision,
-        }
+            keys=listing.count,
+            revision=listing.revision,
+        )
         out.result(document, lambda: out.line(f"OK  {summary} to {file}"))
     elif not out.machine:
         out.message(summary)

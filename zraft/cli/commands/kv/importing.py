@@ -11,7 +11,7 @@ from zraft.advice import Advice, suggest
 from zraft.cli.commands.kv.options import parse_ttl_ms, verb_group
 from zraft.cli.errors import SystemFailure, usage_error
 from zraft.cli.options import CommandContext, command
-from zraft.cli.output import Output, plural
+from zraft.cli.output import Output, document_of, plural
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.connect import connected, repeatable
 from zraft.errors import ControlError
@@ -88,16 +88,15 @@ def import_(
             written = _write(run, dump, spool, total, again)
     imported = total - written.expired - len(written.kept)
     skipped = policy.skipped + Counter(expired=written.expired)
-    document = {
-        "schema": "zraft.kv.import/1",
-        "ok": True,
-        "format": dump.format,
-        "dry_run": dry_run,
-        "imported": imported,
-        "skipped": skipped.total() + len(written.kept),
-        "source_revision": dump.revision or None,
-        "revision_raised": written.is_raised,
-    }
+    document = document_of(
+        "zraft.kv.import/1",
+        format=dump.format,
+        dry_run=dry_run,
+        imported=imported,
+        skipped=skipped.total() + len(written.kept),
+        source_revision=dump.revision or None,
+        revision_raised=written.is_raised,
+    )
     verb = "would import" if dry_run else "imported"
     rest = f", skipped {skipped.total()} with a lease" if skipped else ""
     out.result(document, lambda: out.line(f"OK  {verb} {plural(imported, 'key')}{rest}"))

@@ -22,7 +22,7 @@ from zraft.cli.commands.kv.options import (
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
-from zraft.cli.output import Output, plural
+from zraft.cli.output import Output, document_of, plural
 from zraft.cli.shared.connect import connected, repeatable
 from zraft.cli.shared.values import (
     check_encoding,
@@ -164,8 +164,7 @@ def count(
     bounds = Bounds(prefix, exact, end)
     with bounds.advising("kv count"), connected(run, at) as (client, target):
         total = client.kv.count(bounds.keys(), **options._asdict(), at=target)
-    document = {"schema": "zraft.kv.count/1", "ok": True, "prefix": prefix, "count": total}
-    document |= bounds.flags()
+    document = document_of("zraft.kv.count/1", prefix=prefix, count=total, **bounds.flags())
     run.out.result(document, lambda: run.out.line(str(total)))
     if not total:
         explain_no_match(run.out, prefix)
@@ -195,14 +194,13 @@ def delete_prefix(run: CommandContext, prefix: str, at: str | None, *, yes: bool
             if not result.more:
                 break
             run.out.progress(f"deleted {deleted:,} keys")
-    document = {
-        "schema": "zraft.kv.delete/1",
-        "ok": True,
-        "prefix": prefix,
-        "deleted": deleted,
-        "rev": result.revision,
+    document = document_of(
+        "zraft.kv.delete/1",
+        prefix=prefix,
+        deleted=deleted,
+        rev=result.revision,
         **served_fields(result),
-    }
+    )
     line = f"OK  deleted {plural(deleted, 'key')}  rev {result.revision}"
     run.out.result(document, lambda: run.out.line(line))
     if not deleted:

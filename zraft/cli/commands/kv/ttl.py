@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from zraft.cli.commands.kv.options import At, Key, verb_group
 from zraft.cli.options import CommandContext, command
+from zraft.cli.output import document_of
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import format_left, served_fields, to_bytes
 from zraft.errors import NotFound
@@ -29,13 +30,12 @@ def ttl(run: CommandContext, key: Key, at: At = None) -> None:
             facts = client.kv.lease(lease, limit=0, at=target).facts if lease else None
             if facts or not lease:
                 break  # otherwise the lease expired between the two reads, and the key has changed
-    document = {
-        "schema": "zraft.kv.ttl/1",
-        "ok": True,
+    document = document_of(
+        "zraft.kv.ttl/1",
         **key_fields(to_bytes(key)),
-        "lease": format_lease(lease) if facts else None,
-        "ttl_ms": facts.ttl_ms if facts else None,
-        "left_ms": facts.left_ms if facts else None,
+        lease=format_lease(lease) if facts else None,
+        ttl_ms=facts.ttl_ms if facts else None,
+        left_ms=facts.left_ms if facts else None,
         **served_fields(result),
-    }
+    )
     run.out.result(document, lambda: run.out.line(format_left(facts.left_ms) if facts else "none"))

@@ -9,7 +9,7 @@ from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Encoding, RequestId, verb_group
 from zraft.cli.errors import EXIT_OK, CasConflict, usage_error
 from zraft.cli.options import CommandContext, command
-from zraft.cli.output import plural
+from zraft.cli.output import document_of, plural
 from zraft.cli.parameters import argument, option
 from zraft.cli.shared.connect import is_missing_lease, writing
 from zraft.cli.shared.values import check_encoding, item_fields, served_fields, shown
@@ -80,13 +80,12 @@ def txn(
             raise
     steps = list(_steps(wanted, result))
     warnings = [warning for step in steps if (warning := _shortfall(*step))]
-    document = {
-        "schema": "zraft.kv.txn/1",
-        "ok": True,
+    document = document_of(
+        "zraft.kv.txn/1",
         **_document(result, encoding),
-        "rev": result.revision,
+        rev=result.revision,
         **served_fields(result),
-    }
+    )
 
     def human() -> None:
         run.out.message(f"{'then' if result.succeeded else 'else'}  rev {result.revision}")

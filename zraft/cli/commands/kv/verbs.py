@@ -29,6 +29,7 @@ from zraft.cli.commands.kv.options import (
 )
 from zraft.cli.errors import EXIT_OK, CasConflict
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.connect import connected, needing_lease, writing
 from zraft.cli.shared.values import (
@@ -101,14 +102,9 @@ def _written(
     **more: Any,
 ) -> int:
     """Print that a key was changed."""
-    document = {
-        "schema": schema,
-        "ok": True,
-        **key_fields(to_bytes(key)),
-        "rev": result.revision,
-        **served_fields(result),
-        **more,
-    }
+    document = document_of(
+        schema, **key_fields(to_bytes(key)), rev=result.revision, **served_fields(result), **more
+    )
     line = f"OK  rev {result.revision}"
     # A script may take the last word for the revision, so a pipe gets the rest only if it asks.
     if run.out.mode == "wide" or (run.out.mode == "table" and run.out.stdout.isatty()):
@@ -207,16 +203,15 @@ def get(
         who = f"{consistency} read at index {result.index}, answered by {result.node}"
         search = _as_prefix("kv get", key) or suggest("kv scan")
         raise NotFound(f'no key "{excerpt(key)}" ({who})', try_=search)
-    document = {
-        "schema": "zraft.kv.get/1",
-        "ok": True,
+    document = document_of(
+        "zraft.kv.get/1",
         **item_fields(item, encoding),
         **served_fields(result),
         **options.fields(result),
-        "read_index": result.index,
-        "revision": result.revision,
+        read_index=result.index,
+        revision=result.revision,
         **path,
-    }
+    )
     run.out.result(document, lambda: write_value(run.out, item.value, encoding))
     return EXIT_OK
 
@@ -325,12 +320,11 @@ def incr(
     again = suggest("kv incr", key, by=by)
     with writing(run, at, request_id, again) as (kv, target):
         result = kv.incr(to_bytes(key), by, at=target)
-    document = {
-        "schema": "zraft.kv.incr/1",
-        "ok": True,
+    document = document_of(
+        "zraft.kv.incr/1",
         **key_fields(to_bytes(key)),
-        "value": result.value,
-        "rev": result.revision,
+        value=result.value,
+        rev=result.revision,
         **served_fields(result),
-    }
+    )
     run.out.result(document, lambda: run.out.line(str(result.value)))

@@ -10,6 +10,7 @@ from zraft.advice import quoted, suggest
 from zraft.cli.commands.lab.grades import GradeReport
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
+from zraft.cli.output import document_of
 from zraft.errors import ControlError, did_you_mean
 from zraft.inputs.files import name_of
 from zraft.inputs.text import printable
@@ -31,7 +32,7 @@ def list_exercises(run: CommandContext, language: str) -> int:
     titles = {name: one.task(language).partition("\n")[0] for name, one in EXERCISES.items()}
     titles[starter.NAME] = faults.say("title").pick(language)
     listed = [{"name": name, "title": title} for name, title in titles.items()]
-    document = {"schema": "zraft.lab.exercises/1", "ok": True, "exercises": listed}
+    document = document_of("zraft.lab.exercises/1", exercises=listed)
     run.out.result(document, lambda: run.out.lines(f"{one:<8}{titles[one]}" for one in titles))
     run.out.hint(suggest("lab exercise vote"))
     return EXIT_OK
@@ -64,13 +65,7 @@ def hand_out(run: CommandContext, name: str, language: str) -> int:
             why=str(error.strerror),
             try_="change to a directory that you may write to",
         ) from None
-    document = {
-        "schema": "zraft.lab.exercise/1",
-        "ok": True,
-        "exercise": name,
-        "file": file,
-        "written": is_new,
-    }
+    document = document_of("zraft.lab.exercise/1", exercise=name, file=file, written=is_new)
     text = written if is_new else say("kept", file=file)
     run.out.result(document, lambda: run.out.lines([text.pick(language), f"    {command}"]))
     return EXIT_OK
@@ -97,7 +92,7 @@ def check_answers(run: CommandContext, files: list[str], language: str) -> int:
         if ok and (later := names[names.index(reports[-1].exercise.name) + 1 :]):
             run.out.line(say("next", name=later[0]).pick(language))
 
-    run.out.result({"schema": "zraft.lab.check/1", "ok": ok, "answers": answers}, human)
+    run.out.result(document_of("zraft.lab.check/1", ok=ok, answers=answers), human)
     return EXIT_OK if ok else EXIT_CHECK_FAILED
 
 

@@ -12,6 +12,7 @@ from zraft.advice import quoted, suggest
 from zraft.cli.commands.lab.stages import StageReport, closing_lines, title_of
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
+from zraft.cli.output import document_of
 from zraft.errors import ControlError, did_you_mean
 from zraft.inputs.text import printable
 from zraft.lab.judge import verdict
@@ -65,13 +66,13 @@ def judge_node(
                 break
     ok = all(report.verdict is not Verdict.FAILED for report in reports)
     played_stages = {report.stage: report.document() for report in reports}
-    document = {
-        "schema": "zraft.lab.judge/1",
-        "ok": ok,
-        "seed": seed,
-        "rules_checked": not judge.knowledge.is_foreign,
-        "stages": [played_stages.get(one) or StageReport.skipped(one, language) for one in stages],
-    }
+    document = document_of(
+        "zraft.lab.judge/1",
+        ok=ok,
+        seed=seed,
+        rules_checked=not judge.knowledge.is_foreign,
+        stages=[played_stages.get(one) or StageReport.skipped(one, language) for one in stages],
+    )
     closing = closing_lines(reports, len(stages), language, is_foreign=judge.knowledge.is_foreign)
     out.result(document, lambda: out.lines(closing))
     return EXIT_OK if ok else EXIT_CHECK_FAILED

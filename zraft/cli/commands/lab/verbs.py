@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
+from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.language import Language, chosen_language
 from zraft.cli.shared.prose import WIDTH, wrap
@@ -71,11 +72,7 @@ def list_(run: CommandContext, lang: Language = None) -> None:
     language = chosen_language(lang, run.environ)
     done = read_progress(run.environ).done
     lessons = [load(name) for name in names()]
-    document = {
-        "schema": "zraft.lab.list/1",
-        "ok": True,
-        "lessons": [lesson_document(one) | {"done": one.name in done} for one in lessons],
-    }
+    listed = [lesson_document(one) | {"done": one.name in done} for one in lessons]
 
     def human() -> None:
         width = max(len(lesson.name) for lesson in lessons)
@@ -85,7 +82,7 @@ def list_(run: CommandContext, lang: Language = None) -> None:
             run.out.line(f"{mark} {lesson.name:<{width}}  {title}")
         run.out.hint(suggest("lab next"))
 
-    run.out.result(document, human)
+    run.out.result(document_of("zraft.lab.list/1", lessons=listed), human)
 
 
 @command(
@@ -242,13 +239,9 @@ class LessonPresenter:
             done = add_done(self._lesson.name, self._run.environ).done
             if self._prints:
                 self._end(done)
-        document = {
-            "schema": "zraft.lab.run/1",
-            "ok": ok,
-            "lesson": self._lesson.name,
-            "real": self._real,
-            "steps": steps,
-        }
+        document = document_of(
+            "zraft.lab.run/1", ok=ok, lesson=self._lesson.name, real=self._real, steps=steps
+        )
         self._out.result(document, lambda: None)
         return EXIT_OK if ok else EXIT_CHECK_FAILED
 

@@ -7,9 +7,10 @@ import signal
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from zraft.cli.errors import EXIT_OK
+from zraft.cli.output import document_of
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, connected
 from zraft.errors import LockBusy, ZraftError
 from zraft.inputs.text import printable
@@ -63,9 +64,7 @@ def print_message(run: CommandContext, text: str) -> None:
 
 def print_holder(run: CommandContext, lock: Lock, holder: Participant | None, free: str) -> int:
     """Print the holder of a lock or the leader; print `free` if there is none."""
-    fields: dict[str, Any] | None = None
-    if holder is not None:
-        fields = {"owner": holder.owner, "token": holder.token}
-    document = {"schema": f"zraft.{lock.kind}/1", "ok": True, "name": lock.name, "holder": fields}
+    fields = None if holder is None else {"owner": holder.owner, "token": holder.token}
+    document = document_of(f"zraft.{lock.kind}/1", name=lock.name, holder=fields)
     run.out.result(document, lambda: run.out.line(holder.owner if holder else free))
     return EXIT_OK

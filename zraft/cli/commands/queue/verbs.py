@@ -13,7 +13,7 @@ from zraft.advice import suggest
 from zraft.cli.commands.queue import tables as render
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext, command, noun
-from zraft.cli.output import plural, printable
+from zraft.cli.output import document_of, plural, printable
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.connect import connected
 from zraft.client.recipes.job_keys import is_job_id, short_id
@@ -60,7 +60,7 @@ def list_(
             refusal.advice = (hint, *refusal.advice)
             raise
         schedules = [*map(schedule_document, all_schedules(client, prefix))]
-    document = {"schema": "zraft.queue.list/1", "ok": True, "queues": [*map(asdict, queues)]}
+    document = document_of("zraft.queue.list/1", queues=[*map(asdict, queues)])
 
     def human() -> None:
         if queues:
@@ -105,7 +105,7 @@ def show(
     jobs = [*map(job_document, found)]
     wanted = len(jobs) if job else getattr(counts, state) if state else _total(counts)
     more = wanted > len(jobs) and len(jobs) >= limit
-    document = {"schema": "zraft.queue.show/1", "ok": True, **asdict(counts)}
+    document = document_of("zraft.queue.show/1", **asdict(counts))
 
     def human() -> None:
         out = run.out
@@ -219,7 +219,7 @@ def _each(
 
 
 def _report(run: CommandContext, verb: str, queue: Queue, done: str, count: int) -> None:
-    document = {"schema": f"zraft.queue.{verb}/1", "ok": True, "name": queue.name, done: count}
+    document = document_of(f"zraft.queue.{verb}/1", name=queue.name, **{done: count})
     is_empty = not count and not _total(queue.counts())
 
     def human() -> None:

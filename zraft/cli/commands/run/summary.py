@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zraft.advice import quoted
-from zraft.cli.output import Output, plural
+from zraft.cli.output import Output, document_of, plural
 from zraft.protocol.results import to_json
 from zraft.testing.live.run.findings import Narrator, Weight, ranked
 from zraft.testing.live.run.results import Result, Shrunk
@@ -75,7 +75,7 @@ def write_summary(
 def run_document(result: Result, runs: int, shrunk: Shrunk | None = None) -> dict[str, object]:
     """Return the summary for `--json`."""
     code = result.ended.code
-    document = {"schema": "zraft.run/1", "ok": code == 0, "exit": code, "seed": result.seed}
+    document = document_of("zraft.run/1", ok=code == 0, exit=code, seed=result.seed)
     document |= {"faults": result.faults, "directory": str(result.directory), "runs": runs}
     document |= _about_calls(result.calls)
     return document | {"findings": [*_findings(result)], "shrunk": msgspec.to_builtins(shrunk)}

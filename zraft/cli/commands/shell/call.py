@@ -13,6 +13,7 @@ from zraft.cli.commands.kv.options import At, Level, RequestId, read_options
 from zraft.cli.commands.shell.remote import TIMEOUT_MS, RemoteClass
 from zraft.cli.errors import MethodRaised
 from zraft.cli.options import CommandContext, command
+from zraft.cli.output import document_of
 from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import to_bytes, write_value
@@ -79,13 +80,7 @@ def call(
                 raise
         returned = _returned(f"{name}.{method}", body)
         result = _as_json(run, remote, method, returned, has_records=prepared.has_records)
-    document = {
-        "schema": "zraft.call/1",
-        "ok": True,
-        "class": name,
-        "method": method,
-        "result": result,
-    }
+    document = document_of("zraft.call/1", **{"class": name}, method=method, result=result)
     run.out.result(document, lambda: _print_result(run, result))
 
 
@@ -166,5 +161,5 @@ def _print_methods(run: CommandContext, name: str, found: shell.Methods) -> None
         for one in found.methods
     ]
     methods = msgspec.to_builtins(found.methods)
-    document = {"schema": "zraft.call.methods/1", "ok": True, "class": name, "methods": methods}
+    document = document_of("zraft.call.methods/1", **{"class": name}, methods=methods)
     run.out.result(document, lambda: run.out.table(["KIND", "METHOD", ""], rows))

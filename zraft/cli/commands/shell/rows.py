@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
 
-from zraft.cli.output import Cell, Output
+from zraft.cli.output import Cell, Output, document_of
 from zraft.cli.shared.values import write_value
 from zraft.machine.objects.shell import Selected
 
@@ -36,19 +36,14 @@ _SEPARATORS = ";\t\r\n"
 
 def print_rows(out: Output, selected: Selected) -> None:
     """Print a table for people, or one JSON document."""
-    document = {
-        "schema": "zraft.sql/1",
-        "ok": True,
-        "columns": selected.columns,
-        "rows": [[*map(_in_json, row)] for row in selected.rows] if out.machine else [],
-    }
+    values = [[*map(_in_json, row)] for row in selected.rows] if out.machine else []
 
     def human() -> None:
         if selected.columns:
             rows = [[*map(_in_table, row)] for row in selected.rows]
             out.table(selected.columns, rows)
 
-    out.result(document, human)
+    out.result(document_of("zraft.sql/1", columns=selected.columns, rows=values), human)
 
 
 def print_csv(out: Output, selected: Selected) -> None:

@@ -19,7 +19,7 @@ from zraft.cli.errors import (
     usage_error,
 )
 from zraft.cli.options import CommandContext
-from zraft.cli.output import plural
+from zraft.cli.output import document_of, plural
 from zraft.inputs.files import read_text
 from zraft.inputs.text import printable
 from zraft.inputs.units import format_size
@@ -51,10 +51,8 @@ def choose_profiles(name: str | None, nodes: int | None, *, is_long: bool) -> li
 def list_profiles(run: CommandContext, profiles: Sequence[Profile]) -> int:
     """Print the bounds of profiles."""
     rows = [[one.name, _nodes_text(one), str(one.moves), _bounds_text(one)] for one in profiles]
-    run.out.result(
-        {"schema": "zraft.sim.profiles/1", "ok": True, "profiles": [*map(_bounds, profiles)]},
-        lambda: run.out.table(["PROFILE", "NODES", "MOVES", "AT MOST"], rows),
-    )
+    document = document_of("zraft.sim.profiles/1", profiles=[*map(_bounds, profiles)])
+    run.out.result(document, lambda: run.out.table(["PROFILE", "NODES", "MOVES", "AT MOST"], rows))
     return EXIT_OK
 
 
@@ -174,20 +172,20 @@ def _document(report: Report, broken: str | None, file: str | None) -> dict[str,
     if report.found is not None:
         profile, example = report.found
         found = {"profile": profile.name, "file": file, **example._asdict()}
-    return {
-        "schema": "zraft.sim.explore/1",
-        "ok": report.verdict is Verdict.CLEAN,
-        "verdict": report.verdict.value,
-        "limit": report.limit,
-        "bug": broken,
-        "states": report.states,
-        "elapsed_ms": report.elapsed_ms,
-        "profiles": [
+    return document_of(
+        "zraft.sim.explore/1",
+        ok=report.verdict is Verdict.CLEAN,
+        verdict=report.verdict.value,
+        limit=report.limit,
+        bug=broken,
+        states=report.states,
+        elapsed_ms=report.elapsed_ms,
+        profiles=[
             _bounds(one.profile) | {"searched_moves": one.depth, "states": one.states}
             for one in report.progress
         ],
-        "counterexample": found,
-    }
+        counterexample=found,
+    )
 
 
 def play_file(file: str, broken: str | None, watcher: Watcher | None = None) -> Played:
@@ -201,16 +199,9 @@ def play_file(file: str, broken: str | None, watcher: Watcher | None = None) -> 
 
 def show_play(run: CommandContext, file: str, broken: str | None) -> int:
     """Play an interaction file, print its steps and the verdict, and return the exit code."""
-    lines, violation, differs_at = play_file(file, broken)
-    verdict = "✓ no violation" if violation is None else f"✗ {violation}"
-    document = {
-        "schema": "zraft.sim.play/1",
-        "ok": violation is None,
-        "violation": violation,
-        "differs_at": differs_at,
-        "trace": lines,
-    }
-    run.out.result(document, lambda: run.out.lines([*lines, verdict]))
-    if differs_at is not None:
-        run.out.warning(f"from line {differs_at} on, this run differs from the recorded one")
-    return EXIT_OK if violation is None else EXIT_CHECK_FAILED
+    played = play_file(file, broken)
+    verdict = "✓ no violation" if played.ok else f"✗ {played.violation}"
+    run.out.result(played, lambda: run.out.lines([*played.trace, verdict]))
+    if played.differs_at is not None:
+        run.out.warning(f"from line {played.differs_at} on, this run differs from the recorded one")
+    return EXIT_OK if played.ok else EXIT_CHECK_FAILED

@@ -17,6 +17,7 @@ from zraft.cli.commands.sqlite.verbs import (
 )
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext, command
+from zraft.cli.output import document_of
 from zraft.cli.parameters import option, switch
 from zraft.cli.shared.before import parse_time
 from zraft.errors import ControlError
@@ -90,8 +91,8 @@ def _list(run: CommandContext, name: str, limit: int) -> None:
             out.message(f"these are the last {limit}; --limit {total} lists all")
         out.hint(suggest("sqlite undo", name, at="TIME") + " shows one, and asks")
 
-    fields = {"name": name, "commits": commits, "more": total > limit}
-    out.result({"schema": "zraft.sqlite.commits/1", "ok": True, **fields}, human)
+    document = document_of("zraft.sqlite.commits/1", name=name, commits=commits, more=total > limit)
+    out.result(document, human)
 
 
 def _reverse(run: CommandContext, name: str, time_us: int, *, yes: bool) -> None:
@@ -115,9 +116,9 @@ def _reverse(run: CommandContext, name: str, time_us: int, *, yes: bool) -> None
                     error.why = "\n".join([error.why, *lines])
                 raise
         reversal.apply()
-    fields = {"name": name, "commit": commit_fields(reversal.commit), "tables": tables}
+    commit = commit_fields(reversal.commit)
     shown = [f'OK  undid a commit of "{name}"', *(map(escape_controls, lines) if yes else ())]
-    document = {"schema": "zraft.sqlite.undo/1", "ok": True, **fields}
+    document = document_of("zraft.sqlite.undo/1", name=name, commit=commit, tables=tables)
     run.out.result(document, lambda: run.out.lines(shown))
 
 

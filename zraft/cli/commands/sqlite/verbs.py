@@ -12,7 +12,7 @@ from zraft.advice import suggest
 from zraft.cli.commands.shell.remote import advice_on_class
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext, command, noun
-from zraft.cli.output import Cell
+from zraft.cli.output import Cell, document_of
 from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.before import Before, parse_time
 from zraft.cli.shared.connect import connected
@@ -111,7 +111,7 @@ def import_(
             run.out.message("programs that use the replaced database must connect again")
 
     fields = {"name": name, "file": file, "size_bytes": size, "replaced": has_replaced}
-    run.out.result({"schema": "zraft.sqlite.import/1", "ok": True, **fields}, human)
+    run.out.result(document_of("zraft.sqlite.import/1", **fields), human)
 
 
 @command(
@@ -151,12 +151,12 @@ def export(
             size, period = export_file(
                 database, path, run.out, may_replace=yes, before_us=before_us
             )
-    fields = {"name": name, "file": file, "size_bytes": size}
+    document = document_of("zraft.sqlite.export/1", name=name, file=file, size_bytes=size)
     lines = [f'OK  exported "{name}" to {file} ({rounded_size(size)})']
     if period:
         last, first = period.last_commit, period.next_commit
-        fields |= {"last_commit": commit_fields(last), "next_commit": commit_fields(first)}
-        fields["dropped"] = period.is_dropped
+        document |= {"last_commit": commit_fields(last), "next_commit": commit_fields(first)}
+        document["dropped"] = period.is_dropped
         lines.append(f"last commit in the file: {commit_text(last)}")
         if period.is_dropped:
             lines.append(
@@ -167,7 +167,6 @@ def export(
             lines.append(
                 "so this is the present state; to undo its last commit, give that commit's time"
             )
-    document = {"schema": "zraft.sqlite.export/1", "ok": True, **fields}
     run.out.result(document, lambda: run.out.lines(lines))
 
 
@@ -196,7 +195,7 @@ def list_(
     need_apsw()
     found = _summaries(run) if name is None else [_summary(run, name)]
     databases = [one._asdict() for one in found]
-    document = {"schema": "zraft.sqlite.list/1", "ok": True, "databases": databases}
+    document = document_of("zraft.sqlite.list/1", databases=databases)
     run.out.result(document, lambda: _print_list(run, found))
 
 
@@ -258,5 +257,5 @@ def drop(run: CommandContext, name: Name, yes: bool = switch("Do it without aski
         confirm(run, what, flag="--yes", again=suggest("sqlite drop", name))
     with opened(run, name) as database, run.out.working("dropping"):
         catalog.drop(database)
-    document = {"schema": "zraft.sqlite.drop/1", "ok": True, "name": name}
+    document = document_of("zraft.sqlite.drop/1", name=name)
     run.out.result(document, lambda: run.out.line(f'OK  dropped "{name}"'))
