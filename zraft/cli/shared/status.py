@@ -11,7 +11,7 @@ from zraft.cli.output import Cell, Output, join_and, plural
 from zraft.cli.shared.tables import print_fitted
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.connect.view import survey
-from zraft.cluster.faults.descriptions import cut_off, fault_document, one_line
+from zraft.cluster.faults.descriptions import cut_off, one_line, summary_of
 from zraft.cluster.faults.faults import faults_of
 from zraft.cluster.health.problems.codes import Problem
 from zraft.cluster.health.quorum import Electorate
@@ -61,7 +61,7 @@ def status_with_faults(facts: Facts, held: Sequence[FaultView] = ()) -> Status:
     """Return the status, with the nodes' faults and those that only the supervisors know."""
     status, statuses = status_of(facts), dict(facts.statuses)
     views = {fault.id: fault for fault in (*faults_of(statuses), *held)}
-    status.faults = [*map(fault_document, views.values())]
+    status.faults = [*map(summary_of, views.values())]
     status.cut_off = cut_off([*statuses], status.faults, Electorate.of(facts.newest, statuses))
     return status
 

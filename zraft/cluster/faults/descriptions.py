@@ -2,71 +2,57 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Sequence
 
 from zraft.call_faults import kinds as call_kinds
 from zraft.cluster.faults.views import FaultView
 from zraft.cluster.health.quorum import Electorate
+from zraft.cluster.health.status import FaultSummary
 from zraft.faults.node_faults import COUNTED, parameters
 from zraft.inputs.units import format_ms
-from zraft.protocol.node import CUTS, NODE_FAULTS, CallSelector
+from zraft.protocol.node import CUTS
 
 NOTHING = "–"
 
 
-def fault_document(fault: FaultView) -> dict[str, Any]:
-    """Return a fault for `--json`."""
-    document: dict[str, Any] = {"id": fault.id, "kind": fault.kind}
-    if fault.calls is not None:
-        document |= _call_fault_fields(fault.calls, fault.delay_ms)
+def summary_of(fault: FaultView) -> FaultSummary:
+    """Return a fault as commands report it."""
+    shown = FaultSummary(
+        id=fault.id,
+        kind=fault.kind,
+        links=[f"{one}:{other}" for one, other in fault.links],
+        by=fault.by,
+        age_s=round(fault.age_ms / 1000, 1),
+        expires_s=None if fault.left_ms is None else round(fault.left_ms / 1000, 1),
+        hits=fault.hits,
+        where=where(fault),
+        params=params(fault),
+    )
+    if len(shown.links) == 1:
+        shown.link = shown.links[0]
+    if (calls := fault.calls) is not None:
+        key = calls.key.decode(errors="backslashreplace") or None
+        shown.key, shown.prefix = (None, key) if calls.prefix else (key, None)
+        shown.call, shown.lease = calls.call or None, calls.lease or None
+        shown.nth = calls.nth if calls.seed is None else None
+        shown.times, shown.seed, shown.delay_ms = calls.times, calls.seed, fault.delay_ms
     elif fault.nodes:
-        document |= _node_fault_fields(fault)
+        shown.nodes, shown.seed = fault.nodes, fault.seed
+        if fault.on:
+            shown.on, shown.rate = fault.on, fault.rate
     elif fault.kind == "partition":
-        document["groups"] = fault.groups
+        shown.groups = fault.groups
     elif fault.kind == "isolate":
-        document["nodes"] = [name for group in fault.groups for name in group]
-    document["links"] = [f"{one}:{other}" for one, other in fault.links]
-    if len(fault.links) == 1:
-        document["link"] = document["links"][0]
-    if fault.kind not in CUTS | NODE_FAULTS and fault.calls is None:
-        document |= {"rate": fault.rate, "messages": fault.messages, "seed": fault.seed}
+        shown.nodes = [name for group in fault.groups for name in group]
+    elif fault.kind not in CUTS:
+        shown.rate, shown.messages, shown.seed = fault.rate, fault.messages, fault.seed
+    if fault.kind in {"delay", "disk-slow"}:
+        shown.delay_ms, shown.jitter_ms = fault.delay_ms, fault.jitter_ms
     if fault.kind == "delay":
-        dist = "normal" if fault.normal else "uniform"
-        document |= {"delay_ms": fault.delay_ms, "jitter_ms": fault.jitter_ms, "dist": dist}
-    return document | {
-        "by": fault.by,
-        "age_s": round(fault.age_ms / 1000, 1),
-        "expires_s": None if fault.left_ms is None else round(fault.left_ms / 1000, 1),
-        "hits": fault.hits,
-        "where": where(fault),
-        "params": params(fault),
-    }
-
-
-def _call_fault_fields(calls: CallSelector, delay_ms: int) -> dict[str, Any]:
-    key = calls.key.decode(errors="backslashreplace") or None
-    return {
-        "key": None if calls.prefix else key,
-        "prefix": key if calls.prefix else None,
-        "call": calls.call or None,
-        "lease": calls.lease or None,
-        "nth": calls.nth if calls.seed is None else None,
-        "times": calls.times,
-        "seed": calls.seed,
-        "delay_ms": delay_ms,
-    }
-
-
-def _node_fault_fields(fault: FaultView) -> dict[str, Any]:
-    fields: dict[str, Any] = {"nodes": fault.nodes, "seed": fault.seed}
-    if fault.on:
-        fields |= {"on": fault.on, "rate": fault.rate}
-    if fault.kind == "disk-slow":
-        fields |= {"delay_ms": fault.delay_ms, "jitter_ms": fault.jitter_ms}
+        shown.dist = "normal" if fault.normal else "uniform"
     if fault.kind == "clock":
-        fields |= {"clock_rate": fault.clock_rate, "jump_ms": fault.jump_ms, "only": fault.only}
-    return fields
+        shown.clock_rate, shown.jump_ms, shown.only = fault.clock_rate, fault.jump_ms, fault.only
+    return shown
 
 
 def where(fault: FaultView) -> str:
@@ -123,23 +109,18 @@ def _counted(kind: str) -> str:
     return next((word for name, word in counted.items() if name == kind), "dropped")
 
 
-def one_line(document: Mapping[str, Any]) -> str:
+def one_line(fault: FaultSummary) -> str:
     """Return the line of `cluster status` about a fault: `f3 delay n5:n2 200±50ms (18s left)`."""
-    left_s = document["expires_s"]
+    left_s = fault.expires_s
     until = "until healed" if left_s is None else f"{format_ms(left_s * 1000)} left"
-    numbers = "" if document["params"] == NOTHING else f" {document['params']}"
-    done = f"{document['hits']} {_counted(document['kind'])}"
-    return f"{document['id']} {document['kind']} {document['where']}{numbers} ({until}, {done})"
+    numbers = "" if fault.params == NOTHING else f" {fault.params}"
+    done = f"{fault.hits} {_counted(fault.kind)}"
+    return f"{fault.id} {fault.kind} {fault.where}{numbers} ({until}, {done})"
 
 
-def sides(names: Sequence[str], faults: Iterable[Mapping[str, Any]]) -> list[list[str]]:
+def sides(names: Sequence[str], faults: Iterable[FaultSummary]) -> list[list[str]]:
     """Return the connected components of the links that work both ways, largest first."""
-    cut = {
-        tuple(link.split(":"))
-        for fault in faults
-        if fault["kind"] in CUTS
-        for link in fault["links"]
-    }
+    cut = {tuple(link.split(":")) for fault in faults if fault.kind in CUTS for link in fault.links}
     left, found = list(names), []
     while left:
         side = [left.pop(0)]
@@ -152,7 +133,7 @@ def sides(names: Sequence[str], faults: Iterable[Mapping[str, Any]]) -> list[lis
 
 
 def cut_off(
-    names: Sequence[str], faults: Iterable[Mapping[str, Any]], electorate: Electorate | None = None
+    names: Sequence[str], faults: Iterable[FaultSummary], electorate: Electorate | None = None
 ) -> list[str]:
     """Return the nodes on sides that have no quorum, empty when nothing is cut."""
     found = sides(names, faults)

@@ -5,9 +5,9 @@ A value that no node has reported is None, never a guess.
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Sequence
 
-from msgspec import Struct, field
+from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from zraft.advice import Text
@@ -106,6 +106,39 @@ class Members(Struct):
     joining: list[str]
 
 
+class FaultSummary(Struct, kw_only=True):
+    """An active fault. What does not apply to its kind is unset; see `FaultSpec` for the terms."""
+
+    id: str
+    kind: str
+    key: str | UnsetType | None = UNSET
+    prefix: str | UnsetType | None = UNSET
+    call: str | UnsetType | None = UNSET
+    lease: int | UnsetType | None = UNSET
+    nth: int | UnsetType | None = UNSET
+    times: int | UnsetType = UNSET
+    groups: list[list[str]] | UnsetType = UNSET
+    nodes: list[str] | UnsetType = UNSET
+    links: list[str]
+    link: str | UnsetType = UNSET  # if there is only one
+    on: Sequence[str] | UnsetType = UNSET
+    rate: float | UnsetType = UNSET
+    messages: list[str] | UnsetType = UNSET
+    seed: int | UnsetType | None = UNSET
+    delay_ms: int | UnsetType = UNSET
+    jitter_ms: int | UnsetType = UNSET
+    dist: str | UnsetType = UNSET
+    clock_rate: float | UnsetType = UNSET
+    jump_ms: int | UnsetType = UNSET
+    only: str | UnsetType | None = UNSET
+    by: str
+    age_s: float
+    expires_s: float | None
+    hits: int
+    where: str
+    params: str
+
+
 class Status(Result, tag="zraft.cluster.status/1", kw_only=True):
     """A cluster at one moment. It is `ok` if any node answers."""
 
@@ -137,7 +170,7 @@ class Status(Result, tag="zraft.cluster.status/1", kw_only=True):
     key_warnings: list[str]
     timeout_warnings: list[str]
     # These need more than the facts, so `observe` adds them.
-    faults: list[dict[str, Any]] = field(default_factory=list)
+    faults: list[FaultSummary] = field(default_factory=list)
     cut_off: list[str] = field(default_factory=list)
     tls_warnings: list[str] = field(default_factory=list)
 

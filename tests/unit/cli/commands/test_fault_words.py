@@ -14,11 +14,11 @@ from zraft.cli.commands.fault.links import parse_links, parse_messages
 from zraft.cluster.connect.targets import NodeView
 from zraft.cluster.faults.descriptions import (
     cut_off,
-    fault_document,
     hits,
     one_line,
     params,
     sides,
+    summary_of,
     where,
 )
 from zraft.cluster.faults.views import FaultView
@@ -128,25 +128,25 @@ def test_a_fault_is_shown_as_published() -> None:
         hits=87,
     )
     assert (where(slow), params(slow), hits(slow)) == ("n5:n2", "200±50ms normal", "87 delayed")
-    document = fault_document(slow)
+    document = summary_of(slow)
     assert one_line(document) == "f1 delay n5:n2 200±50ms normal (18.0s left, 87 delayed)"
-    assert (document["link"], document["delay_ms"], document["expires_s"]) == ("n5:n2", 200, 18.0)
+    assert (document.link, document.delay_ms, document.expires_s) == ("n5:n2", 200, 18.0)
     lossy = fault("drop", [("n1", "n2"), ("n2", "n1")], rate=0.3, messages=["append"])
     assert (where(lossy), params(lossy)) == ("all links between n1,n2", "30% of append")
-    assert fault_document(cut)["groups"] == [["n1", "n2"], ["n3", "n4", "n5"]]
+    assert summary_of(cut).groups == [["n1", "n2"], ["n3", "n4", "n5"]]
 
 
 def test_sides_are_who_can_talk_to_whom_in_any_way() -> None:
     """One cut direction is enough to separate; a bridge joins both of its sides."""
-    halves = fault_document(between(["n1", "n2"], ["n3", "n4", "n5"]))
+    halves = summary_of(between(["n1", "n2"], ["n3", "n4", "n5"]))
     assert sides(NAMES, [halves]) == [["n3", "n4", "n5"], ["n1", "n2"]]
     assert cut_off(NAMES, [halves]) == ["n1", "n2"]
-    one_way = fault_document(fault("one-way", [("n2", name) for name in NAMES if name != "n2"]))
+    one_way = summary_of(fault("one-way", [("n2", name) for name in NAMES if name != "n2"]))
     assert cut_off(NAMES, [one_way]) == ["n2"]
-    lossy = fault_document(fault("drop", [("n1", "n2")], rate=0.5))
+    lossy = summary_of(fault("drop", [("n1", "n2")], rate=0.5))
     assert cut_off(NAMES, [lossy, halves, one_way]) == ["n1", "n2"]
     assert cut_off(NAMES, [lossy]) == []
-    bridge = fault_document(fault("one-way", [("n1", "n5"), ("n1", "n4"), ("n2", "n4")]))
+    bridge = summary_of(fault("one-way", [("n1", "n5"), ("n1", "n4"), ("n2", "n4")]))
     assert sides(NAMES, [bridge]) == [NAMES]
 
 

@@ -10,7 +10,7 @@ from tests.support.statuses import NAMES, answer
 from tests.unit.cli.commands.test_fault_words import between, fault
 from zraft.cli.commands.fault.effects import explain
 from zraft.cluster.connect.targets import resolve, views
-from zraft.cluster.faults.descriptions import cut_off, fault_document
+from zraft.cluster.faults.descriptions import cut_off, summary_of
 from zraft.cluster.health.conditions import leadership, lost_quorum, unmet
 from zraft.cluster.health.quorum import SEARCH_LIMIT, Electorate, assess_quorum, quorum_answers
 from zraft.cluster.health.voters import may_fail
@@ -111,7 +111,7 @@ def test_the_note_of_a_fault_counts_voters(members, cut, note):
 
 
 def test_the_side_with_fewer_voters_is_cut_off():
-    faults = [fault_document(between(NAMES[:2], NAMES[2:]))]
+    faults = [summary_of(between(NAMES[:2], NAMES[2:]))]
     assert cut_off(NAMES, faults, Electorate.newest(cluster(LEARNERS))) == NAMES[2:]
 
 

@@ -5,25 +5,42 @@ from __future__ import annotations
 from typing import get_args
 
 from zraft.advice import suggest
-from zraft.cli.commands.fault.group import SCHEMA, SILENT_HOSTS, app, parse_choice
+from zraft.cli.commands.fault.group import SILENT_HOSTS, app, parse_choice
 from zraft.cli.durations import format_ms
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import join_and
 from zraft.cli.parameters import argument, option, switch
 from zraft.cluster.control import Cluster
-from zraft.cluster.faults.descriptions import fault_document, hits, params, where
+from zraft.cluster.faults.descriptions import hits, params, summary_of, where
 from zraft.cluster.faults.faults import heal_direct_faults
+from zraft.cluster.health.status import FaultSummary
 from zraft.errors import ControlError, Unavailable
 from zraft.protocol.node import FaultKind
+from zraft.protocol.results import Result
 
 COLUMNS = ("ID", "KIND", "WHERE", "PARAMS", "BY", "AGE", "LEFT", "HITS")
+
+
+class FaultList(Result, tag="zraft.faults/1"):
+    """The active faults."""
+
+    faults: list[FaultSummary]
+
+
+class Healed(Result, tag="zraft.faults/1", kw_only=True):
+    """The ids of the healed faults, the nodes that may keep them, and the faults that are left."""
+
+    action: str = "heal"
+    healed: list[str]
+    missed: list[str]
+    silent: list[str]
+    faults: list[FaultSummary]
 
 
 @command(app, "fault list", examples=["zraft fault list", "zraft fault list --json"])
 def list_(run: CommandContext) -> None:
     """List the active faults and how many messages or operations each has hit."""
     faults = Cluster.open(run.cluster, run.environ).faults.list()
-    document = {"schema": SCHEMA, "ok": True, "faults": [fault_document(f) for f in faults]}
     rows = [
         [
             fault.id,
@@ -44,7 +61,7 @@ def list_(run: CommandContext) -> None:
         else:
             run.out.message("no active faults")
 
-    run.out.result(document, human)
+    run.out.result(FaultList([*map(summary_of, faults)]), human)
 
 
 @command(
@@ -73,15 +90,13 @@ def heal(
         healed += heal_direct_faults(cluster)
     missed = healed[0].missed if healed else []
     silent = healed[0].silent if healed else []
-    document = {
-        "schema": SCHEMA,
-        "ok": not (missed or silent),
-        "action": "heal",
-        "healed": [fault.id for fault in healed],
-        "missed": missed,
-        "silent": silent,
-        "faults": [fault_document(fault) for fault in cluster.faults.list()],
-    }
+    result = Healed(
+        ok=not (missed or silent),
+        healed=[fault.id for fault in healed],
+        missed=missed,
+        silent=silent,
+        faults=[*map(summary_of, cluster.faults.list())],
+    )
 
     def human() -> None:
         if not healed:
@@ -89,7 +104,7 @@ def heal(
         for fault in healed:
             run.out.line(f"healed {fault.id} {fault.kind} {where(fault)} ({hits(fault)})")
 
-    run.out.result(document, human)
+    run.out.result(result, human)
     if silent:
         raise Unavailable(
             f"{join_and(silent)} may keep it: {SILENT_HOSTS}",

@@ -11,6 +11,22 @@ from zraft.cli.targets import ExpectTerm, Seed
 from zraft.errors import ControlError
 from zraft.faults.crashpoints import POINTS
 from zraft.protocol.node import CrashAt
+from zraft.protocol.results import Result
+
+
+class Armed(Result, tag="zraft.fault.crash/1", kw_only=True):
+    """The nodes that will crash at a point."""
+
+    action: str = "crash-at"
+    target: str
+    resolved: list[str]
+    point: str
+
+
+class CrashPoints(Result, tag="zraft.fault.crash-points/1"):
+    """The `name` and the `meaning` of each point."""
+
+    points: list[dict[str, str]]
 
 
 @command(
@@ -44,14 +60,6 @@ def crash_at(
     goal = resolve_running(run, given, expect_term, seed)
     for name in goal.names:
         goal.cluster.ask(name, CrashAt(point))
-    document = {
-        "schema": "zraft.fault.crash/1",
-        "ok": True,
-        "action": "crash-at",
-        "target": goal.target,
-        "resolved": goal.names,
-        "point": point,
-    }
 
     def human() -> None:
         run.out.line(f"{join_and(goal.names)} will crash at {point}: {POINTS.get(point, '')}")
@@ -59,17 +67,13 @@ def crash_at(
             "  note: this works like kill -9; the supervisor restarts the node without the point"
         )
 
-    run.out.result(document, human)
+    run.out.result(Armed(target=goal.target, resolved=goal.names, point=point), human)
 
 
 @command(app, "fault crash-points", examples=["zraft fault crash-points"])
 def crash_points(run: CommandContext) -> None:
     """List the points where you can crash a node."""
-    document = {
-        "schema": "zraft.fault.crash-points/1",
-        "ok": True,
-        "points": [{"name": name, "meaning": text} for name, text in POINTS.items()],
-    }
+    result = CrashPoints([{"name": name, "meaning": text} for name, text in POINTS.items()])
 
     def human() -> None:
         run.out.table(("POINT", "MEANING"), [[name, text] for name, text in POINTS.items()])
@@ -78,4 +82,4 @@ def crash_points(run: CommandContext) -> None:
                 f"{plural(len(POINTS), 'point')}; use one: " + suggest("fault crash-at n3 POINT")
             )
 
-    run.out.result(document, human)
+    run.out.result(result, human)

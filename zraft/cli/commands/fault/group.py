@@ -13,9 +13,12 @@ from zraft.cli.options import CommandContext, noun
 from zraft.cli.output import join_and
 from zraft.cli.parameters import option
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, resolve_targets
-from zraft.cluster.faults.descriptions import fault_document
+from zraft.cluster.faults.descriptions import summary_of
 from zraft.cluster.faults.views import FaultView
+from zraft.cluster.health.status import FaultSummary
+from zraft.cluster.members.actions import Leader
 from zraft.errors import ControlError, NotRunning
+from zraft.protocol.results import Result
 
 app = noun(
     "fault",
@@ -30,7 +33,6 @@ app = noun(
     ],
 )
 
-SCHEMA = "zraft.faults/1"
 SILENT_HOSTS = "the supervisors there do not answer"
 
 _RATE = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(%?)")
@@ -46,6 +48,22 @@ class TargetFlags(NamedTuple):
     undo_after: For = None
     expect_term: ExpectTerm = None
     seed: Seed = None
+
+
+class Injected(Result, tag="zraft.faults/1", kw_only=True):
+    """A new fault, which is the only one in `faults`; see `FaultView`."""
+
+    action: str
+    id: str
+    target: str
+    resolved: list[str]  # nodes, or else links
+    for_ms: int | None
+    old: Leader
+    note: str
+    replaced: list[str]
+    missed: list[str]
+    silent: list[str]
+    faults: list[FaultSummary]
 
 
 def resolve_running(
@@ -65,21 +83,20 @@ def report_fault(
 ) -> None:
     """Report the fault and what it means for the cluster."""
     words = [*map(run.out.render, expected_effects(fault, goal))]
-    document = {
-        "schema": SCHEMA,
-        "ok": not (fault.missed or fault.silent),
-        "action": fault.kind,
-        "id": fault.id,
-        "target": target,
-        "resolved": goal.names or [f"{one}:{other}" for one, other in fault.links],
-        "for_ms": None if fault.left_ms is None else fault.age_ms + fault.left_ms,
-        "old": {"leader": goal.leader, "term": goal.term},
-        "note": "; ".join(words),
-        "replaced": fault.replaced,
-        "missed": fault.missed,
-        "silent": fault.silent,
-        "faults": [fault_document(fault)],
-    }
+    result = Injected(
+        ok=not (fault.missed or fault.silent),
+        action=fault.kind,
+        id=fault.id,
+        target=target,
+        resolved=goal.names or [f"{one}:{other}" for one, other in fault.links],
+        for_ms=None if fault.left_ms is None else fault.age_ms + fault.left_ms,
+        old=Leader(goal.leader, goal.term),
+        note="; ".join(words),
+        replaced=fault.replaced,
+        missed=fault.missed,
+        silent=fault.silent,
+        faults=[summary_of(fault)],
+    )
 
     def human() -> None:
         run.out.paragraph(f"{fault.id} {what}   heal: " + suggest("fault heal", fault.id))
@@ -94,7 +111,7 @@ def report_fault(
         if fault.silent:
             run.out.paragraph(f"  not in force on {join_and(fault.silent)}: {SILENT_HOSTS}")
 
-    run.out.result(document, human)
+    run.out.result(result, human)
 
 
 def lasting(for_ms: int | None) -> str:

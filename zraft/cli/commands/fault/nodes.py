@@ -23,6 +23,7 @@ from zraft.cli.commands.fault.group import (
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.options import CommandContext, command
+from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.targets import Targets, resolve_targets
 from zraft.cluster.faults.faults import CLI, Faults
@@ -164,15 +165,15 @@ def disk_rot(
         undo = suggest("fault heal", fields["id"])
         lines += ["  heal: " + heal, "  or flip the bit back: " + undo]
     del fields["name"]
-    document = {**fields, "ok": True, "target": target, "resolved": [name]}
+    document = fields | {"target": target, "resolved": [name]}
     run.out.result(document, lambda: run.out.lines(map(run.out.render, lines)))
 
 
 def _flip_bit(faults: Faults, name: str, file: RottingFile, seed: int) -> _Damage:
     rot = faults.disk_rot(name, file, confirmed=True, seed=seed, owner=CLI)
-    head = {"schema": "zraft.fault.rot/1", "action": "disk-rot", "id": f"{name}-{file}"}
+    head = document_of("zraft.fault.rot/1", action="disk-rot", id=f"{name}-{file}", file=file)
     unless = "" if file == "wal" else ", unless its log still has all entries"
-    return {**head, "file": file, **asdict(rot)}, [
+    return head | asdict(rot), [
         f"flipped bit {rot.bit} at offset {rot.offset} of {rot.path} (seed {rot.seed})",
         f"  note: {name} will refuse to start{unless}",
     ]
@@ -180,7 +181,7 @@ def _flip_bit(faults: Faults, name: str, file: RottingFile, seed: int) -> _Damag
 
 def _shorten(faults: Faults, name: str, entries: int, *, is_whole: bool) -> _Damage:
     cut = faults.shorten_log(name, entries, roll_back=is_whole, confirmed=True)
-    head = {"schema": "zraft.fault.shorten/1", "action": "roll-back" if is_whole else "shorten"}
+    head = document_of("zraft.fault.shorten/1", action="roll-back" if is_whole else "shorten")
     done = "rolled back the directory" if is_whole else "shortened the log"
     return head | asdict(cut), [
         f"{done} of {name} from index {cut.index_before} to {cut.last_index}",
