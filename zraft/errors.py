@@ -79,6 +79,7 @@ class ZraftError(PicklableError):
     code: ClassVar[str] = "error"
     exit_code: ClassVar[int] = 1
     passes: bool = False
+    section = ""  # for zraft's own code: that of the settings which a supervisor has refused
     # The replicated result of a user's command that raises has all attributes but such ones.
     __advice__: tuple[Text, ...] | None = None
     __advisor__ = Advisor()

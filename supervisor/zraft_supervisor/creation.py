@@ -36,7 +36,7 @@ from zraft.cluster.connect.ports import (
 )
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.config import Config, to_recorded
-from zraft.errors import EXIT_LOCKED, ConfigError, ControlError, SupervisorError
+from zraft.errors import EXIT_LOCKED, ConfigError, ControlError, SupervisorError, ZraftError
 from zraft.protocol.supervisor import Progress, Up
 from zraft.storage.directory import NamedMember, create_member, new_id
 from zraft.storage.files import OS_FILES, replace_file
@@ -337,10 +337,14 @@ def with_etcd(up: Up, cluster: ClusterFile, own_ports: Collection[int] = ()) -> 
     def at(first_port: int) -> ClusterFile:
         return _with_section(cluster, section | {"listen": host_and_port(host, first_port)})
 
-    check_gateways(at(port), recorded_config(at(port)))  # before anything binds the address
-    if port:
-        _check_ports(at(port), own_ports)
-        return at(port)
+    try:
+        check_gateways(at(port), recorded_config(at(port)))  # before anything binds the address
+        if port:
+            _check_ports(at(port), own_ports)
+            return at(port)
+    except ZraftError as error:
+        error.section = "etcd"
+        raise
     start = int(cluster.cluster_id, 16) % len(FREE_PORTS)  # so that clusters rarely compete
     before = [cluster.etcd_listen[1]] if cluster.etcd_listen else []
     for first_port in (*before, *FREE_PORTS[start:], *FREE_PORTS[:start]):

@@ -407,12 +407,13 @@ class ControlFailure(msgspec.Struct, tag="error", frozen=True):
     exit_code: int = 2
     passes: bool = False  # the failure is transient: retry
     advice: list[tuple[str | Command, ...]] | None = None  # `try_` as values; 0.14.0 sends none
+    section: str = ""  # of the settings, if those were refused
 
     @classmethod
     def of(cls, error: ZraftError) -> Self:
         """Return the reply for an exception."""
         failure = cls(error.code, error.what, error.why, [], error.exit_code, error.passes)
-        return failure.with_advice(*error.advice)
+        return msgspec.structs.replace(failure, section=error.section).with_advice(*error.advice)
 
     def with_advice(self, *steps: Text, advisor: Advisor = Advisor()) -> Self:
         """Return this failure with these things to try."""

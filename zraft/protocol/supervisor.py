@@ -30,6 +30,9 @@ FULL_DISK_BYTES = 4 << 20
 STOPPING = "supervisor.stopping"
 """The error code of a supervisor that is about to exit; retry with the next one."""
 
+UNUSABLE_FILE = "the etcd API cannot use"
+"""The start of the error about a TLS file. Of a gateway's error, a supervisor has only the text."""
+
 Action = Literal["kill", "stop", "start", "restart", "pause", "resume"]
 Step = Literal["created", "spawned", "ready", "recovering", "failed", "adopted", "warning"]
 RottingFile = Literal["wal", "snapshot"]
@@ -100,6 +103,11 @@ class GatewayRow(msgspec.Struct, frozen=True, kw_only=True):
     tls_warnings: list[str] = []
     other_authorities: list[Validity] = []  # CAs that some clients may depend on
     handshake_error: str = ""  # the last one, while all handshakes fail and it serves no client
+
+    @property
+    def has_unusable_file(self) -> bool:
+        """Whether its last process failed because of a TLS file."""
+        return UNUSABLE_FILE in self.message
 
 
 class NodeRow(msgspec.Struct, frozen=True, kw_only=True):

@@ -410,7 +410,7 @@ def error_of(failure: ControlFailure) -> ZraftError:
     """Rebuild the exception that a `ControlFailure` describes."""
     kind = _kinds().get(failure.code, ControlError)
     error = kind(failure.message, why=failure.why, try_=failure.steps)
-    error.passes = failure.passes
+    error.passes, error.section = failure.passes, failure.section
     if error.code != failure.code:
         error.code = failure.code  # type: ignore[misc]  # a code that this version does not know
     if error.exit_code != failure.exit_code:

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from zraft import clock
 from zraft.advice import Advisor, Text, quoted, suggest
-from zraft.cluster.checks.gateway_texts import GatewayCause, gateway_cause
 from zraft.config import BUILT_IN_MACHINE, Config, Etcd
 from zraft.errors import EXIT_CONFIG, ConfigError
 from zraft.inputs.settings import TLS_FILES
@@ -78,7 +77,7 @@ def gateway_failure(name: str, row: GatewayRow | None) -> ControlFailure | None:
             "cluster up --etcd off", note="closes the ports, and forgets their TLS files and CA"
         ),
     ]
-    if gateway_cause(row.message) is GatewayCause.TLS_FILE:
+    if row.has_unusable_file:
         try_ = [
             "repair that file, or put the earlier one back",
             "then " + suggest("node start", name),

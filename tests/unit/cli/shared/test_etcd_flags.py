@@ -14,10 +14,12 @@ from zraft.cluster.checks.gateways import INSECURE, gateway_failure
 from zraft.cluster.control import Cluster, UpResult
 from zraft.cluster.lifecycle.environments import unused_settings_warnings
 from zraft.config import Etcd
-from zraft.errors import ConfigError, ControlError
+from zraft.errors import ConfigError, ControlError, ZraftError
 from zraft.local import up_spec
+from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import GatewayRow, Up
 from zraft.topology.paths import cluster_dir, read_cluster
+from zraft.transport.control import error_of
 from zraft_supervisor import creation
 from zraft_supervisor.creation import with_etcd
 from zraft_supervisor.layout import ClusterDirs
@@ -38,7 +40,10 @@ def record(spec, environ, _progress):
         cluster = creation.new_cluster(ClusterDirs(directory, directory), up, os.environ)
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(directory)
-        creation.write_cluster_file(directory, with_etcd(up, cluster))
+        try:
+            creation.write_cluster_file(directory, with_etcd(up, cluster))
+        except ZraftError as error:
+            raise error_of(ControlFailure.of(error)) from None
     fields = dict.fromkeys(["created", "already_running", "elapsed_ms", "term", "elected_ms"], 1)
     place = {"name": spec.name, "directory": str(directory), "transport": "ipc"}
     lists = {name: [] for name in ("started", "left_paused", "nodes", "warnings", "etcd_urls")}
@@ -67,6 +72,12 @@ def test_a_restore_takes_the_flags_for_tls_and_says_who_has_access(zraft, flags)
     assert line in zraft("cluster up")
     assert OPEN not in said
     assert "host code" not in said
+
+
+def test_a_restore_says_how_to_go_on_without_the_backups_gateways(zraft):
+    said = zraft(f"{RESTORE} --with-settings", exits=78)
+    assert "/old.pem" in said
+    assert "leaves out the backup's etcd gateways" in said
 
 
 def test_a_restore_warns_of_a_port_that_is_more_open_than_the_backup(zraft):

@@ -25,7 +25,6 @@ from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdFlags, EtcdI
 from zraft.cli.shared.hosts import check_absent, wait_for_hosts
 from zraft.cluster.backup.results import RestoreResult
 from zraft.cluster.backup.revisions import revision_warnings
-from zraft.cluster.checks.gateway_texts import gateway_cause
 from zraft.errors import ControlError, ZraftError
 
 if TYPE_CHECKING:
@@ -170,7 +169,7 @@ def restore_backup(
         if isinstance(error, UpFailed) and not (source.etcd or source.imported):
             verify = suggest("backup verify", path, note="lists the keys that are valid again")
             error.advice = (*error.advice, verify)
-        elif flags.with_settings and settings["etcd"]["listen"] and gateway_cause(error.what):
+        elif flags.with_settings and settings["etcd"]["listen"] and error.section == "etcd":
             error.advice = (*error.advice, "--etcd off    leaves out the backup's etcd gateways")
         raise
     if address and hosts is None:
