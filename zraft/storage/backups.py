@@ -46,6 +46,7 @@ SNAPSHOTS = "snap"
 WAL = "wal"
 PIECE_BYTES = 4 << 20
 """Written between two syncs. No loop waits for them, but a node on the same disk may."""
+_REMEDY = "use another copy of it, or another backup"
 
 Settings = dict[str, dict[str, int | bool | str]]
 
@@ -235,8 +236,7 @@ def seed_member(
 
 def damaged(what: str, path: Path, why: str, offset: int = 0) -> CorruptLogError:
     """Return the error for a damaged backup."""
-    try_ = "use another copy of it, or another backup"
-    return CorruptLogError(what, path=str(path), offset=offset, why=why, try_=try_)
+    return CorruptLogError(what, path=str(path), offset=offset, why=why, try_=_REMEDY)
 
 
 @contextlib.contextmanager
@@ -245,10 +245,9 @@ def as_backup_error(path: Path) -> Iterator[None]:
     try:
         yield
     except CorruptLogError as error:
-        if error.path != str(path):
-            raise
-        what = error.what.removeprefix(f"{path}: ").removesuffix(f" at byte offset {error.offset}")
-        raise damaged(what, path, error.why, error.offset) from error
+        if error.path == str(path):
+            error.advice = (_REMEDY,)
+        raise
 
 
 def _encode_origin(origin: BackupOrigin) -> bytes:
