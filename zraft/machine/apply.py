@@ -46,6 +46,7 @@ DEFECT = "the state machine"
 """The start of a result that reports a bug in the machine, as opposed to a refusal."""
 UNDONE = "the replicated class has a bug: "
 """The same, if the call is known to have changed nothing."""
+WRONG_RESULT = "returned a value of the wrong type"  # one such bug
 INTERRUPTED = f"{DEFECT} was interrupted: "
 """The same, for a query that took too long."""
 

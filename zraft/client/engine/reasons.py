@@ -99,6 +99,13 @@ class Refusal(NamedTuple):
         """The list of the cluster's classes, if the reason is `NO_CLASS`."""
         return self.text.rpartition("; it holds ")[2]
 
+    def may_concern_row(self, note: bytes) -> bool:
+        """Return whether the method may have returned a `sqlite3.Row`, given the reply's note."""
+        _, is_result, details = self.text.partition(apply.WRONG_RESULT)
+        details += note.decode(errors="replace")
+        # The text for a command is replicated, and so does not name the type.
+        return bool(is_result) and (not details or "Row" in details)
+
     def attach_to(self, error: ZraftError) -> None:
         """Keep it for `refusal_of`: as a plain tuple, which any release can unpickle."""
         vars(error)["_refusal"] = tuple(self)

@@ -36,7 +36,7 @@ import msgspec
 from zraft.advice import Text, suggest
 from zraft.core.records import new_record
 from zraft.errors import ConfigError, DecodeError, LevelError, VersionError
-from zraft.machine.apply import UNDONE, OnError
+from zraft.machine.apply import UNDONE, WRONG_RESULT, OnError
 from zraft.machine.base import CommandError, Ctx, Steps, run_steps
 from zraft.machine.failures import SuspectRefusal, has_local_cause
 from zraft.machine.hashing import weight_of
@@ -279,7 +279,7 @@ class ObjectMachine:
         except Exception as misfit:
             if not self._rules.is_misfit(misfit):
                 raise
-            raise CallAborted("returned a value of the wrong type") from misfit
+            raise CallAborted(WRONG_RESULT) from misfit
         result = RETURNED_HEAD + data
         if plain_dicts:
             result = pack((calls.RETURNED, msgspec.Raw(data), plain_dicts))
