@@ -139,9 +139,9 @@ def test_waiting_tells_why_and_ends_with_the_last_reason() -> None:
         status = statuses["n2"]
         return NotYet(f"{cluster.looks} looks are left") if status is None else status.name
 
-    told: list[str] = []
+    told: list[NotYet] = []
     assert cluster.watch(n2_answers, Deadline(10_000), "n2 was away", waiting=told.append) == "n2"
-    assert told == ["2 looks are left", "1 looks are left", "0 looks are left"]
+    assert [one.why for one in told] == ["2 looks are left", "1 looks are left", "0 looks are left"]
     cluster.looks = 5
     with pytest.raises(Unavailable, match="n2 was away within 0 ms") as refused:
         cluster.watch(n2_answers, Deadline(0), "n2 was away")

@@ -46,6 +46,7 @@ class DeployEvent(msgspec.Struct, frozen=True, kw_only=True):
     name: str = ""
     message: str = ""
     elapsed_ms: int = 0  # of a wait: how long it has lasted
+    topic: str = ""  # of a wait, as in `NotYet`
 
 
 Progress = Callable[[DeployEvent | RestartEvent], None]
@@ -94,7 +95,7 @@ class HoldingOperation:
         for status in statuses.values():
             if status is not None and is_migrating(status):
                 self._deadline.on_progress()
-                return NotYet(f"{status.name} {long_entry_text(status)}")
+                return _not_applied(status, "the migration")
         if leader_status(statuses) is None:  # a node is silent while SQLite sorts
             return NotYet(unmet("leader", statuses))
         return None
@@ -206,9 +207,8 @@ class HoldingOperation:
     ) -> T:
         began_ms = deadline.elapsed_ms
 
-        def report_waiting(why: str) -> None:
-            waited_ms = deadline.elapsed_ms - began_ms
-            self._report(DeployEvent(kind="waiting", message=why, elapsed_ms=waited_ms))
+        def report_waiting(wait: NotYet) -> None:
+            self._tell_waiting(wait, deadline.elapsed_ms - began_ms)
 
         def check(statuses: Statuses) -> T | NotYet:
             if leader_status(statuses) is None:
@@ -224,9 +224,14 @@ class HoldingOperation:
     def _tell(self, kind: EventKind, name: str = "", message: str = "") -> None:
         self._report(DeployEvent(kind=kind, name=name, message=message))
 
+    def _tell_waiting(self, wait: NotYet, ms: int) -> None:
+        self._report(DeployEvent(kind="waiting", message=wait.why, topic=wait.topic, elapsed_ms=ms))
 
-def _not_applied(leader: NodeStatus, what: str) -> NotYet:
-    return NotYet(f"{leader.name} {long_entry_text(leader) or f'has not applied {what}'}")
+
+def _not_applied(node: NodeStatus, what: str) -> NotYet:
+    if node.running_entry and (running := long_entry_text(node)):
+        return NotYet(f"{node.name} {running}", topic=f"{node.name} {node.running_entry.index}")
+    return NotYet(f"{node.name} has not applied {what}")
 
 
 def needs_start(row: NodeRow) -> bool:

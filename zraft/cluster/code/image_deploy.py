@@ -19,7 +19,6 @@ from zraft.advice import joined, suggest
 from zraft.cluster.code.checks import run_check
 from zraft.cluster.code.holding import (
     UNDO_MS,
-    DeployEvent,
     HoldingOperation,
     Progress,
     TakenOver,
@@ -65,7 +64,7 @@ _STILL_HELD = (
 )
 
 
-class StepResult(Result, kw_only=True):
+class StepResult(Result, kw_only=True, dict=True):
     """The result of one step."""
 
     build: str = ""  # of the image; empty if the cluster runs no code of the user's
@@ -75,6 +74,8 @@ class StepResult(Result, kw_only=True):
     restarted: list[str] = msgspec.field(default_factory=list)  # by this step
     warnings: list[str]
     elapsed_ms: int
+
+    is_first_start = False  # so the step has done nothing; no field, so not in JSON
 
 
 class CheckResult(StepResult, tag="zraft.cluster.deploy.check/1"):
@@ -336,8 +337,8 @@ class ImageDeploy(HoldingOperation):
     def _follow(self, until: Callable[[Statuses], T | NotYet], deadline: Deadline) -> T:
         """Wait like `_watch`, while hosts vanish, join, and come back at other addresses."""
 
-        def waiting(why: str) -> None:
-            self._report(DeployEvent(kind="waiting", message=why, elapsed_ms=deadline.elapsed_ms))
+        def waiting(wait: NotYet) -> None:
+            self._tell_waiting(wait, deadline.elapsed_ms)
             clock.pause(POLL_MS)
             read_cluster(self._cluster.link, look_up=True)
             self._cluster.refresh(now=True)

@@ -91,6 +91,8 @@ class NotYet(NamedTuple):
     """The result of a `ClusterView.watch` predicate that does not hold yet, with the reason."""
 
     why: str
+    topic: str = ""  # stays the same while `why` counts the seconds
+    try_: tuple[Text, ...] = ()  # if it will not hold without help
 
 
 def with_leader(
@@ -394,7 +396,7 @@ class ClusterView:
         failure: str,
         *,
         try_: Sequence[Text] = (),
-        waiting: Callable[[str], None] | None = None,
+        waiting: Callable[[NotYet], None] | None = None,
     ) -> T:
         """Poll all nodes until `until` returns something other than `NotYet`; return that.
 
@@ -427,10 +429,10 @@ class ClusterView:
                 raise Unavailable(
                     f"{failure} within {deadline.timeout_ms} ms",
                     why=with_reason(why, own_rows.values()),
-                    try_=(*try_,) or suggest("cluster status"),
+                    try_=(*found.try_, *try_) or suggest("cluster status"),
                 )
             if waiting is not None:
-                waiting(why)
+                waiting(found._replace(why=why))
             clock.pause(min(POLL_MS, deadline.left_ms))
 
 

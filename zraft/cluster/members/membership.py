@@ -365,7 +365,7 @@ class MembershipOperation:
             self._deadline,
             f"{' and '.join(f'{spec.kind} {spec.name}' for spec in specs)}: not done",
             try_=(suggest("cluster status"), "the same command again: it resumes the change"),
-            waiting=lambda why: self._report_waiting(specs[-1].name, why),
+            waiting=lambda wait: self._report_waiting(specs[-1].name, wait.why),
         )
 
     def _send(self, leader: NodeStatus, specs: Sequence[ChangeSpec]) -> ControlFailure | None:
@@ -588,7 +588,7 @@ class MembershipOperation:
             can_go,
             self._deadline,
             f"without {name} there was no quorum",
-            waiting=lambda why: self._report_waiting(name, why),
+            waiting=lambda wait: self._report_waiting(name, wait.why),
         )
 
     def _no_quorum(

@@ -39,7 +39,9 @@ def run_step(
             advice = "if the first install has failed, repeat it after: helm uninstall RELEASE"
             progress(DeployEvent(kind="warning", message=advice))
         kind = CheckResult if step == "check" else PrepareResult
-        return kind(warnings=[UNCHECKED], elapsed_ms=deadline.elapsed_ms)
+        result = kind(warnings=[UNCHECKED], elapsed_ms=deadline.elapsed_ms)
+        result.is_first_start = True
+        return result
     deploy = partial(cluster.deploy, progress=progress)
     if step == "finish":
         image = ImageDeploy(cluster, environ, deadline.step_ms, progress)

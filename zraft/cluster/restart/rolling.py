@@ -35,7 +35,7 @@ from zraft.cluster.health.conditions import (
     settled_index,
     unmet,
 )
-from zraft.cluster.health.failures import has_failed
+from zraft.cluster.health.failures import has_failed, revival_advice
 from zraft.cluster.health.objects import is_migrating, long_entry_text
 from zraft.cluster.health.quorum import Electorate, awaiting_snapshot
 from zraft.cluster.members.leadership import transfer
@@ -62,6 +62,7 @@ class RestartEvent(msgspec.Struct, frozen=True, kw_only=True):
     entries: int | None = None
     elapsed_ms: int = 0
     message: str = ""
+    advice: tuple[Text, ...] = ()  # for a wait that will not end without help
 
 
 class RestartedNode(msgspec.Struct):
@@ -259,7 +260,9 @@ class RollingRestart:
             short = {*electorate.tally(available).voters}
             why = f"without {name} only {_names(available & short)} of {len(short)} voters"
             missing = short - available - {name}
-            return NotYet(f"{why} (not ready: {_names(missing)})" if missing else why)
+            down = missing & self._cluster.need_help(statuses, self._deadline)
+            try_ = revival_advice(down, self._cluster.table()) if down else ()
+            return NotYet(f"{why} (not ready: {_names(missing)})" if missing else why, try_=try_)
 
         self._watch(
             dispensable,
@@ -273,9 +276,13 @@ class RollingRestart:
         taking_part = {*self.left, *(result.name for result in self.results)}
         return bool(missing & taking_part - self._cluster.need_help(statuses, self._deadline))
 
-    def _report_waiting(self, name: str, began_ms: int, why: str) -> None:
-        waited_ms = self._deadline.elapsed_ms - began_ms
-        self._report(RestartEvent(kind="waiting", name=name, elapsed_ms=waited_ms, message=why))
+    def _report_waiting(self, name: str, began_ms: int, wait: NotYet) -> None:
+        ms = self._deadline.elapsed_ms - began_ms
+        self._report(
+            RestartEvent(
+                kind="waiting", name=name, elapsed_ms=ms, message=wait.why, advice=wait.try_
+            )
+        )
 
     def _wait_until_caught_up(self, name: str) -> None:
         began_ms = self._deadline.elapsed_ms
@@ -289,14 +296,14 @@ class RollingRestart:
             if status is None:
                 return NotYet(f"{name} does not answer")
             if status.applied < goal and (running := long_entry_text(status)):
-                why = f"{name} {running}"
-                self._report_waiting(name, began_ms, why)
+                wait = NotYet(f"{name} {running}")
+                self._report_waiting(name, began_ms, wait)
                 if is_migrating(status):  # the leader begins it once the last node has the new code
                     self._deadline.on_progress()
-                return NotYet(why)
+                return wait
             if status.leader != leader.name or status.applied < goal:
                 if preparing := preparation_text(statuses):
-                    self._report_waiting(name, began_ms, preparing)
+                    self._report_waiting(name, began_ms, NotYet(preparing))
                 return NotYet(f"{name} has applied {status.applied} of {goal} entries")
             if settled_index(status) < goal:
                 return NotYet(f"{name} is comparing its results with those of the others")
@@ -310,7 +317,7 @@ class RollingRestart:
         self,
         until: Callable[[Statuses], NotYet | None],
         try_: Text,
-        waiting: Callable[[str], None] | None = None,
+        waiting: Callable[[NotYet], None] | None = None,
     ) -> None:
         def check(statuses: Statuses) -> NotYet | None:
             is_silent = self._check_restarted(statuses)

@@ -5,6 +5,7 @@ import pytest
 from tests.unit.cluster.lifecycle.scripted import Scripted
 from zraft.errors import Unavailable
 from zraft.protocol.node import PeerStatus
+from zraft.protocol.supervisor import NodeRow
 
 LONG_MS = 60_000  # a test that waits for it has failed
 
@@ -64,6 +65,16 @@ def test_the_wait_for_a_quorum_names_who_is_missing_and_the_cost_of_going_on(cou
         cluster.rolling_restart(timeout_ms=50)
     assert failed.value.why == f"without n1 {why}"
     assert failed.value.try_[-1].endswith("n1    only if writes may stop until it is back")
+
+
+def test_the_wait_for_a_stopped_member_advises_its_start():
+    cluster, events = Scripted(3), []
+    cluster.rows["n2"] = NodeRow(name="n2", desired="down", state="down")
+    with pytest.raises(Unavailable) as failed:
+        cluster.rolling_restart(timeout_ms=50, progress=events.append)
+    assert "(not ready: n2)" in failed.value.why
+    assert failed.value.try_[0] == "zraft -C t node start n2"
+    assert events[0].advice == failed.value.advice[:1]
 
 
 def test_a_node_that_has_failed_before_is_tried_first():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -88,7 +87,7 @@ def deploy(
 
 def _run_step(run: CommandContext, name: str) -> int:
     """Run --check, --prepare or --finish."""
-    from zraft.cluster.provision.release import UNCHECKED, run_step
+    from zraft.cluster.provision.release import run_step
 
     timeout_ms = run.timeout_ms(FINISH_MS if name == "finish" else TIMEOUT_MS)
     show = partial(_show_event, run, told=set())
@@ -98,14 +97,13 @@ def _run_step(run: CommandContext, name: str) -> int:
     except KeyboardInterrupt:
         run.out.message("\nTo go on: " + suggest("cluster deploy").with_flags(f"--{name}"))
         raise
-    text = _step_text(name, result)
-    if UNCHECKED in result.warnings:
-        text = "the keys are under a day old, so this counts as the cluster's first start"
-    run.out.result(result, lambda: run.out.line(text))
+    run.out.result(result, lambda: run.out.line(_step_text(name, result)))
     return EXIT_OK
 
 
 def _step_text(name: str, result: StepResult) -> str:
+    if result.is_first_start:
+        return "the keys are under a day old, so this counts as the cluster's first start"
     if name == "check":
         return "this image fits the cluster's data; nothing was changed"
     if name == "finish":
@@ -138,7 +136,7 @@ def _show_event(run: CommandContext, event: DeployEvent | RestartEvent, told: se
             text = "  ✓ the migration works on a copy"
         case "waiting":
             run.out.progress(f"waiting: {event.message}")  # only a terminal shows this
-            reason = re.sub(r" for \d+ s$", "", event.message)  # a long entry ages every second
+            reason = event.topic or event.message
             if event.elapsed_ms < LONG_WAIT_MS or reason in told:
                 return
             told.add(reason)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from zraft.advice import Text, suggest
+from zraft.advice import Text, joined, suggest
 from zraft.cli.commands.cluster.group import app
 from zraft.cli.commands.node.lifecycle import raise_failures
 from zraft.cli.durations import format_ms
@@ -92,7 +92,9 @@ def show_restart_event(run: CommandContext, event: RestartEvent, told: set[str])
             if event.elapsed_ms < LONG_WAIT_MS or event.name in told:
                 return
             told.add(event.name)
-            text: Text = f"  waiting: {event.message}; see " + suggest("cluster status")
+            see = "see " + suggest("cluster status")
+            advice = "try: " + joined("; ", event.advice) if event.advice else see
+            text: Text = f"  waiting: {event.message}; " + advice
         case "stopping":
             run.out.progress(f"restarting {event.name}")
             return
