@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 
 from zraft import clock
@@ -11,6 +11,8 @@ from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import Line, Merger
 from zraft.cluster.logs.search import Filters, search
 from zraft.errors import ZraftError
+
+DISCOVER_EVERY = 10  # polls
 
 
 class TraceRequests:
@@ -46,6 +48,22 @@ class TraceRequests:
             replies = view.ask_all(view.file.names, request, timeout_ms=self.ASK_MS)
             return any(isinstance(reply, ControlDone) for reply in replies.values())
         return False
+
+
+def follow_lines(
+    files: LogFiles, merger: Merger, traces: TraceRequests, polls: Iterable[object]
+) -> Iterator[Iterable[Line]]:
+    """Yield the lines that are in order by now, once for each item of `polls`."""
+
+    def ready() -> Iterator[Line]:
+        yield from read_new(files, merger)
+        yield from merger.ready(clock.monotonic_ns())
+
+    for count, _ in enumerate(polls, 1):
+        if count % DISCOVER_EVERY == 0:
+            files.discover()
+        traces.renew()
+        yield ready()
 
 
 def wait_for_line(

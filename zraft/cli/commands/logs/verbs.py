@@ -9,7 +9,7 @@ from __future__ import annotations
 import fnmatch
 import select
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from typing import Annotated
 
@@ -24,10 +24,9 @@ from zraft.cli.options import GLOBAL_FLAGS, CommandContext, GroupWithDefault, co
 from zraft.cli.output import Output
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.words import items
-from zraft.cluster.logs.blocks import read_new
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles
-from zraft.cluster.logs.follow import TraceRequests, wait_for_line
-from zraft.cluster.logs.merge import Line, Merger
+from zraft.cluster.logs.follow import TraceRequests, follow_lines, wait_for_line
+from zraft.cluster.logs.merge import Merger
 from zraft.cluster.logs.search import Filters
 from zraft.cluster.logs.story import PIPED_STORY, STORY
 from zraft.cluster.logs.where import LEVELS, LOG_FIELDS, nearest, parse_where
@@ -74,7 +73,6 @@ SAMPLED = (*_OF_REPLICATION, "request.forwarded")
 """Those that it only samples under a steady load."""
 DEFAULT_LINES = 40
 POLL_MS = 100
-DISCOVER_EVERY = 10  # polls
 PLAIN_TRACE_BYTES = 32 << 20
 """How much of the traces `logs tail` searches if no option asks for particular lines."""
 WAIT_TIMEOUT_MS = 30_000
@@ -198,7 +196,9 @@ def tail(
             )
         report_gaps(run, files)
         if merger is not None:
-            _follow(run, files, merger, traces, printer.follow)
+            for new in follow_lines(files, merger, traces, _polls(run.out)):
+                printer.follow(new)
+                report_gaps(run, files)
 
 
 def _tell_story(
@@ -219,21 +219,9 @@ def _tell_story(
     )
     report_gaps(run, files)
     if merger is not None:
-        _follow(run, files, merger, traces, printer.follow)
-
-
-def _follow(
-    run: CommandContext,
-    files: LogFiles,
-    merger: Merger,
-    traces: TraceRequests,
-    show: Callable[[Iterable[Line]], None],
-) -> None:
-    for _ in _polls(run.out, files):
-        traces.renew()
-        show(read_new(files, merger))
-        show(merger.ready(clock.monotonic_ns()))
-        report_gaps(run, files)
+        for new in follow_lines(files, merger, traces, _polls(run.out)):
+            printer.follow(new)
+            report_gaps(run, files)
 
 
 def _traces(run: CommandContext, *, wanted: bool, folds: bool) -> TraceRequests:
@@ -266,14 +254,10 @@ def open_files(run: CommandContext, nodes: list[str] | None) -> LogFiles:
     return open_logs(Cluster.open(run.cluster, run.environ), nodes, report)
 
 
-def _polls(out: Output, files: LogFiles) -> Iterator[None]:
+def _polls(out: Output) -> Iterator[None]:
     """Yield whenever it is time to poll for new lines, until stdout is closed."""
     reader_gone = _reader_gone(out)
-    polls = 0
     while not reader_gone.poll(POLL_MS):
-        polls += 1
-        if polls % DISCOVER_EVERY == 0:
-            files.discover()
         yield
 
 
