@@ -9,11 +9,15 @@ from msgspec import Struct, field
 from msgspec.structs import asdict
 
 from zraft.advice import Text
+from zraft.cluster.backup.recovery.plan import lost_origin
+from zraft.cluster.backup.recovery.replay import FatalEntry, ReplayOptions, find_fatal_entries
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.doctor.checkup import Check, Verdict
+from zraft.cluster.doctor.entries import describe_entry
 from zraft.cluster.doctor.environment import check_clusters, check_environment
 from zraft.cluster.doctor.state_files import check_state_files, lacks_files, local_members
 from zraft.cluster.health.problems.codes import Problem
+from zraft.errors import ChangedResultError
 from zraft.protocol.results import Result
 from zraft.storage.inspection import LogDamage, TornEnd
 from zraft.storage.survivors import Survivor, SurvivorComparison
@@ -152,3 +156,44 @@ def _row(one: Survivor) -> SurvivorRow:
         torn=one.log.torn,
         damage=one.log.damage,
     )
+
+
+class FatalRow(Struct):
+    """An entry that stops the state machine, and how."""
+
+    index: int
+    command: str
+    effect: str
+
+
+class Replay(Result, tag="zraft.doctor.replay/1", kw_only=True):
+    """What stops the best log. `changed`: the code computes another result than it once did."""
+
+    node: str
+    last_index: int
+    fatal: list[FatalRow]
+    changed: str | None
+
+
+def replay_options(entry_timeout_ms: int) -> ReplayOptions:
+    """Return options by which commands read as in a log."""
+    return ReplayOptions(entry_timeout_ms, lambda payload: describe_entry(payload, {}).text)
+
+
+def replay_best(
+    found: SurvivorComparison, entry_timeout_ms: int, report: Reporter
+) -> tuple[Replay, list[FatalEntry], ChangedResultError | None]:
+    """Replay the best log; return the result, and the details of its `fatal` and `changed`."""
+    best, options, changed = found.best, replay_options(entry_timeout_ms), None
+    try:
+        fatal = find_fatal_entries(best, lost_origin(found), options, report)
+    except ChangedResultError as error:
+        fatal, changed = [], error
+    result = Replay(
+        ok=not (fatal or changed),
+        node=best.member.name,
+        last_index=best.last_id.index,
+        fatal=[FatalRow(one.log_index, one.command, one.effect) for one in fatal],
+        changed=None if changed is None else changed.what,
+    )
+    return result, fatal, changed

@@ -89,7 +89,7 @@ def doctor(
                 "--replay needs the directory of a cluster or of a node",
                 try_=suggest("doctor", run.directory, replay=True, cluster=""),
             )
-        from zraft.cli.commands.doctor.replay import report_replay
+        from zraft.cli.commands.doctor.recovery import report_replay
 
         return report_replay(run, _compare_given(run, directories), directories)
     from zraft.cluster.doctor.reports import Checkup, check_installation, examine

@@ -1,4 +1,4 @@
-"""`zraft doctor DIR… --new-cluster NAME`: make a new cluster from what is left of a lost one."""
+"""`zraft doctor DIR… --replay` and `--new-cluster NAME`: their specs and their reports."""
 
 from __future__ import annotations
 
@@ -6,13 +6,15 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from zraft.advice import suggest
 from zraft.cli.commands.backup.restore import print_restored
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS
 from zraft.cli.commands.cluster.up_report import show_progress
-from zraft.cli.commands.doctor.replay import replay_options
-from zraft.cli.errors import EXIT_OK
+from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cluster.backup.recovery.plan import RecoverySpec, plan_recovery
+from zraft.cluster.backup.recovery.replay import ENTRY_TIMEOUT_MS
+from zraft.cluster.doctor.reports import replay_best, replay_options
 
 if TYPE_CHECKING:
     from zraft.storage.survivors import SurvivorComparison
@@ -37,7 +39,7 @@ def recover_cluster(
         nodes=nodes,
         accept_loss=accept_loss,
         skip=skip,
-        replay=replay_options(run),
+        replay=replay_options(run.timeout_ms(ENTRY_TIMEOUT_MS)),
         timeout_ms=start_ms,
     )
     plan = plan_recovery(spec, run.environ, run.out)
@@ -60,3 +62,32 @@ def recover_cluster(
         " a second cluster that takes writes"
     )
     return EXIT_OK
+
+
+def report_replay(
+    run: CommandContext, comparison: SurvivorComparison, directories: Sequence[str]
+) -> int:
+    """Replay the best log, print what stops it, and return the exit code."""
+    result, fatal, changed = replay_best(comparison, run.timeout_ms(ENTRY_TIMEOUT_MS), run.out)
+    skips = [word for one in fatal for word in ("--skip-entry", str(one.log_index))]
+    repair = suggest("doctor", *directories, new_cluster="rescued", cluster="").with_flags(*skips)
+
+    def human() -> None:
+        out = run.out
+        if changed is not None:
+            out.line(f"{out.paint('✗', 'red')} {changed.what}: {changed.why}")
+            deploy = suggest("cluster deploy", cluster=comparison.best.member.cluster)
+            out.hint("undo the change, start the cluster, and then: " + deploy)
+            return
+        for one in fatal:
+            out.line(f"{out.paint('✗', 'red')} {one}")
+        which = "all other entries" if fatal else "all entries"
+        replayed = f"{which} of {result.node} apply, up to index {result.last_index}"
+        out.line(f"{out.paint('✓', 'green')} {replayed}")
+        if any(entry.is_migration for entry in fatal):
+            out.hint("take the script out of `schema`, or correct it, and then: " + repair)
+        elif fatal:
+            out.hint("correct the state machine and start the cluster again, or: " + repair)
+
+    run.out.result(result, human)
+    return EXIT_OK if result.ok else EXIT_CHECK_FAILED
