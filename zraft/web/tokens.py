@@ -10,16 +10,22 @@ from __future__ import annotations
 import hmac
 import http.client
 import secrets
+from contextlib import suppress
 from pathlib import Path
 from typing import Literal
 
 import msgspec
 
+from zraft import clock
+from zraft.advice import suggest
+from zraft.cluster.health.silence import error_in
+from zraft.errors import Unavailable
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.topology.addresses import WEB_FILE
 
 Permission = Literal["look", "act"]
 KEY_HEADER = "X-Zraft-Token"
+POLL_MS = 50
 
 
 class DashboardTokens(msgspec.Struct, frozen=True):
@@ -70,3 +76,25 @@ def read_tokens(directory: Path) -> DashboardTokens | None:
         return msgspec.json.decode(tokens_file(directory).read_bytes(), type=DashboardTokens)
     except (OSError, msgspec.MsgspecError):
         return None
+
+
+def wait_for_tokens(directory: Path, address: str, timeout_ms: int) -> DashboardTokens:
+    """Return the tokens, once the web process serves the page; Unavailable if it is too late."""
+    began_ms = clock.now_ms()
+    why = "it is still starting, or its port is in use"
+    while clock.now_ms() - began_ms < timeout_ms:
+        tokens = read_tokens(directory)
+        if tokens is not None and tokens.address == address and tokens.is_open():
+            return tokens
+        with suppress(OSError):
+            stderr = (directory / "supervisor" / "web.err").read_text(errors="replace")
+            why = error_in(stderr) or why  # each new attempt empties the file
+        clock.pause(POLL_MS)
+    raise Unavailable(
+        f"the web process did not answer at {address} within {timeout_ms} ms",
+        why=why,
+        try_=(
+            suggest("cluster up --dashboard --http PORT"),
+            suggest("logs tail supervisor -e helper.*"),
+        ),
+    )

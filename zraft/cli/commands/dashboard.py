@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from zraft import clock
 from zraft.advice import Advisor, suggest
 from zraft.cli.commands.sim.options import COUNTEREXAMPLE
 from zraft.cli.commands.sim.verbs import DEFAULT_TIME, Break, Nodes, Scenario, Time, simulate
@@ -23,15 +22,14 @@ from zraft.cli.options import CommandContext, GroupWithDefault, command, noun
 from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.stdout import STDOUT_PATHS, make_file_private
-from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
+from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.text import install_hint, printable
-from zraft.web.tokens import Permission, read_tokens
+from zraft.web.tokens import Permission, wait_for_tokens
 
 if TYPE_CHECKING:
     from zraft.recordings.building import PageRecording
 
 START_TIMEOUT_MS = 15_000
-POLL_MS = 50
 
 
 class OpenByDefault(GroupWithDefault):
@@ -77,39 +75,10 @@ def dashboard_address(run: CommandContext, http: str | None) -> str | None:
 
 
 def page_url(run: CommandContext, right: Permission) -> str:
-    """Return the page's URL, once the web process serves it.
-
-    Raises:
-        Unavailable: it does not start in time (exit 6).
-    """
+    """Return the page's URL, once the web process serves it. Raises as `wait_for_tokens`."""
     make_file_private(run.out.stdout)  # the URL has a token
-    address = run.cluster_file().http_address
-    began_ms = clock.now_ms()
-    timeout_ms = run.timeout_ms(START_TIMEOUT_MS)
-    why = "it is still starting, or its port is in use"
-    while clock.now_ms() - began_ms < timeout_ms:
-        tokens = read_tokens(run.directory)
-        if tokens is not None and tokens.address == address and tokens.is_open():
-            return tokens.url(right)
-        why = _last_error(run.directory) or why  # each new attempt empties the file
-        clock.pause(POLL_MS)
-    raise Unavailable(
-        f"the web process did not answer at {address} within {timeout_ms} ms",
-        why=why,
-        try_=(
-            suggest("cluster up --dashboard --http PORT"),
-            suggest("logs tail supervisor -e helper.*"),
-        ),
-    )
-
-
-def _last_error(directory: Path) -> str:
-    """Return the cause with which the web process has ended: an exception, or what and why."""
-    try:
-        text = (directory / "supervisor" / "web.err").read_text(errors="replace").strip()
-    except OSError:
-        return ""
-    return text.partition("\ntry: ")[0].replace("\nwhy: ", ": ").rpartition("\n")[2]
+    address, timeout_ms = run.cluster_file().http_address, run.timeout_ms(START_TIMEOUT_MS)
+    return wait_for_tokens(run.directory, address, timeout_ms).url(right)
 
 
 @command(app, "dashboard open", examples=["zraft dashboard", "zraft dashboard --read-only -C exp1"])

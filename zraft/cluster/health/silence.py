@@ -80,12 +80,16 @@ def last_words(stderr: str) -> list[str]:
     return lines[-len(details) - 1 :]
 
 
+def error_in(stderr: str) -> str:
+    """Return the error with which a process has ended, as one line and without its advice."""
+    lines = last_words(stderr)
+    return ": ".join(line.removeprefix("why: ") for line in lines if not line.startswith("try: "))
+
+
 def last_error(last: LastExit | None, wall_ms: int) -> str:
     """Return a clause with a failed process's error and its age; empty if it has left none."""
-    lines = [] if last is None or last.expected else last_words(last.stderr_tail)
-    if last is None or not lines:
+    if last is None or last.expected or not (error := error_in(last.stderr_tail)):
         return ""
-    error = ": ".join(line.removeprefix("why: ") for line in lines if not line.startswith("try: "))
     return f"; it said{ago_text(last, wall_ms)}: {error}"
 
 
