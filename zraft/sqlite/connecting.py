@@ -81,7 +81,7 @@ def connect(
     Args:
         database: a name of letters, digits, `_`, `.` and `-`. The first commit creates the
             database. `":memory:"` is a private database in memory, and needs no cluster.
-        timeout: for how many seconds a write waits for its write lock.
+        timeout: for how many seconds a write waits for the write lock.
         factory: a subclass of `zraft.sqlite.Connection`.
         uri: has no effect. `database` is always a name, and `ATTACH` always takes URIs.
         cluster: as for `zraft.Client`: by default `$ZRAFT_CLUSTER`, then the cluster of the access

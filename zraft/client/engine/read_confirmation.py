@@ -6,9 +6,6 @@
 An answer is valid once the leader and the confirming voters that agree are a majority. If
 they are not, the read is repeated with ReadIndex. This module holds everything that safety depends
 on, and none of that uses time. `zraft.client.engine.confirmer_choice` decides whom to ask.
-
-The names here call a confirming voter a *confirming voter*. They were released, as parts of
-`Client.core`.
 """
 
 from __future__ import annotations

@@ -17,9 +17,9 @@ The first two are also the job's id. If the highest bit of the due time is set, 
 *timed*: it is due when the cluster's time has reached that of its slot. A periodic job has the
 second form, with revision 0 and a hash of its schedule and period.
 
-A delayed job that an earlier release has stored also has a *hold*: a claim whose lease lasts as
-long as the delay, and is never renewed. Before 0.9.0 the bit was clear: the time is then the
-producer's, and only the delay claim decides when the job is due.
+A delayed job that an earlier release has stored also has a *delay claim*, whose lease lasts as long
+as the delay, and is never renewed. Before 0.9.0 the bit was clear: the time is then the producer's,
+and only the delay claim decides when the job is due.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ class ReentryGuard:
     code returns must be converted or dropped before the door shuts, because any object of the
     program may have a `__del__` that uses the connection.
 
-    SQLite keeps the functions, and so the door. If that led to the handle, only the collector could
+    SQLite keeps the functions, and so the guard. If it led to the handle, only the collector could
     free a forgotten connection, and its write lock.
     """
 

@@ -270,6 +270,25 @@ def test_a_purge_during_a_put_does_not_cost_the_job_its_unique_id(bench, queue, 
     assert len(leftovers(bench)) == 2 + 1  # keys and leases
 
 
+def test_a_job_is_put_although_its_id_is_forgotten_before_it_arrives(bench, queue):
+    bench.before_request = lambda *_: bench.pass_time(200)
+    assert done(queue.put("job", id="once", remember=0.1)).added
+    bench.before_request = lambda *_: None
+    assert counts(queue) == (1, 0, 0, 0)
+    assert done(queue.put("job", id="once")).added
+
+
+def test_a_unique_job_that_is_refused_leaves_nothing(bench, queue):
+    def refuse(body, _):
+        if b"refused job" in body:
+            raise zraft.Full("the store is full")
+
+    bench.before_request = refuse
+    with pytest.raises(zraft.Full):
+        done(queue.put("refused job", id="once"))
+    assert leftovers(bench) == []
+
+
 def test_the_id_tells_whether_the_job_was_added(queue):
     first, second = (done(queue.put("job", id="once")) for _ in range(2))
     assert (first.added, second.added, done(queue.put("other")).added) == (True, False, True)

@@ -220,10 +220,8 @@ class AsyncEndings:
     async def _hide(self, delivery: AsyncDelivery, delay_ms: int, errors: list[Operation]) -> None:
         """Delay a job in its slot, by giving its claim a lease that is never renewed."""
         client = self._client
-        claim = Expiring(
-            delivery.key, DEFERRED, delay_ms
-        )  # workers delete the delay claim of a due job
-        send = partial(transact, client, expiring=[claim], timeout=client.timeout)
+        claim = Expiring(delivery.key, DEFERRED, delay_ms)  # workers would delete a DELAY_CLAIM
+        send = partial(transact, client, expiring=claim, timeout=client.timeout)
         with suppress(Full):  # then the job is visible at once
             await self._end(_change_of(delivery), errors, send)
 
@@ -258,7 +256,7 @@ class AsyncEndings:
         t = _removal_of(delivery)
         t.then.put(self._keys.jobs + slot, delivery.data)
         claim = Expiring(self._keys.claims + slot, DEFERRED, DEFERRAL_TTL_MS)
-        if (await transact(client, t.txn, [claim], client.timeout)).succeeded:
+        if (await transact(client, t.txn, claim, client.timeout)).succeeded:
             text = '%s of the queue "%s" waits for the end of a deploy'
             _logger.info(text, printable(delivery.name), printable(self._name))
             client.run_in_background(partial(wait_out_deploy, claim.key))

@@ -2,7 +2,7 @@
 
 A search reads the first keys of the ordinary and of the due jobs, with their claims but without
 values. It reads further only past jobs that workers have, and where `DueIndex` knows of a better
-job. Among the jobs that are not timed, it also reads past holds that outlast a later one.
+job. Among the jobs that are not timed, it also reads past delay claims that outlast later ones.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class AsyncJobSearch:
         self._keys = keys
         self._memory = memory
         self._wait = wait
-        self._due_end: bytes | None = None  # of the timed slots that are due; None: holds decide
+        self._due_end: bytes | None = None  # of the timed slots that are due; None: claims decide
 
     async def run(self) -> Found:
         """Search once."""
@@ -225,12 +225,12 @@ class AsyncJobSearch:
     async def _are_all_held(self, start: bytes, end: bytes | None, jobs: int, claims: int) -> bool:
         """Return whether a range has as many claims as jobs, so that none of those is visible.
 
-        Holds mostly end in the order of their slots, but not after an outage, or if the clocks of
+        Delay claims mostly end in slot order, but not after an outage, or if the clocks of
         producers differ. The numbers show a job that is due out of order.
         """
         if jobs <= claims:
             return True
-        # The claims were counted first, so they lack the holds of jobs that were put meanwhile.
+        # The claims were counted first, so they lack those of jobs that were put meanwhile.
         return jobs <= (await self._first_keys(self._keys.claims, start, end, 1)).total
 
     async def _first_slot(self, start: bytes) -> bytes | None:

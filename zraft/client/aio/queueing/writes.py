@@ -1,4 +1,4 @@
-"""The transactions of a work queue that put keys which expire: holds, unique ids and periods.
+"""The transactions of a work queue that put a key which expires: a claim, unique id or period.
 
 Each such key gets a lease that ends with the key, so deleting a queue's keys leaves no lease. Only
 a plain put can create that kind of lease. So a temporary key carries it until the transaction.
@@ -11,16 +11,13 @@ from typing import NamedTuple
 from zraft import clock
 from zraft.client.aio.queueing.cluster_time import agreed_time
 from zraft.client.aio.requests import AsyncBaseClient
-from zraft.client.engine.reasons import (
-    Reason,
-    reason_of,
-)
+from zraft.client.engine.reasons import Reason, reason_of
 from zraft.client.recipes.job_keys import DELAY_CLAIM, QueueKeys, carrier_of, timed
 from zraft.client.recipes.job_order import memory_of
 from zraft.client.values.arguments import rest_of
 from zraft.client.values.job_options import MAX_DELAY_MS
 from zraft.errors import ControlError, Full, InvalidCommand, TooLargeError
-from zraft.machine.kv.commands import Delete, Operation, Set, Txn, encode_get
+from zraft.machine.kv.commands import Delete, Set, Txn, encode_get
 from zraft.machine.kv.results import TxnResult
 
 
@@ -55,44 +52,29 @@ async def plan_delay(
 async def transact(
     client: AsyncBaseClient,
     txn: Txn,
-    expiring: list[Expiring],
+    expiring: Expiring,
     timeout: float,
 ) -> TxnResult:
-    """Run a transaction whose `then` branch also puts keys that expire.
+    """Run a transaction whose `then` branch also puts a key that expires.
 
-    A key whose time is over before the transaction arrives is left out. The leases do not use the
-    reserve of a full store, which workers need for their claims.
+    The key is left out if its time is over before the transaction arrives. Its lease does not use
+    the reserve of a full store, which workers need for their claims.
     """
     kv, began_ms = client.once().kv, clock.now_ms()
-    for one in expiring:
-        encode_get(one.key)  # TooLargeError, before a write
-    while True:
-        carriers: list[Operation] = []
-        puts: list[Operation] = []
+    key, value, ttl_ms = expiring
+    encode_get(key)  # TooLargeError, before a write
+    while (left_ms := ttl_ms - (clock.now_ms() - began_ms)) > 0:
+        carrier = carrier_of(key)
+        ttl = min(left_ms, MAX_DELAY_MS) / 1000  # the longest that a lease may last
+        await kv.put(carrier, DELAY_CLAIM, ttl=ttl, timeout=rest_of(timeout, began_ms))
         try:
-            for key, value, ttl_ms in expiring:
-                if (left_ms := ttl_ms - (clock.now_ms() - began_ms)) <= 0:
-                    continue
-                carrier = carrier_of(key)
-                ttl = min(left_ms, MAX_DELAY_MS) / 1000  # the longest that a lease may last
-                await kv.put(carrier, DELAY_CLAIM, ttl=ttl, timeout=rest_of(timeout, began_ms))
-                carriers.append(Delete(carrier))
-                if item := (await kv.entry(carrier, timeout=rest_of(timeout, began_ms))).item:
-                    puts.append(Set(key, value, item.lease))
-                elif clock.now_ms() - began_ms < ttl_ms:  # the queue was purged just now
-                    break
-            else:
-                whole = Txn(
-                    txn.compares, [*txn.then, *puts, *carriers], [*txn.otherwise, *carriers]
-                )
+            item = (await kv.entry(carrier, timeout=rest_of(timeout, began_ms))).item
+            if item is not None:  # otherwise it has expired, or the queue was purged just now
+                then = [*txn.then, Set(key, value, item.lease), Delete(carrier)]
+                whole = Txn(txn.compares, then, [*txn.otherwise, Delete(carrier)])
                 return await kv.transact(whole, timeout=rest_of(timeout, began_ms))
         except (Full, InvalidCommand, TooLargeError) as refusal:
-            if reason_of(refusal) is not Reason.LEASE_NOT_FOUND or not puts:
-                await _drop(client, carriers)
+            await client.idempotent().kv.transact(Txn([], [Delete(carrier)]))
+            if reason_of(refusal) is not Reason.LEASE_NOT_FOUND:
                 raise
-        await _drop(client, carriers)
-
-
-async def _drop(client: AsyncBaseClient, carriers: list[Operation]) -> None:
-    if carriers:
-        await client.idempotent().kv.transact(Txn([], carriers))
+    return await kv.transact(txn, timeout=rest_of(timeout, began_ms))

@@ -2,7 +2,7 @@
 """Counting and listing the jobs of queues, without a write.
 
 The store counts a range without reading it. So the cost of `counts` grows only with the jobs that
-are running, and with the delayed jobs that are not timed or whose holds have outlasted their time.
+are running, and with the delayed jobs that are not timed or whose claims have outlasted their time.
 """
 
 from __future__ import annotations

@@ -42,12 +42,13 @@ def serve_period(client: BaseClient, put: PeriodicPut, served: Period | None) ->
             unless_there.then.put(job, put.data)
         elif (new := adopted(old, periods, now_ms)) is None:
             break
-        expiring = []
         if has_job or not periods.starts_at_once:
-            expiring.append(Expiring(put.key, new.encode(), period.remember_ms))
+            expiring = Expiring(put.key, new.encode(), period.remember_ms)
+            result = transact(client, t.txn, expiring, client.timeout)
         else:  # only for the views: another lease would change which periods get a job
             t.then.operations.append(Set(put.key, new.encode(), lease=None))
-        if (transact(client, t.txn, expiring, client.timeout)).succeeded:
+            result = client.once().kv.transact(t.txn, timeout=client.timeout)
+        if result.succeeded:
             break
     wait_ms = max(time.until(period.ends_ms), time.reuse_until_ms - clock.now_ms())
     return Served(period, max(1, wait_ms), old)
