@@ -43,13 +43,13 @@ def run_until(world, what, is_done):
     scheduler, done_us = world.scheduler, []
     end_us = scheduler.now_us + BOUND_MS * MS
 
-    def poll(_):
+    def poll():
         if is_done():
             done_us.append(scheduler.now_us)
         elif scheduler.now_us < end_us:
             scheduler.after(MS // 2, poll)
 
-    poll(None)
+    poll()
     while not done_us and scheduler.now_us < end_us:
         run(world, 10)
     assert done_us, f"no progress: {what} within {BOUND_MS} ms"

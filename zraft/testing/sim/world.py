@@ -194,8 +194,8 @@ class World:
                 late_us = rng.below(300_000) if rng.chance(plan.late_hint) else 0
                 # Its connection ends after all that it sent; then a new one is tried, and refused.
                 delay_us = 3 * far_us + 100 + rng.below(2000) + late_us
-                scheduler.after(delay_us, self._hint, (node, dead, incarnation))
-            scheduler.after(far_us + 100 + rng.below(3000), self._lose_forwards, (node, dead))
+                scheduler.after(delay_us, self._hint, node, dead, incarnation)
+            scheduler.after(far_us + 100 + rng.below(3000), self._lose_forwards, node, dead)
         for client in self.clients:
             scheduler.after(100 + rng.below(1000), client.on_node_lost, dead.member_id)
 
@@ -203,17 +203,15 @@ class World:
         if node.server is None and self.restarts and node.can_start:
             node.start()
 
-    def _hint(self, hint: tuple[SimNode, SimNode, int]) -> None:
+    def _hint(self, node: SimNode, dead: SimNode, incarnation: int) -> None:
         """Deliver a peer-down hint, which may arrive after the peer has restarted."""
-        node, dead, incarnation = hint
         if node.server is None or not self.network.links[node.member_id][dead.member_id].carries:
             return
         self.scheduler.events += 1
         self.scene.note(f"peer-down {node.member_id} {dead.member_id}")
         node.on_down(dead.member_id, incarnation)
 
-    def _lose_forwards(self, hint: tuple[SimNode, SimNode]) -> None:
-        node, dead = hint
+    def _lose_forwards(self, node: SimNode, dead: SimNode) -> None:
         if node.server is not None:
             node.on_forwarded(ForwardBatch(dead.member_id, [], lost=True))
 

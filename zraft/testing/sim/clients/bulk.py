@@ -116,7 +116,7 @@ class BulkClient(ClientShell):
         )
         self._handlers[request_id] = on_ok
         self._scheduler.events += 1
-        self._scheduler.after(1, lambda _: self._pump())  # the core may be handing out results
+        self._scheduler.after(1, self._pump)  # the core may be handing out results
         return request_id
 
     def _finish(self, finished: FinishedRequest) -> None:
@@ -125,7 +125,7 @@ class BulkClient(ClientShell):
         if isinstance(finished.outcome, Reply):
             on_ok(finished.outcome)
         elif retry is not None:
-            self._scheduler.after(self._plan.think_us, lambda _: retry())
+            self._scheduler.after(self._plan.think_us, retry)
 
 
 def _check_count(reply: Reply) -> None:

@@ -162,7 +162,7 @@ class SimClient(ClientShell):
         self._open[request_id] = (process, operation)
         self._trace.state(now_us, self._number, request_id, operation.floor)
         if self._number == PIPELINING:
-            self._scheduler.after(1, lambda _: self._pump(), None)
+            self._scheduler.after(1, self._pump)
         else:
             self._pump()
 

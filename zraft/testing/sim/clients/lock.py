@@ -66,15 +66,14 @@ class LockClient(ClientShell):
     def start(self) -> None:
         """Start all processes."""
         for number in range(self._plan.lockers):
-            self._resume((self._compete(f"l{number}"), None))
+            self._resume(self._compete(f"l{number}"), None)
 
     def _finish(self, finished: FinishedRequest) -> None:
         process = self._waiting.pop(finished.request_id)
-        self._scheduler.after(1, self._resume, (process, finished.outcome))
+        self._scheduler.after(1, self._resume, process, finished.outcome)
 
-    def _resume(self, args: tuple[Process, Reply | ZraftError | None]) -> None:
-        process, outcome = args
-        if self.quiet or (outcome is None and self._puts_off(self._resume, args)):
+    def _resume(self, process: Process, outcome: Reply | ZraftError | None) -> None:
+        if self.quiet or (outcome is None and self._puts_off(self._resume, process, None)):
             return
         self._scheduler.events += 1
         if isinstance(outcome, ZraftError):
@@ -83,7 +82,7 @@ class LockClient(ClientShell):
             ask = next(process) if outcome is None else process.send(outcome.body)
         if ask is None:
             pause_us = 1 + self._draws.exponential(self._plan.think_us)
-            self._scheduler.after(pause_us, self._resume, (process, None))
+            self._scheduler.after(pause_us, self._resume, process, None)
             return
         now_ms = self._scheduler.now_us // 1000
         request_id = self._core.submit(*ask, timeout_ms=self._plan.timeout_ms, now_ms=now_ms)

@@ -104,18 +104,17 @@ class ProgressClient(ClientShell):
         others = [self._disturb(level) for level in levels if self._draws.chance(0.7)]
         others += self._watch(), self._compete(counts=True), self._compete(counts=False)
         for process in (*map(self._repeat, KINDS), self._hold_leases(), *others):
-            self._resume((process, None))
+            self._resume(process, None)
 
     def _finish(self, finished: FinishedRequest) -> None:
         process = self._waiting.pop(finished.request_id)
-        self._scheduler.after(1, self._resume, (process, finished.outcome))
+        self._scheduler.after(1, self._resume, process, finished.outcome)
 
-    def _resume(self, args: tuple[Process, Reply | ZraftError | None]) -> None:
-        process, outcome = args
+    def _resume(self, process: Process, outcome: Reply | ZraftError | None) -> None:
         self._scheduler.events += 1
         if (request_id := process.send(outcome)) is None:
             pause_us = 1 + self._draws.below(self._plan.think_us)
-            self._scheduler.after(pause_us, self._resume, (process, None))
+            self._scheduler.after(pause_us, self._resume, process, None)
         else:
             self._waiting[request_id] = process
             self._pump()

@@ -88,11 +88,8 @@ class SessionOperations:
             name=name,
         )
         self._trace.state(now_us, self._number, request_id, *name)
-        self._scheduler.after(1, self._send)  # not now: the core may be handing out results
+        self._scheduler.after(1, self._pump)  # not now: the core may be handing out results
         return request_id
-
-    def _send(self, _: None) -> None:
-        self._pump()
 
     def take(self, finished: FinishedRequest) -> bool:
         """Handle a finished request if this object submitted it; return whether it did."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.nodes import Member
@@ -21,6 +21,7 @@ from zraft.testing.sim.env.network import CLUSTER
 if TYPE_CHECKING:
     from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.nodes import Nodes
+    from zraft.testing.sim.env.scheduler import Arguments
     from zraft.testing.sim.scene import Scene
 
 CONNECT_US = 300
@@ -90,12 +91,12 @@ class ClientShell(ABC):
     def _on_received(self, key: MemberId, replies: list[Reply]) -> None:
         self._checks.on_replies(key, replies)
 
-    def _puts_off(self, begin: Callable[[Any], None], argument: Any) -> bool:
-        """During an idle stretch, schedule `begin(argument)` after it, and return True."""
+    def _puts_off(self, begin: Callable[[*Arguments], None], *args: *Arguments) -> bool:
+        """During an idle stretch, schedule `begin(*args)` after it, and return True."""
         if self._scheduler.now_us >= self.idle_until_us:
             return False
         pause_us = self._draws.exponential(self._plan.think_us)
-        self._scheduler.at(self.idle_until_us + pause_us, begin, argument)
+        self._scheduler.at(self.idle_until_us + pause_us, begin, *args)
         return True
 
     def _pump(self) -> None:
@@ -126,7 +127,7 @@ class ClientShell(ABC):
             self._wake_us = when_us
             scheduler.at(when_us, self._on_wake)
 
-    def _on_wake(self, _: None) -> None:
+    def _on_wake(self) -> None:
         if self._scheduler.now_us == self._wake_us:
             self._pump()
 

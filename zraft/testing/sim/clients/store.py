@@ -136,10 +136,7 @@ class StoreClient(ClientShell):
     def _send_soon(self, request_id: int) -> None:
         self._scheduler.events += 1
         self._trace.state(self._scheduler.now_us, self._number, request_id)
-        self._scheduler.after(1, self._send)  # not now: the core may be handing out results
-
-    def _send(self, _: None) -> None:
-        self._pump()
+        self._scheduler.after(1, self._pump)  # not now: the core may be handing out results
 
     def _finish(self, finished: FinishedRequest) -> None:
         self._handlers.pop(finished.request_id)(finished.outcome)

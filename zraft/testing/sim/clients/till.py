@@ -63,8 +63,8 @@ class TillClient(ClientShell):
     def _pause(self) -> None:
         self._scheduler.after(1 + self._draws.exponential(self._plan.think_us), self._call)
 
-    def _call(self, _: None) -> None:
-        if self.quiet or self._puts_off(self._call, None):
+    def _call(self) -> None:
+        if self.quiet or self._puts_off(self._call):
             return
         self._scheduler.events += 1
         draws = self._draws

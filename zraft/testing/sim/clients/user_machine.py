@@ -54,8 +54,8 @@ class UserMachineClient(ClientShell):
     def _pause(self) -> None:
         self._scheduler.after(1 + self._draws.exponential(self._plan.think_us), self._ask)
 
-    def _ask(self, _: None) -> None:
-        if self.quiet or self._puts_off(self._ask, None):
+    def _ask(self) -> None:
+        if self.quiet or self._puts_off(self._ask):
             return
         self._scheduler.events += 1
         body, writes = self._requests.draw()

@@ -84,8 +84,8 @@ class UsersClient(ClientShell):
         """Schedule the next requests."""
         self._scheduler.after(1 + self._draws.exponential(GAP_US), self._act)
 
-    def _act(self, _: None) -> None:
-        if self.quiet or self._puts_off(self._act, None):
+    def _act(self) -> None:
+        if self.quiet or self._puts_off(self._act):
             return
         if self._history.level >= WITH_USERS and self.outstanding < MAX_OUTSTANDING:
             for change in self._draw_changes() if self._draws.chance(0.5) else ():

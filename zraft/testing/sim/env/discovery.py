@@ -159,11 +159,10 @@ class SimDiscovery:
         node, link = self._nodes[here.src], self._network.links[here.src][here.dst]
         if self._network.carries(node, here.dst):
             at_us = self._network.arrival_us(link, node.local_us)
-            self._scheduler.at(at_us, self._arrive, (here, node.incarnation))
+            self._scheduler.at(at_us, self._arrive, here, node.incarnation)
         return True
 
-    def _arrive(self, args: tuple[Here, int]) -> None:
-        here, incarnation = args
+    def _arrive(self, here: Here, incarnation: int) -> None:
         node, seen = self._nodes[here.dst], self._states[here.dst].seen
         if node.server is None or node.paused or incarnation < seen.get(here.src, 0):
             return

@@ -310,7 +310,7 @@ class SimNode:
         self._die(power=False, how="too old")
         self._scheduler.after(UPGRADE_US, self._on_upgraded)
 
-    def _on_upgraded(self, _: None) -> None:
+    def _on_upgraded(self) -> None:
         if self.server is None and self.can_start:
             self.start()
 

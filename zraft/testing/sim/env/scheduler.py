@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import Any
+from typing import Any, TypeVarTuple
 
-Handler = Callable[[Any], object]
+Arguments = TypeVarTuple("Arguments")
 
 
 class Scheduler:
@@ -24,18 +24,20 @@ class Scheduler:
         """Start at time 0 with an empty queue."""
         self.now_us = 0
         self.events = 0
-        self._heap: list[tuple[int, int, Handler, Any]] = []
+        self._heap: list[tuple[int, int, Callable[..., object], tuple[Any, ...]]] = []
         self._planned = 0
 
-    def at(self, when_us: int, handler: Handler, argument: Any = None) -> None:
-        """Call `handler(argument)` at `when_us`, or next if that time has passed."""
+    def at(self, when_us: int, handler: Callable[[*Arguments], object], *args: *Arguments) -> None:
+        """Call `handler(*args)` at `when_us`, or next if that time has passed."""
         self._planned += 1
         when_us = when_us if when_us > self.now_us else self.now_us  # faster than max()
-        heappush(self._heap, (when_us, self._planned, handler, argument))
+        heappush(self._heap, (when_us, self._planned, handler, args))
 
-    def after(self, delay_us: int, handler: Handler, argument: Any = None) -> None:
-        """Call `handler(argument)` in `delay_us`."""
-        self.at(self.now_us + delay_us, handler, argument)
+    def after(
+        self, delay_us: int, handler: Callable[[*Arguments], object], *args: *Arguments
+    ) -> None:
+        """Call `handler(*args)` in `delay_us`."""
+        self.at(self.now_us + delay_us, handler, *args)
 
     def run_until(self, end_us: int) -> None:
         """Run everything up to `end_us`, which is the time afterwards, or later.
@@ -44,11 +46,11 @@ class Scheduler:
         """
         heap = self._heap
         while heap and heap[0][0] <= end_us:
-            self.now_us, _, handler, argument = heappop(heap)
-            handler(argument)
+            self.now_us, _, handler, args = heappop(heap)
+            handler(*args)
         self.now_us = max(self.now_us, end_us)
 
     def run_next(self) -> None:
         """Run the next callback. There must be one."""
-        self.now_us, _, handler, argument = heappop(self._heap)
-        handler(argument)
+        self.now_us, _, handler, args = heappop(self._heap)
+        handler(*args)

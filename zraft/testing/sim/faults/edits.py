@@ -99,13 +99,13 @@ class Edits:
         self._is_ending = True
         self._scene.scheduler.after(BUSY_END_US, self._charge_on_demand)
 
-    def _charge_on_demand(self, _: None) -> None:
+    def _charge_on_demand(self) -> None:
         """With tiny chunks of snapshots, a lagging member may never catch up with the charges."""
         if self._script is not None:
             self._client.is_charging = self._awaits_charge
             self._scene.scheduler.after(POLL_US, self._charge_on_demand)
 
-    def _poll(self, _: None) -> None:
+    def _poll(self) -> None:
         self._run_one_spare()
         if self._script is not None:
             self._start_awaited_voter()

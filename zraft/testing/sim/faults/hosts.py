@@ -149,28 +149,26 @@ class Hosts:
         cut = HostCut()
         self._cuts.append(cut)
         self._note(f"cut-wire {' '.join(f'{link.src}->{link.dst}' for link in away)}")
-        self._block((cut, away))
-        self._scheduler.after(draws.between(*WINDOW_US), self._fill, (cut, back))
+        self._block(cut, away)
+        self._scheduler.after(draws.between(*WINDOW_US), self._fill, cut, back)
         self._scheduler.after(length_us, self._heal, cut)
         return True
 
-    def _fill(self, args: tuple[HostCut, list[Link]]) -> None:
+    def _fill(self, cut: HostCut, links: list[Link]) -> None:
         """Block the reverse direction, whose TCP window is now full."""
-        if not args[0].is_over:
+        if not cut.is_over:
             self._reach("window_filled")
-            self._block(args)
+            self._block(cut, links)
 
-    def _block(self, args: tuple[HostCut, list[Link]]) -> None:
-        cut, links = args
+    def _block(self, cut: HostCut, links: list[Link]) -> None:
         blocked = [link for link in links if link.kept is None]
         for link in blocked:
             link.kept = []
         cut.blocked += blocked
-        self._scheduler.after(ACK_TIMEOUT_US, self._drop, (cut, blocked))
+        self._scheduler.after(ACK_TIMEOUT_US, self._drop, cut, blocked)
 
-    def _drop(self, args: tuple[HostCut, list[Link]]) -> None:
+    def _drop(self, cut: HostCut, links: list[Link]) -> None:
         """Drop the blocked connections and their buffered frames."""
-        cut, links = args
         if cut.is_over:
             return
         for link in links:
@@ -202,13 +200,12 @@ class Hosts:
             link.cuts += 1
             refused = self._nodes[link.dst]
             args = (self._nodes[link.src], refused, refused.incarnation)
-            self._scheduler.after(100 + self._draws.below(REFUSED_US), self._refuse, args)
-        self._scheduler.after(length_us, self._open, (host, links))
+            self._scheduler.after(100 + self._draws.below(REFUSED_US), self._refuse, *args)
+        self._scheduler.after(length_us, self._open, host, links)
         return True
 
-    def _refuse(self, args: tuple[SimNode, SimNode, int]) -> None:
+    def _refuse(self, node: SimNode, refused: SimNode, incarnation: int) -> None:
         """Report a refused connection to a node, which cannot tell it from a dead process."""
-        node, refused, incarnation = args
         if node.server is None:
             return
         self._note(f"peer-down {node.member_id} {refused.member_id}  # firewall")
@@ -219,8 +216,7 @@ class Hosts:
         node.on_forwarded(ForwardBatch(refused.member_id, [], lost=True))
         node.on_down(refused.member_id, incarnation)
 
-    def _open(self, args: tuple[int, list[Link]]) -> None:
-        host, links = args
+    def _open(self, host: int, links: list[Link]) -> None:
         self._note(f"no-firewall host={host}")
         for link in links:
             link.cuts = max(0, link.cuts - 1)

@@ -115,7 +115,7 @@ class SimNemesis:
         gap_us = 1 + self._draws.exponential(self._plan.fault_gap_us)
         self._scheduler.after(gap_us, self._inject)
 
-    def _inject(self, _: None) -> None:
+    def _inject(self) -> None:
         if not self.active:
             return
         self._inject_kind(self._draws.weighted(self._plan.faults))
@@ -222,11 +222,10 @@ class SimNemesis:
         node.pause()
         node.was_paused = led
         self._note(f"pause {node.member_id}")
-        self._scheduler.after(self._length_us(), self._resume, (node, node.incarnation))
+        self._scheduler.after(self._length_us(), self._resume, node, node.incarnation)
         return True
 
-    def _resume(self, target: tuple[SimNode, int]) -> None:
-        node, incarnation = target
+    def _resume(self, node: SimNode, incarnation: int) -> None:
         if node.server is not None and node.incarnation == incarnation and node.paused:
             self._note(f"resume {node.member_id}")
             node.resume()
@@ -264,11 +263,10 @@ class SimNemesis:
         node.stop()
         if self._stop_rng.chance(CHANCE_SECOND_STOP):
             again_us = self._stop_rng.below(SECOND_STOP_US)
-            self._scheduler.after(again_us, self._stop_again, (node, node.incarnation))
+            self._scheduler.after(again_us, self._stop_again, node, node.incarnation)
         return True
 
-    def _stop_again(self, target: tuple[SimNode, int]) -> None:
-        node, incarnation = target
+    def _stop_again(self, node: SimNode, incarnation: int) -> None:
         if node.incarnation == incarnation:
             node.stop()
 
@@ -345,7 +343,8 @@ class SimNemesis:
             link.drop, link.duplicate, link.reorder = drop, duplicate, reorder
             link.extra_us = extra_us
         self._note(f"bad-links drop={drop} duplicate={duplicate} reorder={reorder} us={extra_us}")
-        self._scheduler.after(self._length_us(), lambda _: network.reset_links())
+        # Looked up only then, because the healing replaces it.
+        self._scheduler.after(self._length_us(), lambda: network.reset_links())  # noqa: PLW0108
         return bool(chosen)
 
     def _backlog(self) -> bool:
@@ -396,15 +395,14 @@ class SimNemesis:
             if node.server is not None and node.server.replica.is_mid_entry:
                 if self._draws.chance(0.5):
                     self._scheduler.at(
-                        node.local_us, self._crash_after_iteration, (node, node.incarnation)
+                        node.local_us, self._crash_after_iteration, node, node.incarnation
                     )
                 else:
                     self._inject_kind(self._draws.weighted(self._plan.faults))
                 return
         self._scheduler.after(POLL_US, self._hit_long_entry, polls - 1)
 
-    def _crash_after_iteration(self, target: tuple[SimNode, int]) -> None:
-        node, incarnation = target
+    def _crash_after_iteration(self, node: SimNode, incarnation: int) -> None:
         if self.active and node.incarnation == incarnation:
             node.crash(power=self._draws.chance(0.5))
 
@@ -478,18 +476,17 @@ class SimNemesis:
         leader = self._nodes.leader()
         if leader is None or not self._is_idle(leader) or not self._hand_over(leader, NOBODY):
             return False
-        self._scheduler.after(POLL_US, self._return_leadership, (leader, POLLS))
+        self._scheduler.after(POLL_US, self._return_leadership, leader, POLLS)
         return True
 
-    def _return_leadership(self, args: tuple[SimNode, int]) -> None:
-        former, polls = args
+    def _return_leadership(self, former: SimNode, polls: int) -> None:
         if not self.active or not polls:
             return
         leader = self._nodes.leader()
         if leader is not None and leader is not former and self._is_idle(leader):
             self._hand_over(leader, former.member_id)
         else:
-            self._scheduler.after(POLL_US, self._return_leadership, (former, polls - 1))
+            self._scheduler.after(POLL_US, self._return_leadership, former, polls - 1)
 
     def _hand_over(self, leader: SimNode, target: MemberId) -> bool:
         server = leader.server

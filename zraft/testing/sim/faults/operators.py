@@ -80,7 +80,7 @@ class Operators:
         gap_us = 1 + self._draws.exponential(mean_us)
         self._scheduler.after(gap_us, self._act)
 
-    def _act(self, _: None) -> None:
+    def _act(self) -> None:
         if not self.active:
             return
         leader, scheduler = self._nodes.leader(), self._scheduler
@@ -137,10 +137,9 @@ class Operators:
             plan = self._scene.plan
             far_us = self._network.links[dst][src].far_us
             delay_us = far_us + plan.latency_us + self._draws.below(plan.jitter_us + 1)
-            self._scheduler.after(delay_us, self._notify_removed, (dst, src, configuration.index))
+            self._scheduler.after(delay_us, self._notify_removed, dst, src, configuration.index)
 
-    def _notify_removed(self, args: tuple[MemberId, MemberId, int]) -> None:
-        sender, removed, index = args
+    def _notify_removed(self, sender: MemberId, removed: MemberId, index: int) -> None:
         node, now_us = self._nodes[removed], self._scheduler.now_us
         reads = node.server is not None and not node.paused and node.busy_us <= now_us
         if not reads or not self._network.carries(self._nodes[sender], removed):

@@ -44,7 +44,7 @@ class Restores:
 
     def run(self, until_us: int) -> None:
         """Begin rounds until then, or until the world has no more to show."""
-        self._write(None)
+        self._write()
         self._pass(2, 3)
         self._world.nemesis.start()
         while True:
@@ -57,7 +57,7 @@ class Restores:
         nodes = self._world.nodes.values()
         return [one for one in nodes if not one.has_failed]
 
-    def _write(self, _: None) -> None:
+    def _write(self) -> None:
         for node in self._world.nodes.leaders():
             self.writes += 1
             body = encode_put(b"k%d" % (self.writes % 8), b"%d" % self.writes)

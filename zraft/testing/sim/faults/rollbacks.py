@@ -75,11 +75,10 @@ class Rollbacks:
         image = node.disk.copy()
         if self._draws.chance(0.5):
             image.cut_power(self._draws)  # an image of the device lacks the page cache
-        self._scene.scheduler.after(self._draws.between(*IMAGE_AGE_US), self._on_due, (node, image))
+        self._scene.scheduler.after(self._draws.between(*IMAGE_AGE_US), self._on_due, node, image)
         return True
 
-    def _on_due(self, due: tuple[SimNode, SimulatedDisk]) -> None:
-        node, image = due
+    def _on_due(self, node: SimNode, image: SimulatedDisk) -> None:
         if self._can_start(node):
             self.restart_on(node, image)
 
