@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from zraft.core.model import Configuration, MemberId
 from zraft.testing.rng import RandomStream
+from zraft.testing.sim.checks.committed_log import CommittedLog
+from zraft.testing.sim.checks.members import MemberChecks
+from zraft.testing.sim.env.nodes import Nodes
 from zraft.testing.sim.env.scheduler import Scheduler
 from zraft.testing.sim.env.topology import Topology
 from zraft.testing.sim.listener import Listener
@@ -13,22 +16,10 @@ from zraft.testing.sim.trace import Trace
 
 
 class Scene:
-    """The plan, scheduler, trace and marks of one run.
+    """The plan, scheduler, trace and marks of one run, its nodes, and what they have committed.
 
     `ids` are the initial members 1 … n, followed by the spares.
     """
-
-    __slots__ = (
-        "base",
-        "ids",
-        "listener",
-        "marks",
-        "plan",
-        "reach",
-        "scheduler",
-        "topology",
-        "trace",
-    )
 
     def __init__(self, plan: Plan, *, steps: int, listener: Listener) -> None:
         """Begin at time 0; the trace keeps the last `steps` steps."""
@@ -41,6 +32,9 @@ class Scene:
         self.trace = Trace(steps)
         self.marks = Marks()
         self.reach = self.marks.reach
+        self.nodes = Nodes()  # `World` fills it
+        self.committed_log = CommittedLog()
+        self.members = MemberChecks(self)
 
     def draws(self, stream: str) -> RandomStream:
         """Return the named random stream of this run's seed."""

@@ -11,13 +11,11 @@ from collections.abc import Callable
 from zraft.core.model import MemberId
 from zraft.node.server.ports import ForwardBatch
 from zraft.protocol.client import EXEMPT, Reply, Request
-from zraft.testing.sim.checks.committed_log import CommittedLog
 from zraft.testing.sim.checks.edits import EditInvariants, TillHistory
 from zraft.testing.sim.checks.histories import Histories
 from zraft.testing.sim.checks.history import HistoryChecks
 from zraft.testing.sim.checks.home import HomeChecks
 from zraft.testing.sim.checks.invariants import Invariants
-from zraft.testing.sim.checks.members import MemberChecks
 from zraft.testing.sim.checks.reads import ReadChecks
 from zraft.testing.sim.checks.renewals import RenewalHistory
 from zraft.testing.sim.checks.user_machine import UserMachineChecks
@@ -36,7 +34,6 @@ from zraft.testing.sim.env.discovery import SimDiscovery
 from zraft.testing.sim.env.long_entries import LongEntries
 from zraft.testing.sim.env.network import Network
 from zraft.testing.sim.env.node import SimNode
-from zraft.testing.sim.env.nodes import Nodes
 from zraft.testing.sim.faults.clients import ClientFaults
 from zraft.testing.sim.faults.edits import Edits
 from zraft.testing.sim.faults.hosts import Hosts
@@ -70,85 +67,65 @@ class World:
         scene = self.scene = Scene(plan, steps=steps, listener=listener)
         self.scheduler = scene.scheduler
         self._rng = scene.draws("world")
-        committed_log = self.committed_log = CommittedLog()
-        nodes = self.nodes = Nodes()
-        members = self.members = MemberChecks(scene, committed_log, nodes)
-        wipes = self.wipes = Wipes(scene, committed_log, nodes, members)
-        reads = ReadChecks(scene, committed_log, nodes)
+        self.committed_log = scene.committed_log
+        nodes = self.nodes = scene.nodes
+        self.members = scene.members
+        wipes = self.wipes = Wipes(scene)
+        reads = ReadChecks(scene)
         history_kind, checks_kind = _kinds_of_checks(plan)
         history = self.history = history_kind(scene, reads)
-        checks = self.checks = checks_kind(
-            scene, committed_log, nodes, members=members, wipes=wipes, reads=reads, history=history
-        )
-        network = self.network = Network(scene, nodes)
-        self.rollbacks = Rollbacks(scene, nodes, network)
+        checks = self.checks = checks_kind(scene, wipes=wipes, reads=reads, history=history)
+        network = self.network = Network(scene)
+        self.rollbacks = Rollbacks(scene, network)
         self.long_entries = LongEntries(scene) if plan.long_entries else None
         for member_id in scene.ids:
             nodes[member_id] = SimNode(
-                scene,
-                member_id,
-                network=network,
-                committed_log=committed_log,
-                checks=checks,
-                outside=self,
+                scene, member_id, network=network, checks=checks, outside=self
             )
-        discovery = SimDiscovery(scene, nodes, network)
+        discovery = SimDiscovery(scene, network)
         if scene.topology.hosts:
             for node in nodes.values():
                 node.discovery = discovery
-        self.hosts = Hosts(scene, nodes, network, discovery, self._on_boot)
-        stale_members = self.stale_members = StaleMembers(
-            scene, nodes, members, discovery, self._restart
-        )
-        self.operators = Operators(scene, nodes, network, members, wipes, stale_members, discovery)
+        self.hosts = Hosts(scene, network, discovery, self._on_boot)
+        stale_members = self.stale_members = StaleMembers(scene, discovery, self._restart)
+        self.operators = Operators(scene, network, wipes, stale_members, discovery)
         network.on_candidate = self.operators.on_vote_request
         self.clients: list[ClientShell] = [
-            SimClient(scene, nodes, members, committed_log, history, number)
-            for number in range(1, plan.clients + 1)
+            SimClient(scene, history, number) for number in range(1, plan.clients + 1)
         ]
         if isinstance(history, UserMachineChecks):
-            self.clients = [UserMachineClient(scene, nodes, members, history)]
+            self.clients = [UserMachineClient(scene, history)]
         if isinstance(history, RenewalHistory):
-            self.clients.append(HolderClient(scene, nodes, members, history, len(self.clients) + 1))
+            self.clients.append(HolderClient(scene, history, len(self.clients) + 1))
         self.edits: Edits | None = None
         if isinstance(history, TillHistory) and isinstance(checks, EditInvariants):
-            till_client = TillClient(scene, nodes, members, history)
+            till_client = TillClient(scene, history)
             self.clients = [till_client]
             self.edits = Edits(self, checks, till_client)
         self.store_client: StoreClient | None = None
         if plan.watchers:
-            self.store_client = StoreClient(scene, nodes, members, plan.clients + 1)
+            self.store_client = StoreClient(scene, plan.clients + 1)
             self.clients.append(self.store_client)
         self.lock_client: LockClient | None = None
         if plan.lockers:
-            self.lock_client = LockClient(scene, nodes, members, len(self.clients) + 1)
+            self.lock_client = LockClient(scene, len(self.clients) + 1)
             self.clients.append(self.lock_client)
         for home in nodes.values() if plan.gateways else ():
-            number, home_checks = len(self.clients) + 1, HomeChecks(home, network, members)
-            self.clients.append(
-                GatewayClient(scene, nodes, members, committed_log, history, number, home_checks)
-            )
+            number, home_checks = len(self.clients) + 1, HomeChecks(home, network, scene.members)
+            self.clients.append(GatewayClient(scene, history, number, home_checks))
         self.progress_clients = [
-            ProgressClient(scene, nodes, members, number, home_id)
+            ProgressClient(scene, number, home_id)
             for number, home_id in enumerate((None, scene.ids[0]), len(self.clients) + 1)
             if plan.progress
         ]
         self.clients += self.progress_clients
         if "bulk-delete" in dict(plan.faults) and not plan.machine:
-            self.clients.append(BulkClient(scene, nodes, members, len(self.clients) + 1))
+            self.clients.append(BulkClient(scene, len(self.clients) + 1))
         if plan.users:
-            self.clients.append(UsersClient(scene, nodes, members, history, len(self.clients) + 1))
+            self.clients.append(UsersClient(scene, history, len(self.clients) + 1))
         self.client_faults = ClientFaults(scene, self.clients, history)
         self.nemesis = SimNemesis(
-            scene,
-            nodes,
-            network,
-            members,
-            wipes,
-            self.hosts,
-            stale_members,
-            self.client_faults,
-            self.rollbacks,
+            scene, network, wipes, self.hosts, stale_members, self.client_faults, self.rollbacks
         )
         self.restarts = True  # dead processes are restarted
         self.on_probe_reply: Callable[[MemberId, list[Reply]], None] | None = None

@@ -29,10 +29,8 @@ from zraft.testing.sim.env.code import FEES
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.checks.reads import ReadChecks
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 DISPUTE_US = 2_000_000
@@ -125,8 +123,8 @@ class _Process:
 class EditInvariants(Invariants):
     """Raft's invariants, and those of settled state."""
 
-    def __init__(self, scene: Scene, log: CommittedLog, nodes: Nodes, **others: Any) -> None:
-        super().__init__(scene, log, nodes, **others)
+    def __init__(self, scene: Scene, **others: Any) -> None:
+        super().__init__(scene, **others)
         self.fee = FEES[0]
         """That of the last charge that is settled."""
         self.standing_index = 0

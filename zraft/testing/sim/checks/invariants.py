@@ -44,17 +44,15 @@ from zraft.core.thrift import MAX_DEFER_MS
 from zraft.errors import OutdatedDataError, ZraftError
 from zraft.machine.levels import decode_level
 from zraft.protocol.entries import decode_entry
-from zraft.testing.sim.checks.committed_log import CommittedLog, chained
+from zraft.testing.sim.checks.committed_log import chained
 from zraft.testing.sim.checks.responses import ResponseChecks
 from zraft.testing.sim.checks.snapshots import SnapshotChecks
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
     from zraft.testing.sim.checks.history import HistoryChecks
-    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.checks.reads import ReadChecks
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.faults.wipes import Wipes
     from zraft.testing.sim.scene import Scene
 
@@ -95,23 +93,15 @@ class Invariants:
     """Checks every Ready, outgoing message and finished iteration of every node."""
 
     def __init__(
-        self,
-        scene: Scene,
-        committed_log: CommittedLog,
-        nodes: Nodes,
-        *,
-        members: MemberChecks,
-        wipes: Wipes,
-        reads: ReadChecks,
-        history: HistoryChecks,
+        self, scene: Scene, *, wipes: Wipes, reads: ReadChecks, history: HistoryChecks
     ) -> None:
-        """Commits and notices are passed on to `members`, `wipes`, `reads` and `history`."""
+        """Commits and notices are passed on to these, and to the scene's `members`."""
         self._scheduler = scene.scheduler
         self._trace = scene.trace
         self._reach = scene.reach
-        self._committed_log = committed_log
-        self._nodes = nodes
-        self._members = members
+        self._committed_log = scene.committed_log
+        self._nodes = scene.nodes
+        self._members = scene.members
         self._wipes = wipes
         self._reads = reads
         self._history = history
@@ -119,7 +109,7 @@ class Invariants:
         self._promises = {member_id: MemberPromises() for member_id in scene.ids}
         self._leaders: dict[int, MemberId] = {}
         self._entries: dict[tuple[int, int], tuple[int, bytes]] = {}
-        self.snapshots = SnapshotChecks(committed_log, scene.marks)
+        self.snapshots = SnapshotChecks(scene.committed_log, scene.marks)
         self.responses = ResponseChecks(scene)
 
     # Process start

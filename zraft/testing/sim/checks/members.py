@@ -36,9 +36,7 @@ from zraft.testing.sim.checks.reads import DRIFT, ROUNDING_US
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 _CONFIG = int(EntryType.CONFIG)  # plain numbers: enum members are slower
@@ -47,10 +45,10 @@ _CONFIG = int(EntryType.CONFIG)  # plain numbers: enum members are slower
 class MemberChecks:
     """Tracks the configurations of one run and checks the membership invariants."""
 
-    def __init__(self, scene: Scene, committed_log: CommittedLog, nodes: Nodes) -> None:
+    def __init__(self, scene: Scene) -> None:
         self._reach = scene.reach
-        self._committed_log = committed_log
-        self._nodes = nodes
+        self._committed_log = scene.committed_log
+        self._nodes = scene.nodes
         self._committed = [scene.base]
         self._appended: list[Configuration] = []  # by any node, whether committed later or not
         self._scheduler = scene.scheduler

@@ -28,10 +28,8 @@ from zraft.protocol.client import Consistency, Reply
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.checks.history import SimOperation
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 DRIFT = 1.06
@@ -41,11 +39,11 @@ ROUNDING_US = 2_000  # clocks are read in whole milliseconds
 class ReadChecks:
     """Checks leader leases, the freshness of reads, and the targets of leadership transfers."""
 
-    def __init__(self, scene: Scene, committed_log: CommittedLog, nodes: Nodes) -> None:
+    def __init__(self, scene: Scene) -> None:
         self._scheduler = scene.scheduler
         self._reach = scene.reach
-        self._committed_log = committed_log
-        self._nodes = nodes
+        self._committed_log = scene.committed_log
+        self._nodes = scene.nodes
         self._times_us: list[int] = [0]
         self._indices: list[int] = [0]
 

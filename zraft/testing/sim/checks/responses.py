@@ -34,7 +34,6 @@ from zraft.testing.rafttest.notation import message_text
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.origins import Origin
     from zraft.testing.sim.scene import Scene
@@ -145,10 +144,10 @@ def is_renewed(lease: int, result: bytes) -> bool:
 class ReplyChecks:
     """Checks the ids of one client's requests, and the confirmations of its reads."""
 
-    def __init__(self, scene: Scene, members: MemberChecks) -> None:
+    def __init__(self, scene: Scene) -> None:
         self._scheduler = scene.scheduler
         self._reach = scene.reach
-        self._members = members
+        self._members = scene.members
         self._timeout_us = scene.plan.settings.election_max_ms * 1000
         self._sent_us: dict[tuple[MemberId, int], int] = {}  # by node and request id
         self._questions: set[int] = set()

@@ -19,8 +19,6 @@ from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 START, END = b"many/", commands.prefix_end(b"many/")
@@ -39,8 +37,8 @@ DELETES = (
 class BulkClient(ClientShell):
     """Runs one bulk delete at a time, when the nemesis asks for it."""
 
-    def __init__(self, scene: Scene, nodes: Nodes, members: MemberChecks, number: int) -> None:
-        super().__init__(scene, nodes, members, number, scene.draws("client of bulk deletes"))
+    def __init__(self, scene: Scene, number: int) -> None:
+        super().__init__(scene, number, scene.draws("client of bulk deletes"))
         self._ids = scene.ids
         self._handlers: dict[int, Callable[[Reply], None]] = {}
         self._retries: dict[int, Callable[[], None]] = {}

@@ -18,11 +18,8 @@ from zraft.testing.sim.clients.kv import SimClient
 from zraft.testing.sim.env.network import CLUSTER
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.checks.history import HistoryChecks, SimOperation
     from zraft.testing.sim.checks.home import HomeChecks
-    from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 PROCESSES = 2
@@ -38,19 +35,12 @@ class GatewayClient(SimClient):
     _routing_prefix = EXEMPT
 
     def __init__(
-        self,
-        scene: Scene,
-        nodes: Nodes,
-        members: MemberChecks,
-        committed_log: CommittedLog,
-        history: HistoryChecks,
-        number: int,
-        home_checks: HomeChecks,
+        self, scene: Scene, history: HistoryChecks, number: int, home_checks: HomeChecks
     ) -> None:
         self._home_checks = home_checks
         self._home_id = home_checks.home.member_id
         self._unconfirmed: dict[int, MemberId] = {}  # who gave each such answer, by request id
-        super().__init__(scene, nodes, members, committed_log, history, number)
+        super().__init__(scene, history, number)
 
     def _make_core(self, known: list[Member]) -> HomeCore:
         home_first = sorted(known, key=lambda member: member.key != self._home_id)

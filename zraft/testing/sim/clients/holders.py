@@ -21,9 +21,7 @@ from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.env.long_entries import Chores
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.checks.renewals import RenewalHistory
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 HOLDERS = 4
@@ -38,15 +36,8 @@ Then = Callable[[Reply | None], None]
 class HolderClient(ClientShell):
     """Runs the holders, and one process that gets in their way."""
 
-    def __init__(
-        self,
-        scene: Scene,
-        nodes: Nodes,
-        members: MemberChecks,
-        history: RenewalHistory,
-        number: int,
-    ) -> None:
-        super().__init__(scene, nodes, members, number, scene.draws("client of the holders"))
+    def __init__(self, scene: Scene, history: RenewalHistory, number: int) -> None:
+        super().__init__(scene, number, scene.draws("client of the holders"))
         self._history = history
         self._session = ClientSession()
         self._leases = [0] * HOLDERS  # the last one of each holder

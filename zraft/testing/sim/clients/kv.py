@@ -37,10 +37,7 @@ from zraft.testing.sim.clients.session_use import SessionOperations
 from zraft.testing.sim.clients.shell import ClientShell
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.checks.history import HistoryChecks
-    from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 KINDS = (("put", 4.0), ("get", 4.0), ("cas", 1.5), ("delete", 0.5), ("incr", 0.5))
@@ -60,20 +57,12 @@ class SimClient(ClientShell):
 
     _kinds: Sequence[tuple[str, float]] = KINDS
 
-    def __init__(
-        self,
-        scene: Scene,
-        nodes: Nodes,
-        members: MemberChecks,
-        committed_log: CommittedLog,
-        history: HistoryChecks,
-        number: int,
-    ) -> None:
-        super().__init__(scene, nodes, members, number, scene.draws(f"client {number}"))
+    def __init__(self, scene: Scene, history: HistoryChecks, number: int) -> None:
+        super().__init__(scene, number, scene.draws(f"client {number}"))
         self._trace = scene.trace
         self._reach = scene.reach
         self._ids = scene.ids
-        self._committed_log = committed_log
+        self._committed_log = scene.committed_log
         self._history = history
         self._open: dict[int, tuple[int, SimOperation]] = {}
         self._incarnations: dict[int, int] = {}

@@ -27,8 +27,6 @@ from zraft.testing.sim.checks.responses import is_renewed
 from zraft.testing.sim.clients.shell import ClientShell
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 NAME = "door"
@@ -52,8 +50,8 @@ Process = Generator[LockRequest | None, bytes, None]
 class LockClient(ClientShell):
     """Runs competing lock holders and records each acquisition in `holds`."""
 
-    def __init__(self, scene: Scene, nodes: Nodes, members: MemberChecks, number: int) -> None:
-        super().__init__(scene, nodes, members, number, scene.draws("client of the lock"))
+    def __init__(self, scene: Scene, number: int) -> None:
+        super().__init__(scene, number, scene.draws("client of the lock"))
         self.holds: list[Locked] = []
         self._reach = scene.reach
         self._waiting: dict[int, Process] = {}

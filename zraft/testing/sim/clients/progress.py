@@ -34,8 +34,6 @@ from zraft.testing.sim.env.network import CLUSTER
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 GET, PUT = encode_get(b"progress"), encode_put(b"progress", b"")
@@ -78,11 +76,9 @@ class _Renewal:
 class ProgressClient(ClientShell):
     """Keeps a request of each kind going, and holds leases. With a `home`, it is a gateway's."""
 
-    def __init__(
-        self, scene: Scene, nodes: Nodes, members: MemberChecks, number: int, home: MemberId | None
-    ) -> None:
+    def __init__(self, scene: Scene, number: int, home: MemberId | None) -> None:
         self.home = home
-        super().__init__(scene, nodes, members, number, scene.draws(f"client {number}"))
+        super().__init__(scene, number, scene.draws(f"client {number}"))
         self.succeeded = dict.fromkeys((*KINDS, WATCH, LOCK), 0)
         self._waiting: dict[int, Process] = {}
         self._renewal = _Renewal(b"", 0)

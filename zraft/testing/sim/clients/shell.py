@@ -19,8 +19,6 @@ from zraft.testing.sim.env.backlog import Backlog
 from zraft.testing.sim.env.network import CLUSTER
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.env.scheduler import Arguments
     from zraft.testing.sim.scene import Scene
 
@@ -43,18 +41,16 @@ class ClientShell(ABC):
 
     _routing_prefix = b""
 
-    def __init__(
-        self, scene: Scene, nodes: Nodes, members: MemberChecks, number: int, draws: RandomStream
-    ) -> None:
+    def __init__(self, scene: Scene, number: int, draws: RandomStream) -> None:
         self.quiet = False
         self.idle_until_us = 0
         self.to = {node: ClientLink(f"c{number}->{node}", node) for node in scene.ids}
         self.back = {node: ClientLink(f"{node}->c{number}", node) for node in scene.ids}
-        self._checks = ReplyChecks(scene, members)
+        self._checks = ReplyChecks(scene)
         self._scheduler = scene.scheduler
         self._plan = scene.plan
         self._marks = scene.marks
-        self._nodes = nodes
+        self._nodes = scene.nodes
         self._number = number
         self._draws = draws
         known = [Member(member_id, f"n{member_id}", "") for member_id in scene.ids]

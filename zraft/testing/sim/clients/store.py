@@ -27,8 +27,6 @@ from zraft.testing.sim.checks.responses import is_renewed
 from zraft.testing.sim.clients.shell import ClientShell
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 KEYS = 5
@@ -73,8 +71,8 @@ class SimWatcher:
 class StoreClient(ClientShell):
     """Runs writers and watchers on the store and records their history."""
 
-    def __init__(self, scene: Scene, nodes: Nodes, members: MemberChecks, number: int) -> None:
-        super().__init__(scene, nodes, members, number, scene.draws("client of the store"))
+    def __init__(self, scene: Scene, number: int) -> None:
+        super().__init__(scene, number, scene.draws("client of the store"))
         self.lines: list[Line] = []
         """The recorded history."""
         self.scatter = self._plan.scatter

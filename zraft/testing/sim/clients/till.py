@@ -20,8 +20,6 @@ from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
     from zraft.testing.sim.checks.edits import TillHistory
-    from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 PROCESSES = 3
@@ -33,15 +31,13 @@ KINDS = ((Consistency.WRITE, 3.0), (Consistency.LINEARIZABLE, 1.0), (Consistency
 class TillClient(ClientShell):
     """Charges, with and without a session, and asks any node what was charged."""
 
-    def __init__(
-        self, scene: Scene, nodes: Nodes, members: MemberChecks, history: TillHistory
-    ) -> None:
-        super().__init__(scene, nodes, members, 1, scene.draws("client of the till"))
+    def __init__(self, scene: Scene, history: TillHistory) -> None:
+        super().__init__(scene, 1, scene.draws("client of the till"))
         self.is_charging = True  # otherwise it only asks
         self.charges = 0  # that have succeeded
         self._known_charges = 0  # the most that any call has returned
         self._history = history
-        self._members = members
+        self._members = scene.members
         self._kind = till(FEES[0], is_versioned=False, is_durable=scene.plan.edits_database)
         self._methods = newest_methods(self._kind)
         self._session = ClientSession()

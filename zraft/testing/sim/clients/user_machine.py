@@ -16,9 +16,7 @@ from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.clients.user_calls import MixedRequests, RequestGenerator
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.checks.user_machine import UserMachineChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 PROCESSES = 4
@@ -27,10 +25,8 @@ PROCESSES = 4
 class UserMachineClient(ClientShell):
     """Sends random commands in a session, and random linearizable queries."""
 
-    def __init__(
-        self, scene: Scene, nodes: Nodes, members: MemberChecks, history: UserMachineChecks
-    ) -> None:
-        super().__init__(scene, nodes, members, 1, scene.draws("client of the machine"))
+    def __init__(self, scene: Scene, history: UserMachineChecks) -> None:
+        super().__init__(scene, 1, scene.draws("client of the machine"))
         self._history = history
         kinds = load_objects(Machine(objects=scene.plan.objects))
         self._requests = (

@@ -35,8 +35,6 @@ from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
     from zraft.testing.sim.checks.history import HistoryChecks
-    from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 USERS, ROLES = ("ada", "bob"), ("red", "blue")
@@ -59,10 +57,8 @@ class _Arrived(NamedTuple):
 class UsersClient(ClientShell):
     """Sends a change of rights and the requests that it may affect at the same moment."""
 
-    def __init__(
-        self, scene: Scene, nodes: Nodes, members: MemberChecks, history: HistoryChecks, number: int
-    ) -> None:
-        super().__init__(scene, nodes, members, number, scene.draws("client of users"))
+    def __init__(self, scene: Scene, history: HistoryChecks, number: int) -> None:
+        super().__init__(scene, number, scene.draws("client of users"))
         self._ids = scene.ids
         self._history, self._model = history, history.rights
         self._sessions: dict[int, ClientSession] = defaultdict(

@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from zraft.protocol.wire import Here
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 
@@ -95,12 +94,12 @@ class NodeDiscovery:
 class SimDiscovery:
     """Decides which nodes can connect to each other. It is unused in worlds with one host."""
 
-    def __init__(self, scene: Scene, nodes: Nodes, network: Network) -> None:
+    def __init__(self, scene: Scene, network: Network) -> None:
         """Give every host the list of the initial members."""
         self._scheduler = scene.scheduler
         self._note = scene.note
         self._topology = topology = scene.topology
-        self._nodes = nodes
+        self._nodes = scene.nodes
         self._network = network
         first = to_known(topology.infos[voter] for voter in scene.base.voters)
         self._files = {

@@ -25,7 +25,6 @@ from zraft.transport.rejections import Rejections
 
 if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.env.origins import Origin
     from zraft.testing.sim.scene import Scene
 
@@ -81,14 +80,14 @@ class Link:
 class Network:
     """All links. Each delivers in order, unless the plan or a fault enables reordering."""
 
-    def __init__(self, scene: Scene, nodes: Nodes) -> None:
+    def __init__(self, scene: Scene) -> None:
         self._scheduler = scene.scheduler
         self._trace = scene.trace
         self._reach = scene.reach
         self._listener = scene.listener
         self._plan = scene.plan
         self._ids = ids = scene.ids
-        self._nodes = nodes
+        self._nodes = scene.nodes
         self._draws = scene.draws("network")
         self.on_candidate: Callable[[RequestVote], None] = lambda _: None
         """Called for each vote request that arrives."""

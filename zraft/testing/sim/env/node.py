@@ -71,7 +71,6 @@ from zraft.testing.sim.trace import Violation
 from zraft.transport.base import PeerDown
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.checks.invariants import Invariants
     from zraft.testing.sim.env.discovery import SimDiscovery
     from zraft.testing.sim.env.network import Network
@@ -130,7 +129,6 @@ class SimNode:
         member_id: MemberId,
         *,
         network: Network,
-        committed_log: CommittedLog,
         checks: Invariants,
         outside: WorldCallbacks,
     ) -> None:
@@ -143,7 +141,7 @@ class SimNode:
         self._note = scene.note
         self._listener = scene.listener
         self._network = network
-        self._committed_log = committed_log
+        self._committed_log = scene.committed_log
         self._outside = outside
         self.member_id = member_id
         self.draws = scene.draws(f"node {member_id}")
@@ -151,7 +149,7 @@ class SimNode:
             self.draws.between(1, 10_000_000_000), plan.drifts_ppm[member_id - 1]
         )
         self.mount(make_disk(member_id, scene.base))
-        self.shadow = Shadow(_no_terms if plan.restores else committed_log.terms_to)
+        self.shadow = Shadow(_no_terms if plan.restores else scene.committed_log.terms_to)
         self.outdated: Shadow | None = None  # that of an outdated disk, while one is mounted
         self.is_wiped = False  # its disk is permanently lost
         self.has_power = True  # its host runs

@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from zraft.testing.sim.env.discovery import SimDiscovery
     from zraft.testing.sim.env.network import Link, Network
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 LAST_US = 2_000
@@ -59,7 +58,6 @@ class Hosts:
     def __init__(
         self,
         scene: Scene,
-        nodes: Nodes,
         network: Network,
         discovery: SimDiscovery,
         on_boot: Callable[[SimNode], None],
@@ -69,7 +67,7 @@ class Hosts:
         self._reach = scene.reach
         self._note = scene.note
         self._draws = scene.draws("hosts")
-        self._nodes = nodes
+        self._nodes = scene.nodes
         self._network = network
         self._discovery = discovery
         self._on_boot = on_boot

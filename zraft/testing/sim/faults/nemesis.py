@@ -15,9 +15,7 @@ from zraft.testing.sim.env.network import Link
 from zraft.testing.sim.env.node import SimNode
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.network import Network
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.faults.clients import ClientFaults
     from zraft.testing.sim.faults.hosts import Hosts
     from zraft.testing.sim.faults.rollbacks import Rollbacks
@@ -43,9 +41,7 @@ class SimNemesis:
     def __init__(
         self,
         scene: Scene,
-        nodes: Nodes,
         network: Network,
-        members: MemberChecks,
         wipes: Wipes,
         hosts: Hosts,
         stale_members: StaleMembers,
@@ -57,9 +53,9 @@ class SimNemesis:
         self._note = scene.note
         self._ids = scene.ids
         self._plan = scene.plan
-        self._nodes = nodes
+        self._nodes = scene.nodes
         self._network = network
-        self._members = members
+        self._members = scene.members
         self._wipes = wipes
         self._topology = scene.topology
         self._stale_members = stale_members

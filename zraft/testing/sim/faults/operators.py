@@ -18,11 +18,9 @@ from zraft.core.model import (
 
 if TYPE_CHECKING:
     from zraft.testing.rng import RandomStream
-    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.discovery import SimDiscovery
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.faults.stale_members import StaleMembers
     from zraft.testing.sim.faults.wipes import Wipes
     from zraft.testing.sim.scene import Scene
@@ -39,18 +37,16 @@ class Operators:
     def __init__(
         self,
         scene: Scene,
-        nodes: Nodes,
         network: Network,
-        members: MemberChecks,
         wipes: Wipes,
         stale_members: StaleMembers,
         discovery: SimDiscovery,
     ) -> None:
         self._scene = scene
         self._scheduler = scene.scheduler
-        self._nodes = nodes
+        self._nodes = scene.nodes
         self._network = network
-        self._members = members
+        self._members = scene.members
         self._wipes = wipes
         self._stale_members = stale_members
         self._discovery = discovery

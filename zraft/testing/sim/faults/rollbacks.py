@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from zraft.testing.sim.env.disk import SimulatedDisk
     from zraft.testing.sim.env.network import Link, Network
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 IMAGE_AGE_US = (20_000, 1_500_000)
@@ -57,9 +56,9 @@ class _Trial:
 class Rollbacks:
     """Starts members on outdated disks, and checks that they are stopped."""
 
-    def __init__(self, scene: Scene, nodes: Nodes, network: Network) -> None:
+    def __init__(self, scene: Scene, network: Network) -> None:
         self._scene = scene
-        self._nodes = nodes
+        self._nodes = scene.nodes
         self._network = network
         self._draws = scene.draws("rollbacks")
         self._trials: dict[MemberId, _Trial] = {}

@@ -15,10 +15,8 @@ from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, 
 
 if TYPE_CHECKING:
     from zraft.testing.rng import RandomStream
-    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.discovery import SimDiscovery
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 POLL_US = 50_000
@@ -31,17 +29,12 @@ class StaleMembers:
     """Keeps one voter at a time down while members are replaced, then restarts it."""
 
     def __init__(
-        self,
-        scene: Scene,
-        nodes: Nodes,
-        members: MemberChecks,
-        discovery: SimDiscovery,
-        on_restart: Callable[[SimNode], None],
+        self, scene: Scene, discovery: SimDiscovery, on_restart: Callable[[SimNode], None]
     ) -> None:
         """`on_restart` starts the node."""
         self._scene = scene
-        self._nodes = nodes
-        self._members = members
+        self._nodes = scene.nodes
+        self._members = scene.members
         self._discovery = discovery
         self._on_restart = on_restart
         self.current: SimNode | None = None

@@ -33,23 +33,18 @@ from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
     from zraft.testing.rng import RandomStream
-    from zraft.testing.sim.checks.committed_log import CommittedLog
-    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 
 class Wipes:
     """Wipes disks when that is safe, and remembers which entries they held."""
 
-    def __init__(
-        self, scene: Scene, committed_log: CommittedLog, nodes: Nodes, members: MemberChecks
-    ) -> None:
+    def __init__(self, scene: Scene) -> None:
         self._scene = scene
-        self._committed_log = committed_log
-        self._nodes = nodes
-        self._members = members
+        self._committed_log = scene.committed_log
+        self._nodes = scene.nodes
+        self._members = scene.members
         self.held: dict[MemberId, list[int]] = {}
         """For each lost member: the terms of the entries on its disk, from index 1 on."""
         self._replacements: set[MemberId] = set()  # replaced a lost one, and has no vote yet
