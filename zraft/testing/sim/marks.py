@@ -255,8 +255,6 @@ _KNOWN = REQUIRED | {mark: text for group in OF_FEATURES.values() for mark, text
 class Marks:
     """How often each situation was reached in one run."""
 
-    __slots__ = ("counts",)
-
     def __init__(self) -> None:
         """Start with none."""
         self.counts: Counter[str] = Counter()

@@ -4,24 +4,22 @@ from __future__ import annotations
 
 import errno
 import os
+from dataclasses import dataclass
 from pathlib import Path
 
 from zraft.testing.sim.env.disk import Stopped
 
 
+@dataclass(slots=True, eq=False)
 class CrashTrigger:
     """A countdown of I/O steps. At zero, the process crashes or its disk fails."""
 
-    __slots__ = ("at_sync", "error", "power", "steps")
-
-    def __init__(self) -> None:
-        """Create a disarmed trigger."""
-        self.steps = 0
-        self.power = False
-        """Whether the process ends by a power cut."""
-        self.error = False
-        """Whether the disk fails instead; the process then runs until it handles the error."""
-        self.at_sync = False
+    steps: int = 0  # 0: it is disarmed
+    power: bool = False
+    """Whether the process ends by a power cut."""
+    error: bool = False
+    """Whether the disk fails instead; the process then runs until it handles the error."""
+    at_sync: bool = False
 
     def arm(
         self, steps: int, *, power: bool = False, error: bool = False, at_sync: bool = False

@@ -10,6 +10,7 @@ sender's incarnation is checked, as the filter would.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
@@ -37,39 +38,22 @@ KEPT_FRAMES = 1000  # as much as a lane's socket holds
 RESENT_US = 200_000  # the kernel's retransmission timeout
 
 
+@dataclass(slots=True, eq=False)
 class Link:
     """One direction between two members, and its current faults."""
 
-    __slots__ = (
-        "backlog",
-        "cuts",
-        "drop",
-        "dst",
-        "duplicate",
-        "extra_us",
-        "far_us",
-        "kept",
-        "last_us",
-        "loss",
-        "reorder",
-        "src",
-    )
-
-    def __init__(self, src: MemberId, dst: MemberId) -> None:
-        self.src = src
-        self.dst = dst
-        self.cuts = 0  # the number of faults that cut it
-        self.drop = 0.0
-        self.duplicate = 0.0
-        self.reorder = 0.0
-        self.extra_us = 0
-        self.backlog = Backlog()
-        self.last_us = 0  # when the last frame arrives
-        self.far_us = 0  # extra latency between hosts
-        self.loss = 0.0  # probability that a packet is lost and retransmitted
-        self.kept: list[FrameInFlight] | None = (
-            None  # while blocked: the frames in the kernel's buffer
-        )
+    src: MemberId
+    dst: MemberId
+    cuts: int = 0  # the number of faults that cut it
+    drop: float = 0.0
+    duplicate: float = 0.0
+    reorder: float = 0.0
+    extra_us: int = 0
+    backlog: Backlog = field(default_factory=Backlog)
+    last_us: int = 0  # when the last frame arrives
+    far_us: int = 0  # extra latency between hosts
+    loss: float = 0.0  # probability that a packet is lost and retransmitted
+    kept: list[FrameInFlight] | None = None  # while blocked: the frames in the kernel's buffer
 
     @property
     def carries(self) -> bool:

@@ -14,8 +14,6 @@ FIRST_PORT = 21000
 class Topology:
     """Maps members to hosts, addresses and keys. It has none if all nodes share one host."""
 
-    __slots__ = ("_renumbered", "endpoints", "host_of", "infos")
-
     def __init__(self, ids: tuple[MemberId, ...], hosts: tuple[int, ...]) -> None:
         """`hosts` has the host of each of `ids`, or nothing if there is only one."""
         self.host_of: dict[MemberId, int] = dict(zip(ids, hosts, strict=bool(hosts)))

@@ -17,6 +17,7 @@ So between hosts, silence and refused connections prove nothing, and old message
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from zraft.node.server.ports import ForwardBatch
@@ -41,15 +42,13 @@ RENUMBERED = 0.3
 """The probability that a host boots with a new address."""
 
 
+@dataclass(slots=True, eq=False)
 class HostCut:
     """One network cut between hosts, and the links that it has blocked or disconnected."""
 
-    __slots__ = ("blocked", "dropped", "is_over")
-
-    def __init__(self) -> None:
-        self.blocked: list[Link] = []  # their kernels buffer what is sent
-        self.dropped: list[Link] = []  # their connections were dropped
-        self.is_over = False
+    blocked: list[Link] = field(default_factory=list)  # their kernels buffer what is sent
+    dropped: list[Link] = field(default_factory=list)  # their connections were dropped
+    is_over: bool = False
 
 
 class Hosts:
