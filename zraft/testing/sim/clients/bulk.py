@@ -39,7 +39,6 @@ class BulkClient(ClientShell):
 
     def __init__(self, scene: Scene, number: int) -> None:
         super().__init__(scene, number, scene.draws("client of bulk deletes"))
-        self._ids = scene.ids
         self._handlers: dict[int, Callable[[Reply], None]] = {}
         self._retries: dict[int, Callable[[], None]] = {}
         self._is_busy = False
@@ -105,13 +104,7 @@ class BulkClient(ClientShell):
     ) -> int | None:
         if self.quiet:
             return None
-        request_id = self._core.submit(
-            body,
-            consistency,
-            timeout_ms=self._plan.timeout_ms,
-            now_ms=self._scheduler.now_us // 1000,
-            target=target,
-        )
+        request_id = self._request(body, consistency, target=target)
         self._handlers[request_id] = on_ok
         self._scheduler.events += 1
         self._scheduler.after(1, self._pump)  # the core may be handing out results

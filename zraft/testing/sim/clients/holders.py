@@ -66,13 +66,8 @@ class HolderClient(ClientShell):
 
     def _write(self, body: bytes, then: Then, *, session_share: float) -> None:
         has_session = self._draws.chance(session_share * self._plan.sessions)
-        request_id = self._core.submit(
-            body,
-            Consistency.WRITE,
-            timeout_ms=self._plan.timeout_ms,
-            now_ms=self._scheduler.now_us // 1000,
-            session=self._session if has_session else None,
-        )
+        session = self._session if has_session else None
+        request_id = self._request(body, Consistency.WRITE, session=session)
         self._waiting[request_id] = then
         self._pump()
 

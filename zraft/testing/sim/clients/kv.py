@@ -59,9 +59,6 @@ class SimClient(ClientShell):
 
     def __init__(self, scene: Scene, history: HistoryChecks, number: int) -> None:
         super().__init__(scene, number, scene.draws(f"client {number}"))
-        self._trace = scene.trace
-        self._reach = scene.reach
-        self._ids = scene.ids
         self._committed_log = scene.committed_log
         self._history = history
         self._open: dict[int, tuple[int, SimOperation]] = {}
@@ -164,12 +161,10 @@ class SimClient(ClientShell):
     def _submit_with(
         self, operation: SimOperation, *, flags: Flag = Flag.NONE, target: str | None = None
     ) -> int:
-        return self._core.submit(
+        return self._request(
             operation.body,
             operation.consistency,
             flags,
-            timeout_ms=self._plan.timeout_ms,
-            now_ms=operation.invoke_us // 1000,
             target=target,
             max_staleness_ms=operation.bound_ms,
             session=self._sessions.session,

@@ -53,7 +53,6 @@ class LockClient(ClientShell):
     def __init__(self, scene: Scene, number: int) -> None:
         super().__init__(scene, number, scene.draws("client of the lock"))
         self.holds: list[Locked] = []
-        self._reach = scene.reach
         self._waiting: dict[int, Process] = {}
 
     @property
@@ -82,9 +81,7 @@ class LockClient(ClientShell):
             pause_us = 1 + self._draws.exponential(self._plan.think_us)
             self._scheduler.after(pause_us, self._resume, process, None)
             return
-        now_ms = self._scheduler.now_us // 1000
-        request_id = self._core.submit(*ask, timeout_ms=self._plan.timeout_ms, now_ms=now_ms)
-        self._waiting[request_id] = process
+        self._waiting[self._request(*ask)] = process
         self._pump()
 
     # The steps of a process

@@ -133,7 +133,7 @@ class ProgressClient(ClientShell):
             if reply.code == Code.OK and reply.request_id in renewal.attempts:
                 renewal.is_answered = True
                 if reply.request_id != max(renewal.attempts):
-                    self._marks.reach("earlier_attempt_answered")
+                    self._reach("earlier_attempt_answered")
 
     # The processes
 
@@ -202,7 +202,7 @@ class ProgressClient(ClientShell):
             if not isinstance(
                 (yield self._submit(GET, level, self._draws.between(*SHORT_MS))), Reply
             ):
-                self._marks.reach("short_call_timed_out")
+                self._reach("short_call_timed_out")
 
     def _hold_leases(self) -> Process:
         while True:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.nodes import Member
 from zraft.client.engine.pending import FinishedRequest
 from zraft.core.model import MemberId
 from zraft.node.server.requests.tickets import tickets_of
-from zraft.protocol.client import Reply, Request
+from zraft.protocol.client import Flag, Reply, Request
 from zraft.protocol.wire import decode_replies, decode_requests, encode_replies, encode_requests
 from zraft.testing.rng import RandomStream
 from zraft.testing.sim.checks.responses import ReplyChecks
@@ -49,7 +49,9 @@ class ClientShell(ABC):
         self._checks = ReplyChecks(scene)
         self._scheduler = scene.scheduler
         self._plan = scene.plan
-        self._marks = scene.marks
+        self._reach = scene.reach
+        self._trace = scene.trace
+        self._ids = scene.ids
         self._nodes = scene.nodes
         self._number = number
         self._draws = draws
@@ -94,6 +96,13 @@ class ClientShell(ABC):
         pause_us = self._draws.exponential(self._plan.think_us)
         self._scheduler.at(self.idle_until_us + pause_us, begin, *args)
         return True
+
+    def _request(self, body: bytes, level: int, flags: Flag = Flag.NONE, **options: Any) -> int:
+        """Submit a request now, with the plan's timeout; return its id. `_pump` sends it."""
+        now_ms, timeout_ms = self._scheduler.now_us // 1000, self._plan.timeout_ms
+        return self._core.submit(
+            body, level, flags, timeout_ms=timeout_ms, now_ms=now_ms, **options
+        )
 
     def _pump(self) -> None:
         scheduler, core = self._scheduler, self._core
@@ -153,7 +162,7 @@ class ClientShell(ABC):
             return
         if key in self._dead:
             self._dead.remove(key)
-            self._marks.reach("dead_connection_replaced")
+            self._reach("dead_connection_replaced")
         self._connected[key] = node.incarnation
         self._core.on_replaced(key, self._scheduler.now_us // 1000)
         self._scheduler.events += 1
@@ -189,9 +198,9 @@ class ClientShell(ABC):
     def _delivers(self, link: ClientLink, sent_us: int) -> bool:
         """Return whether a frame that has reached the end of a link arrives."""
         if link.is_cut:
-            self._marks.reach("client_frame_lost")
+            self._reach("client_frame_lost")
         elif self._scheduler.now_us - sent_us > self._plan.settings.election_max_ms * 1000:
-            self._marks.reach("client_frame_late")
+            self._reach("client_frame_late")
         return not link.is_cut
 
     def _arrive(self, args: tuple[MemberId, int | None, list[Request], int]) -> None:
@@ -206,7 +215,7 @@ class ClientShell(ABC):
         if self._plan.codec:
             _, requests = decode_requests(encode_requests(CLUSTER, requests))
         if any(len(run.requests) > 1 for run in tickets_of(b"", requests, 0)):
-            self._marks.reach("run_of_writes")
+            self._reach("run_of_writes")
         node.on_requests(b"%sc%d.%d" % (self._routing_prefix, self._number, incarnation), requests)
 
     def on_replies(self, args: tuple[MemberId, int, list[Reply], int]) -> None:
@@ -224,7 +233,7 @@ class ClientShell(ABC):
         before = counters["reads_witnessed"], counters["reads_unconfirmed"]
         self._core.on_replies(key, CLUSTER, replies, self._scheduler.now_us // 1000)
         if counters["reads_unconfirmed"] > before[1]:
-            self._marks.reach("witness_disagreed")
+            self._reach("witness_disagreed")
         elif counters["reads_witnessed"] > before[0]:
-            self._marks.reach("witnessed_read")
+            self._reach("witnessed_read")
         self._pump()

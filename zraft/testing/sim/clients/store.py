@@ -77,9 +77,6 @@ class StoreClient(ClientShell):
         """The recorded history."""
         self.scatter = self._plan.scatter
         """The share of requests that are pinned to a random node."""
-        self._ids = scene.ids
-        self._reach = scene.reach
-        self._trace = scene.trace
         self._handlers: dict[int, Handler] = {}
         users = [TxnGenerator(self._draws, one, KEYS) for one in range(WRITERS)]
         self._writers = [SimWriter(user, one) for one, user in enumerate(users)]
@@ -117,13 +114,7 @@ class StoreClient(ClientShell):
                 watcher.subscription.wants_progress = True
 
     def _submit(self, body: bytes, consistency: Consistency, handler: Handler) -> None:
-        request_id = self._core.submit(
-            body,
-            consistency,
-            timeout_ms=self._plan.timeout_ms,
-            now_ms=self._scheduler.now_us // 1000,
-            target=self._target(),
-        )
+        request_id = self._request(body, consistency, target=self._target())
         self._handlers[request_id] = handler
         self._send_soon(request_id)
 

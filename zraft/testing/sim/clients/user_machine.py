@@ -58,13 +58,8 @@ class UserMachineClient(ClientShell):
         kind, now_us = "command" if writes else "query", self._scheduler.now_us
         operation = SimOperation("p", kind, b"", None, None, body, now_us, 0)
         self._history.invoke(operation)
-        request_id = self._core.submit(
-            body,
-            Consistency.WRITE if writes else Consistency.LINEARIZABLE,
-            timeout_ms=self._plan.timeout_ms,
-            now_ms=now_us // 1000,
-            session=self._session if writes else None,
-        )
+        level = Consistency.WRITE if writes else Consistency.LINEARIZABLE
+        request_id = self._request(body, level, session=self._session if writes else None)
         self._open[request_id] = operation
         self._pump()
 

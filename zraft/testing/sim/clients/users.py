@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from itertools import count
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from zraft.client.engine.pending import FinishedRequest
 from zraft.client.engine.sessions import ClientSession
@@ -59,7 +59,6 @@ class UsersClient(ClientShell):
 
     def __init__(self, scene: Scene, history: HistoryChecks, number: int) -> None:
         super().__init__(scene, number, scene.draws("client of users"))
-        self._ids = scene.ids
         self._history, self._model = history, history.rights
         self._sessions: dict[int, ClientSession] = defaultdict(
             lambda: ClientSession(is_managed=True)
@@ -85,7 +84,7 @@ class UsersClient(ClientShell):
             return
         if self._history.level >= WITH_USERS and self.outstanding < MAX_OUTSTANDING:
             for change in self._draw_changes() if self._draws.chance(0.5) else ():
-                self._submit(pack(change), Consistency.WRITE, Flag.USERS, session=self._session(0))
+                self._request(pack(change), Consistency.WRITE, Flag.USERS, session=self._session(0))
             for act in self._write, self._read:
                 act(self._draws.pick((ANONYMOUS, *self._model.ids.values())))
             self._scheduler.events += 1
@@ -124,7 +123,7 @@ class UsersClient(ClientShell):
                 body = kv.encode_txn(kv.Txn([guard], [kv.Set(key, value)]))
                 needs = uses(Mode.READWRITE, key)
             self._needs[body], self._model.claims[body] = needs, Claim(user, needs)
-            self._submit(body, Consistency.WRITE, as_user(user), session=session)
+            self._request(body, Consistency.WRITE, as_user(user), session=session)
 
     def _read(self, user: int) -> None:
         draws, keys = self._draws, self._draw_range()
@@ -151,11 +150,7 @@ class UsersClient(ClientShell):
                 )
                 return
         self._needs[body] = uses(Mode.READ, *keys)
-        self._submit(body, consistency, flags, target=target, wait_ms=wait_ms)
-
-    def _submit(self, body: bytes, consistency: Consistency, flags: Flag, **options: Any) -> None:
-        now_ms, timeout_ms = self._scheduler.now_us // 1000, self._plan.timeout_ms
-        self._core.submit(body, consistency, flags, timeout_ms=timeout_ms, now_ms=now_ms, **options)
+        self._request(body, consistency, flags, target=target, wait_ms=wait_ms)
 
     def _arrive(self, args: tuple[MemberId, int | None, list[Request], int]) -> None:
         key, incarnation, requests, sent_us = args
@@ -168,7 +163,7 @@ class UsersClient(ClientShell):
                     self._arrived.setdefault((key, request.request_id), arrived)
                     is_alone = server.raft.leader_id == NOBODY and request.consistency
                     if is_alone and server.applied_index < last_change:
-                        self._marks.reach("read_of_replaced_rights")
+                        self._reach("read_of_replaced_rights")
         super()._arrive((key, incarnation, requests, sent_us))
 
     def _with_subscriber(self, request: Request) -> Request:
@@ -195,9 +190,9 @@ class UsersClient(ClientShell):
         kind = "watch" if request.flags & Flag.WAIT else "read" if request.consistency else "write"
         if is_served:
             self._take(request, reply)
-            self._marks.reach("user_served")
+            self._reach("user_served")
         elif reply.body.startswith(DENIED.encode()):
-            self._marks.reach(f"{kind}_denied")
+            self._reach(f"{kind}_denied")
         else:
             return
         if not request.user:

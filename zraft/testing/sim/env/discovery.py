@@ -71,7 +71,6 @@ class NodeDiscovery:
         self, node: SimNode, cluster: ClusterFile, known: KnownMembers, discovery: SimDiscovery
     ) -> None:
         assert node.server is not None
-        self.node = node
         self.key = bytes.fromhex(cluster.key)
         self.lanes = lanes = SimLanes()
         self.connected: dict[MemberId, int] = {}  # the incarnation of each connected peer

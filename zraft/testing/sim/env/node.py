@@ -229,6 +229,11 @@ class SimNode:
         return self.has_power and not self.is_kept_down and not self.has_failed
 
     @property
+    def is_idle(self) -> bool:
+        """Whether it is neither paused nor in the middle of an iteration."""
+        return not self.paused and self.busy_us <= self._scheduler.now_us
+
+    @property
     def is_stalled(self) -> bool:
         """Whether messages wait for a stalled iteration, or for the I/O thread after a pause."""
         return bool(self._stalled_inbox or self._held)

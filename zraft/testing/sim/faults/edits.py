@@ -257,7 +257,7 @@ class Edits:
         """Kill a member, and keep it down until `bring_back`."""
         self._absent = node
         node.is_kept_down = True
-        yield from self._await(lambda: self._is_idle(node) or node.server is None)
+        yield from self._await(lambda: node.is_idle or node.server is None)
         node.crash(power=False)
 
     def bring_back(self) -> None:
@@ -287,7 +287,7 @@ class Edits:
             self.bring_back()
 
     def _kill(self, node: SimNode, *, power: bool) -> None:
-        if self._is_idle(node):
+        if node.is_idle:
             node.crash(power=power)
         else:
             node.crash_trigger.arm(1, power=power)
@@ -446,7 +446,7 @@ class Edits:
         def has_ended() -> bool:
             return node.server is None or node.incarnation != incarnation
 
-        yield from self._await(lambda: has_ended() or self._is_idle(node))
+        yield from self._await(lambda: has_ended() or node.is_idle)
         if not has_ended() and not node.is_stopping:
             node.stop()
         yield from self._await(has_ended)
@@ -465,7 +465,7 @@ class Edits:
 
     def _ask_leader(self, *, holds: bool, code: Source | None = None, renews: bool = False) -> None:
         leader = self._nodes.leader()
-        if leader is None or leader.server is None or not self._is_idle(leader):
+        if leader is None or leader.server is None or not leader.is_idle:
             return
         if holds and leader.server.holds.may_be_holding and not renews:
             return
@@ -504,9 +504,6 @@ class Edits:
     def _is_one_repaired_again(self) -> bool:
         repairs = (verifier_of(node).repairs for node in self._members() if node.server is not None)
         return any(one.cause is not None and one.last_cause for one in repairs)
-
-    def _is_idle(self, node: SimNode) -> bool:
-        return not node.paused and node.busy_us <= self._scene.scheduler.now_us
 
     def _spare_voters(self) -> int:
         """Return how many more voters may stop before the quorum is lost."""

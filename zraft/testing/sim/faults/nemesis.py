@@ -64,8 +64,8 @@ class SimNemesis:
         self.active = False
         self.hits: Counter[str] = Counter()
         self._do: dict[str, Callable[[], bool]] = {
-            "kill": self._kill,
-            "power": self._power,
+            "kill": lambda: self._kill(power=False),
+            "power": lambda: self._kill(power=True),
             "crash-at-step": self._crash_at_step,
             "outage": self._outage,
             "back-alone": self._back_alone,
@@ -132,9 +132,6 @@ class SimNemesis:
         running = self._nodes.up()
         return self._draws.pick(running) if running else None
 
-    def _is_idle(self, node: SimNode) -> bool:
-        return not node.paused and node.busy_us <= self._scheduler.now_us
-
     def _length_us(self) -> int:
         return 1000 + self._draws.exponential(self._plan.fault_us)
 
@@ -144,18 +141,11 @@ class SimNemesis:
 
     # Processes
 
-    def _kill(self) -> bool:
+    def _kill(self, *, power: bool) -> bool:
         node = self._victim()
         if node is None or node.busy_us > self._scheduler.now_us:
             return False  # in the middle of an iteration: crash-at-step does that
-        node.crash(power=False)
-        return True
-
-    def _power(self) -> bool:
-        node = self._victim()
-        if node is None or node.busy_us > self._scheduler.now_us:
-            return False
-        node.crash(power=True)
+        node.crash(power=power)
         return True
 
     def _crash_at_step(self) -> bool:
@@ -254,7 +244,7 @@ class SimNemesis:
 
     def _stop(self) -> bool:
         node = self._victim()
-        if node is None or node.paused or node.busy_us > self._scheduler.now_us:
+        if node is None or not node.is_idle:
             return False
         node.stop()
         if self._stop_rng.chance(CHANCE_SECOND_STOP):
@@ -438,7 +428,7 @@ class SimNemesis:
         return True
 
     def _campaign(self) -> bool:
-        running = [node for node in self._nodes.up() if self._is_idle(node)]
+        running = [node for node in self._nodes.up() if node.is_idle]
         if not running:
             return False
         node = self._draws.pick(running)
@@ -451,7 +441,7 @@ class SimNemesis:
 
     def _step_down(self) -> bool:
         leader = self._nodes.leader()
-        if leader is None or not self._is_idle(leader):
+        if leader is None or not leader.is_idle:
             return False
         server = leader.server
         assert server is not None
@@ -463,14 +453,14 @@ class SimNemesis:
     def _transfer(self) -> bool:
         """Transfer leadership, to a chosen member or to any."""
         leader = self._nodes.leader()
-        if leader is None or not self._is_idle(leader):
+        if leader is None or not leader.is_idle:
             return False
         return self._hand_over(leader, self._draws.pick((NOBODY, *self._ids)))
 
     def _hand_back(self) -> bool:
         """Transfer leadership, and return it to the same node as soon as another one leads."""
         leader = self._nodes.leader()
-        if leader is None or not self._is_idle(leader) or not self._hand_over(leader, NOBODY):
+        if leader is None or not leader.is_idle or not self._hand_over(leader, NOBODY):
             return False
         self._scheduler.after(POLL_US, self._return_leadership, leader, POLLS)
         return True
@@ -479,7 +469,7 @@ class SimNemesis:
         if not self.active or not polls:
             return
         leader = self._nodes.leader()
-        if leader is not None and leader is not former and self._is_idle(leader):
+        if leader is not None and leader is not former and leader.is_idle:
             self._hand_over(leader, former.member_id)
         else:
             self._scheduler.after(POLL_US, self._return_leadership, former, polls - 1)

@@ -7,21 +7,14 @@ from typing import TYPE_CHECKING
 from zraft.core.configuration import ChangeRefused
 from zraft.core.membership import is_member
 from zraft.core.messages import RequestVote
-from zraft.core.model import (
-    ChangeKind,
-    Configuration,
-    MemberChange,
-    MemberId,
-    MemberInfo,
-    Role,
-)
+from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, Role
+from zraft.testing.sim.faults.stale_members import StaleMembers, step_of
 
 if TYPE_CHECKING:
     from zraft.testing.rng import RandomStream
     from zraft.testing.sim.env.discovery import SimDiscovery
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.faults.stale_members import StaleMembers
     from zraft.testing.sim.faults.wipes import Wipes
     from zraft.testing.sim.scene import Scene
 
@@ -80,7 +73,7 @@ class Operators:
         if not self.active:
             return
         leader, scheduler = self._nodes.leader(), self._scheduler
-        if leader is not None and not leader.paused and leader.busy_us <= scheduler.now_us:
+        if leader is not None and leader.is_idle:
             self._change(leader)
             scheduler.events += 1
         self._plan_next()
@@ -137,7 +130,7 @@ class Operators:
 
     def _notify_removed(self, sender: MemberId, removed: MemberId, index: int) -> None:
         node, now_us = self._nodes[removed], self._scheduler.now_us
-        reads = node.server is not None and not node.paused and node.busy_us <= now_us
+        reads = node.server is not None and node.is_idle
         if not reads or not self._network.carries(self._nodes[sender], removed):
             return  # lost; it will ask again
         self._scene.reach("told_removed")
@@ -165,26 +158,22 @@ def draw_steps(
     )
     if kind in {"add", "add-learner"} and spares:
         how = ChangeKind.ADD if kind == "add" else ChangeKind.ADD_LEARNER
-        return [_step(how, draws.pick(spares))]
+        return [step_of(how, draws.pick(spares))]
     if kind == "promote" and learners:
-        return [_step(ChangeKind.PROMOTE, draws.pick(learners))]
+        return [step_of(ChangeKind.PROMOTE, draws.pick(learners))]
     if kind == "demote" and len(voters) > 2:
-        return [_step(ChangeKind.DEMOTE, draws.pick(voters))]
+        return [step_of(ChangeKind.DEMOTE, draws.pick(voters))]
     if kind == "remove" and (learners or len(voters) > 2):
         among = configuration.everybody if len(voters) > 2 else learners
-        return [_step(ChangeKind.REMOVE, draws.pick(among))]
+        return [step_of(ChangeKind.REMOVE, draws.pick(among))]
     if kind == "replace" and spares:
         gone = draws.pick(voters if len(voters) > 2 else (*learners, *spares))
-        steps = [_step(ChangeKind.ADD, draws.pick(spares))]
-        return [*steps, _step(ChangeKind.REMOVE, gone)] if gone not in spares else steps
+        steps = [step_of(ChangeKind.ADD, draws.pick(spares))]
+        return [*steps, step_of(ChangeKind.REMOVE, gone)] if gone not in spares else steps
     if kind == "swap" and learners:
         out = draws.pick(voters)
-        return [_step(ChangeKind.PROMOTE, draws.pick(learners)), _step(ChangeKind.DEMOTE, out)]
+        return [step_of(ChangeKind.PROMOTE, draws.pick(learners)), step_of(ChangeKind.DEMOTE, out)]
     return []
-
-
-def _step(kind: ChangeKind, member: MemberId) -> MemberChange:
-    return MemberChange(kind, MemberInfo(member, f"n{member}"))
 
 
 def is_stable(node: SimNode, wipes: Wipes) -> bool:

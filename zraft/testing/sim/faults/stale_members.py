@@ -82,13 +82,13 @@ class StaleMembers:
         spares, voters = self._spares(configuration), configuration.voters
         if self.current is None:
             has_enough = len(spares) >= NEWCOMERS or len(voters) <= 3
-            return [] if has_enough else [_step(ChangeKind.REMOVE, draws.pick(voters))]
+            return [] if has_enough else [step_of(ChangeKind.REMOVE, draws.pick(voters))]
         has_left, newcomers = self._compare(configuration)
         spares = [member for member in spares if member not in self._old_members]
         if newcomers < NEWCOMERS and spares:
-            return [_step(ChangeKind.ADD, draws.pick(spares))]
+            return [step_of(ChangeKind.ADD, draws.pick(spares))]
         known = [m for m in voters if m in self._old_members and m != self.current.member_id]
-        return [] if has_left or not known else [_step(ChangeKind.REMOVE, draws.pick(known))]
+        return [] if has_left or not known else [step_of(ChangeKind.REMOVE, draws.pick(known))]
 
     def _compare(self, configuration: Configuration) -> tuple[bool, int]:
         """Return whether a member has left since the stale one stopped, and how many joined."""
@@ -116,7 +116,7 @@ class StaleMembers:
             return False
         if leader.member_id not in self._old_members:
             return True
-        if not leader.paused and leader.busy_us <= now_us:
+        if leader.is_idle:
             newcomers = [m for m in self._members.newest.voters if m not in self._old_members]
             leader.server.transfer(newcomers[0], now_ms=leader.clock.local_ms(now_us))
             leader.maybe_iteration()
@@ -139,5 +139,6 @@ class StaleMembers:
             self._scene.scheduler.after(POLL_US, self._await, node)
 
 
-def _step(kind: ChangeKind, member: MemberId) -> MemberChange:
+def step_of(kind: ChangeKind, member: MemberId) -> MemberChange:
+    """Return one step of a membership change."""
     return MemberChange(kind, MemberInfo(member, f"n{member}"))
