@@ -85,7 +85,6 @@ from zraft.node.server.user_code.verification.verifier import ResultVerifier
 from zraft.node.server.writes.forwards import Forwards
 from zraft.node.server.writes.lessor import Lessor
 from zraft.node.server.writes.results import WriteResults
-from zraft.protocol.wire import Here
 from zraft.storage import directory
 from zraft.storage.mark import EndMarkFile
 from zraft.storage.spans import SpanIndex
@@ -95,26 +94,13 @@ from zraft.testing.planted_bugs import (
     confirmed_read_bugs,
     edit_bugs,
     iteration_bugs,
-    progress_bugs,
-    renewal_bugs,
+    node_bugs,
     restore_bugs,
     retry_bugs,
     rights_bugs,
     store_bugs,
-    window_bugs,
 )
-from zraft.testing.planted_bugs.node_bugs import (
-    apply_by_the_clock,
-    begin_by_the_clock,
-    begin_without_dedup,
-    flush_by_the_clock,
-    keep_the_last,
-    lose_and_forget,
-    open_or_make,
-    report_newest_digest,
-    trust_the_rest_of_a_batch,
-)
-from zraft.testing.planted_bugs.patches import Patch, patched
+from zraft.testing.planted_bugs.patches import Patch, always, do_nothing, never, patched
 from zraft.testing.rafttest.core_disk import Disk
 from zraft.testing.sim.env import node as sim_node
 from zraft.transport import peers as peer_sockets
@@ -157,10 +143,6 @@ def _sending_early(kind: type[Message]) -> Callable[[RaftState], Ready | None]:
         return ready
 
     return take
-
-
-def _always_up_to_date(self: RaftLog, last_log_index: int, last_log_term: int) -> bool:
-    return True
 
 
 def _count_votes_twice(st: RaftState, m: RequestVoteResponse) -> None:
@@ -301,10 +283,6 @@ def _refuse_with_the_old_round(st: RaftState, m: AppendEntries) -> None:
     replication._answer(st, m, success=False)
 
 
-def _count_any_rejection(m: AppendEntriesResponse) -> bool:
-    return True
-
-
 def _back_up_for_the_log(
     st: RaftState, leadership: Leadership, progress: Progress, m: AppendEntriesResponse
 ) -> None:
@@ -382,10 +360,6 @@ def _mark_steady(self: Progress, now_ms: int, gap_ms: int) -> None:
         self.catch_up.steady_since_ms = 0
 
 
-def _ignore_here(self: Gossip, here: Here, now_ms: int) -> None:
-    pass
-
-
 # Snapshots
 
 _covered = snapshots._covered
@@ -403,22 +377,22 @@ PLANTED_BUGS = {
     "state-from-the-clock": Bug(
         "the replicated state depends on a local value, such as the time",
         "etcd #13766: members of one cluster with different data",
-        (Patch(Replica, "start", apply_by_the_clock),),
+        (Patch(Replica, "start", node_bugs.apply_by_the_clock),),
     ),
     "digests-of-different-indices": Bug(
         "digests from different log indices are compared",
         "hash checks of live systems, which alarm about replicas that are merely behind",
-        (Patch(DigestChecker, "_tell", report_newest_digest),),
+        (Patch(DigestChecker, "_tell", node_bugs.report_newest_digest),),
     ),
     "fetch-outlives-leadership": Bug(
         "a former leader sends the entries that it had asked its disk for, in its new term",
         "TiKV #12026",
-        (Patch(Raft, "on_fetched", window_bugs.send_without_leading),),
+        (Patch(Raft, "on_fetched", node_bugs.send_without_leading),),
     ),
     "overwritten-entries-read-back": Bug(
         "entries are read back from the batch that first held their indices",
         "an index over a file that is only appended to, which misses a truncation",
-        (Patch(SpanIndex, "replace_from", window_bugs.keep_replaced_spans),),
+        (Patch(SpanIndex, "replace_from", do_nothing),),
     ),
     "double-vote-after-restart": Bug(
         "a node forgets after a restart for whom it voted in the term",
@@ -453,7 +427,7 @@ PLANTED_BUGS = {
     "no-up-to-date-check": Bug(
         "a vote goes to any candidate, however short its log",
         "openraft a48a3282",
-        (Patch(RaftLog, "is_up_to_date", _always_up_to_date),),
+        (Patch(RaftLog, "is_up_to_date", always),),
     ),
     "acknowledge-own-last-index": Bug(
         "a follower acknowledges its own last entry instead of the last one that matched",
@@ -490,7 +464,7 @@ PLANTED_BUGS = {
         "zraft 0.5.0",
         (
             Patch(replication, "_refuse_term", _refuse_with_the_old_round),
-            Patch(replication, "_rejects_log", _count_any_rejection),
+            Patch(replication, "_rejects_log", always),
             Patch(replication, "_back_up", _back_up_for_the_log),
         ),
     ),
@@ -563,7 +537,7 @@ PLANTED_BUGS = {
     "nobody-hears-of-moves": Bug(
         "address announcements are ignored, so moved and stale members stay unreachable",
         "consul #1580, rqlite #695: no leader ever again after all addresses had changed",
-        (Patch(Gossip, "on_here", _ignore_here),),
+        (Patch(Gossip, "on_here", do_nothing),),
     ),
     "joint-by-one-majority": Bug(
         "in a joint configuration the majority of the new voters is enough",
@@ -582,8 +556,8 @@ PLANTED_BUGS = {
         "a node whose disk is gone creates a new log and continues under its old id",
         "braft #292, openraft #898: followers that start again with an empty directory",
         (
-            Patch(sim_node, "open_disk", open_or_make),
-            Patch(Disk, "lose", lose_and_forget),
+            Patch(sim_node, "open_disk", node_bugs.open_or_make),
+            Patch(Disk, "lose", node_bugs.lose_and_forget),
         ),
     ),
     "old-snapshot-rolls-back": Bug(
@@ -591,7 +565,7 @@ PLANTED_BUGS = {
         "openraft ac3e5a89",
         (
             Patch(snapshots, "_covered", _needed_unless_in_log),
-            Patch(snapshots, "_lacks_last_entry", restore_bugs.always),
+            Patch(snapshots, "_lacks_last_entry", always),
         ),
     ),
     "snapshot-drops-suffix": Bug(
@@ -599,30 +573,30 @@ PLANTED_BUGS = {
         "camunda #6092; Raft Fig. 13 read without its sixth rule",
         (
             Patch(snapshots, "_covered", _needed_unless_committed),
-            Patch(snapshots, "_lacks_last_entry", restore_bugs.always),
+            Patch(snapshots, "_lacks_last_entry", always),
         ),
     ),
     "repeats-known-at-the-door-only": Bug(
         "duplicates are detected when a request arrives, but not when its entry is applied",
         "thesis §6.3 read without its last step",
-        (Patch(SessionTable, "begin", begin_without_dedup),),
+        (Patch(SessionTable, "begin", node_bugs.begin_without_dedup),),
     ),
     "only-the-last-result-kept": Bug(
         "a session keeps only its newest result, although several writes are in flight",
         "thesis §6.3 for clients with one request at a time, used for others",
-        (Patch(SessionTable, "keep", keep_the_last),),
+        (Patch(SessionTable, "keep", node_bugs.keep_the_last),),
     ),
     "run-judged-by-its-first-entry": Bug(
         "a batch of writes is answered ok, although another leader's entries replaced its end",
         "Raft §5.3: a leader may be deposed with only a part of a batch replicated",
-        (Patch(WriteResults, "on_batch", trust_the_rest_of_a_batch),),
+        (Patch(WriteResults, "on_batch", node_bugs.trust_the_rest_of_a_batch),),
     ),
     "session-expires-by-local-clock": Bug(
         "each node decides by its own clock whether a session has expired",
         "databend #7325, copycat #40: expiry by the time of the replica, not of the entry",
         (
-            Patch(Server, "flush", flush_by_the_clock),
-            Patch(SessionTable, "begin", begin_by_the_clock),
+            Patch(Server, "flush", node_bugs.flush_by_the_clock),
+            Patch(SessionTable, "begin", node_bugs.begin_by_the_clock),
         ),
     ),
     "answered-at-own-sync": Bug(
@@ -661,7 +635,7 @@ PLANTED_BUGS = {
     "later-member-is-a-stranger": Bug(
         "a host that is put back to a time before others joined runs as a second cluster",
         "zraft 0.6.0",
-        (Patch(TokenLedger, "is_token", restore_bugs.never),),
+        (Patch(TokenLedger, "is_token", never),),
     ),
     "token-remembered-in-memory": Bug(
         "after a restart, a sound node takes a token that it has made for proof of a rollback",
@@ -676,27 +650,27 @@ PLANTED_BUGS = {
     "refused-copy-makes-a-token": Bug(
         "a copy makes a token before it is refused, and that token stops the real directory",
         "zraft 0.6.0 did the same with the boot count",
-        (Patch(TokenExchange, "_takes_part", restore_bugs.always),),
+        (Patch(TokenExchange, "_takes_part", always),),
     ),
     "refused-start-keeps-its-count": Bug(
         "after a copy was refused, the member's real directory is retired as a copy",
         "zraft 0.6.0",
-        (Patch(peer_sockets, "_takes_part", restore_bugs.always),),
+        (Patch(peer_sockets, "_takes_part", always),),
     ),
     "copy-provisional-after-voting": Bug(
         "a copy that has voted is forgotten, so the real directory may vote again",
         "a member that comes back without its vote",
-        (Patch(peer_sockets, "_takes_part", restore_bugs.never),),
+        (Patch(peer_sockets, "_takes_part", never),),
     ),
     "found-damage-only-logged": Bug(
         "a node that has read a damaged segment looks sound, and will not start again",
         "zraft 0.6.0",
-        (Patch(Wal, "damaged_segment", restore_bugs.do_nothing),),
+        (Patch(Wal, "damaged_segment", do_nothing),),
     ),
     "replace-advised-without-quorum": Bug(
         "an error advises `node replace` although no quorum is left",
         "zraft 0.6.0",
-        (Patch(failures, "can_replace", restore_bugs.always),),
+        (Patch(failures, "can_replace", always),),
     ),
     "watch-resumes-at-now": Bug(
         "a watcher that resumes, on any node, misses the events in between",
@@ -815,7 +789,7 @@ PLANTED_BUGS = {
         "a transaction that is refused at a later step keeps its earlier ones",
         "Redis's MULTI, by design",
         (
-            Patch(store, "check_steps", store_bugs.check_nothing),
+            Patch(store, "check_steps", do_nothing),
             Patch(txn, "do_set", store_bugs.check_and_set),
         ),
     ),
@@ -845,37 +819,37 @@ PLANTED_BUGS = {
     "dead-connection-kept": Bug(
         "a client keeps a silent connection for as long as it awaits a reply there",
         "zraft 0.7.0",
-        (Patch(NodeTable, "plan_replacements", progress_bugs.do_nothing),),
+        (Patch(NodeTable, "plan_replacements", do_nothing),),
     ),
     "dead-forwarding-kept": Bug(
         "a follower keeps forwarding on a connection that carries nothing",
         "zraft 0.7.0",
-        (Patch(Forwards, "check_silence", progress_bugs.do_nothing),),
+        (Patch(Forwards, "check_silence", do_nothing),),
     ),
     "watch-left-on-dead-connection": Bug(
         "a client replaces a dead connection, but its watches stay there",
         "zraft 0.7.0, for a gateway's watches",
-        (Patch(ClientCore, "on_replaced", progress_bugs.leave_subscriptions),),
+        (Patch(ClientCore, "on_replaced", retry_bugs.leave_subscriptions),),
     ),
     "timeouts-never-grow": Bug(
         "no vote fits into the election timeout if all disks or links are slow",
         "zraft 0.7.0",
-        (Patch(AdaptiveTimeouts, "_decide", progress_bugs.do_nothing),),
+        (Patch(AdaptiveTimeouts, "_decide", do_nothing),),
     ),
     "revoked-lease-renewed-early": Bug(
         "a leader answers a renewal early, although an entry before it revokes the lease",
         "a design that answers each renewal once it is committed",
-        (Patch(EarlyRenewals, "_doubt", renewal_bugs.doubt_nothing),),
+        (Patch(EarlyRenewals, "_doubt", do_nothing),),
     ),
     "expired-lease-renewed-early": Bug(
         "a leader answers a renewal early, although the lease has run out before it",
         "a design that answers each renewal once it is committed",
-        (Patch(EarlyRenewals, "_renew", renewal_bugs.renew_at_any_time),),
+        (Patch(EarlyRenewals, "_renew", store_bugs.renew_at_any_time),),
     ),
     "merged-rights-outlive-a-change": Bug(
         "a node keeps a user's merged ranges when a role changes",
         "etcd #14571, after a snapshot",
-        (Patch(UserTable, "_forget_merged", restore_bugs.do_nothing),),
+        (Patch(UserTable, "_forget_merged", do_nothing),),
     ),
     "user-ids-return-after-a-snapshot": Bug(
         "a restarted node gives a new user the id of a deleted one",
@@ -890,7 +864,7 @@ PLANTED_BUGS = {
     "restarted-node-trusts-old-rights": Bug(
         "a node without a leader answers from users that its own log has replaced",
         "zraft 0.7.0",
-        (Patch(UserChecks, "is_outdated", restore_bugs.never),),
+        (Patch(UserChecks, "is_outdated", never),),
     ),
     "released-change-of-users-is-missed": Bug(
         "a start overlooks a change of users among the entries that only the disk has",
@@ -900,12 +874,12 @@ PLANTED_BUGS = {
     "shared-watch-overtakes-a-revocation": Bug(
         "a gateway gets a value before it hears of the revocation that precedes it",
         "zraft 0.7.0, whose gateways polled",
-        (Patch(WatchRegistry, "note_rights", rights_bugs.keep_digest),),
+        (Patch(WatchRegistry, "note_rights", do_nothing),),
     ),
     "anonymous-write-overtakes-enable": Bug(
         "a leader judges a write by a table that an earlier entry is about to change",
         "zraft 0.6.0, whose gateways checked against a copy",
-        (Patch(UserChecks, "_is_table_final", restore_bugs.always),),
+        (Patch(UserChecks, "_is_table_final", always),),
     ),
     "token-goes-back": Bug(
         "tokens count the waiters, so a later holder can get a smaller one",
@@ -915,7 +889,7 @@ PLANTED_BUGS = {
     "answered-before-settled": Bug(
         "a node answers from results that no other member has confirmed",
         "zraft 0.7.0, whose restarted leader acknowledged a new fee beside old followers",
-        (Patch(DeferredReplies, "_shows_state", edit_bugs.never),),
+        (Patch(DeferredReplies, "_shows_state", never),),
     ),
     "record-kept-in-memory": Bug(
         "a node that starts does not know what its log computed before",
@@ -939,7 +913,7 @@ PLANTED_BUGS = {
     "tie-never-broken": Bug(
         "an edited member and a sound one wait for a third that is down",
         "a vote that needs a majority",
-        (Patch(ResultVerifier, "_break_tie", restore_bugs.do_nothing),),
+        (Patch(ResultVerifier, "_break_tie", do_nothing),),
     ),
     "tie-goes-to-the-edit": Bug(
         "the member with the code that has run so far gives way, and the edited one stays",
@@ -949,7 +923,7 @@ PLANTED_BUGS = {
     "unsettled-state-in-a-snapshot": Bug(
         "a snapshot keeps a result that turns out to be wrong",
         "zraft 0.7.0, where undoing an edit did not help after a snapshot",
-        (Patch(SettledSnapshotter, "_defers", edit_bugs.never),),
+        (Patch(SettledSnapshotter, "_defers", never),),
     ),
     "unsettled-rows-committed": Bug(
         "a database stores a result that turns out to be wrong",
@@ -964,12 +938,12 @@ PLANTED_BUGS = {
     "old-commands-reach-new-code": Bug(
         "a start with another build keeps old commands for a member that lags",
         "zraft 0.7.0, which kept 10,000 entries behind a snapshot",
-        (Patch(ForcedCompaction, "after_start", restore_bugs.do_nothing),),
+        (Patch(ForcedCompaction, "after_start", do_nothing),),
     ),
     "hold-lets-commands-pass": Bug(
         "commands of a class enter the log during a deploy",
         "a rolling restart, which runs old and new code side by side",
-        (Patch(Holds, "concerns", edit_bugs.never),),
+        (Patch(Holds, "concerns", never),),
     ),
     "new-leader-misses-the-hold": Bug(
         "a new leader takes commands before it has applied the hold in its log",
@@ -980,8 +954,8 @@ PLANTED_BUGS = {
         "a node says that its code may change while its log has old commands",
         "a deploy that relies on clean stops",
         (
-            Patch(ForcedCompaction, "compact_through", restore_bugs.do_nothing),
-            Patch(ForcedCompaction, "has_dropped", restore_bugs.always),
+            Patch(ForcedCompaction, "compact_through", do_nothing),
+            Patch(ForcedCompaction, "has_dropped", always),
         ),
     ),
     "released-with-mixed-builds": Bug(
@@ -997,17 +971,17 @@ PLANTED_BUGS = {
     "old-process-outlives-a-deploy": Bug(
         "a member that was cut off during a deploy goes on with its old data files",
         "zraft 0.8.0, which took equal builds for equal code",
-        (Patch(Processes, "check_release", edit_bugs.never),),
+        (Patch(Processes, "check_release", never),),
     ),
     "old-build-outlives-a-deploy": Bug(
         "a member that was down during a deploy serves with the old code",
         "zraft 0.8.0",
-        (Patch(Processes, "check_build", restore_bugs.do_nothing),),
+        (Patch(Processes, "check_build", do_nothing),),
     ),
     "query-before-its-migration": Bug(
         "a node with the new code runs a query on the tables of the old code",
         "zraft 0.8.0, where queries failed while a column was deployed",
-        (Patch(RequestGate, "awaits_migration", property(edit_bugs.never)),),
+        (Patch(RequestGate, "awaits_migration", property(never)),),
     ),
     "differing-nodes-stop": Bug(
         "a majority stops for a result that the remaining member could send",

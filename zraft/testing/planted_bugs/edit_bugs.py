@@ -17,11 +17,6 @@ _hold = Holds.hold
 _settle_calls = ResultVerifier._settle_calls
 
 
-def never(*_arguments: object) -> bool:
-    """Bug: return False, whatever the method was meant to decide."""
-    return False
-
-
 def record_in_memory(self: Recorder, verified: VerifiedDigest) -> None:
     """Bug: keep the record only for as long as the process lives."""
     self.verified = verified

@@ -1,4 +1,4 @@
-"""Planted bugs in a node's handling of disks, sessions and state digests.
+"""Planted bugs in a node's handling of disks, fetches, sessions and state digests.
 
 `zraft.testing.planted_bugs.catalog` names them and lists the systems that had them.
 """
@@ -8,7 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import count
 
+from zraft.core import replication
 from zraft.core.messages import DigestPurpose, StateDigest
+from zraft.core.model import NOBODY, Entries, Fetch
+from zraft.core.progress import Progress
+from zraft.core.raft import Raft
 from zraft.events.spec import EventReporter
 from zraft.machine.replica import BatchOutcome, Replica
 from zraft.machine.sessions import (
@@ -138,3 +142,17 @@ def report_newest_digest(self: DigestChecker, view: CoreView) -> None:
         self._outgoing.append(
             StateDigest(self._me, view.leader, view.term, report, self._latest, digest, 0, ())
         )
+
+
+# Entries from disk
+
+_on_fetched = Raft.on_fetched
+
+
+def send_without_leading(self: Raft, fetch: Fetch, entries: Entries, *, now_ms: int) -> None:
+    """Send fetched entries to their peer, even if this node has stepped down since it asked."""
+    st = self._enter(now_ms)
+    if st.leadership is None and fetch.peer != NOBODY and fetch.first_index >= st.log.first_index:
+        replication._send_append(st, Progress(fetch.peer, fetch.first_index, now_ms), entries, 0)
+    else:
+        _on_fetched(self, fetch, entries, now_ms=now_ms)

@@ -23,3 +23,17 @@ def patched(patches: Iterable[Patch]) -> Iterator[None]:
             undo.callback(setattr, owner, name, getattr(owner, name))
             setattr(owner, name, function)
         yield
+
+
+def do_nothing(*_arguments: object, **_named: object) -> None:
+    """Skip a step, or find nothing."""
+
+
+def always(*_arguments: object) -> bool:
+    """Take a condition for granted."""
+    return True
+
+
+def never(*_arguments: object) -> bool:
+    """Take a condition for false."""
+    return False

@@ -12,20 +12,6 @@ _derive = TokenLedger._derive
 _save = TokenLedger._save
 
 
-def do_nothing(*_arguments: object) -> None:
-    """Skip a step, or find nothing."""
-
-
-def always(*_arguments: object) -> bool:
-    """Take a condition for granted."""
-    return True
-
-
-def never(*_arguments: object) -> bool:
-    """Take a condition for false."""
-    return False
-
-
 def save_series_only(self: TokenLedger, record: TokenRecord) -> bool:
     """Keep in memory for whom tokens were made."""
     _save(self, replace(record, made_for=()))

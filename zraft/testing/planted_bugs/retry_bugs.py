@@ -1,4 +1,4 @@
-"""Planted bugs in a client's retries. None breaks safety; each breaks a rule of ADR 37.
+"""Planted bugs in a client's retries (ADR 37) and connections. None breaks safety.
 
 `zraft.testing.planted_bugs.catalog` names them.
 """
@@ -36,3 +36,17 @@ def expire_and_strand(self: ClientCore, pending: Pending, now_ms: int) -> None:
     if node is not None and node.silent:
         for other in node.in_flight.values():
             other.sent_ms = other.deadline_ms
+
+
+# Dead connections
+
+_on_replaced = ClientCore.on_replaced
+
+
+def leave_subscriptions(self: ClientCore, key: int, now_ms: int) -> list[Pending]:
+    """Replace a connection, and let its subscriptions wait on the old one."""
+    node = self.nodes[key]
+    left = [pending for pending in node.in_flight.values() if pending.subscription is not None]
+    for pending in left:
+        node.take(pending.wire_id)
+    return _on_replaced(self, key, now_ms)

@@ -18,10 +18,6 @@ def revoke_nothing(*_arguments: object) -> list[object]:
     return []
 
 
-def keep_digest(*_arguments: object) -> None:
-    """Leave it to a gateway's next poll to notice a change of rights."""
-
-
 def forget_released(self: UnappliedChanges, _changes: object) -> None:
     """Look for changes of users only among the entries that a start keeps in memory."""
     self._searched = self._id_of(self._log.released_index)

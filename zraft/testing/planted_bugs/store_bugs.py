@@ -16,7 +16,7 @@ from zraft.core.roles import _last_log_time_ms
 from zraft.core.state import RaftState
 from zraft.machine.base import CommandError, Steps
 from zraft.machine.kv import watch as kv_watch
-from zraft.machine.kv.commands import Set, Step, Watch
+from zraft.machine.kv.commands import Set, Watch
 from zraft.machine.kv.history import History
 from zraft.machine.kv.keyspace import Keyspace
 from zraft.machine.kv.leases import LeaseKind, Leases
@@ -24,6 +24,7 @@ from zraft.machine.kv.quota import Write
 from zraft.machine.kv.results import FULL, KeyValue
 from zraft.machine.kv.store import KV
 from zraft.machine.kv.txn import Fields, check_set, do_set
+from zraft.node.server.user_code.early_renewals import EarlyRenewals
 from zraft.node.server.writes.lessor import Lessor
 from zraft.protocol.client import KeptAlive
 
@@ -126,10 +127,6 @@ def refuse_before_trimming(keys: Keyspace, history: History, writes: Sequence[Wr
 # Transactions
 
 
-def check_nothing(keys: Keyspace, steps: list[Step]) -> None:
-    """Skip the up-front validation of a transaction."""
-
-
 def check_and_set(keys: Keyspace, part: Set, revision: int) -> Fields | None:
     """Validate a put only when it executes, after the earlier steps have been applied."""
     check_set(keys, part)
@@ -148,3 +145,15 @@ def tokens_from_queue_length(items: Iterable[KeyValue]) -> list[Participant]:
     """Derive tokens from the wait queue's length, so that they decrease when it shrinks."""
     waiters = in_order(items)
     return [waiter._replace(token=len(waiters) + at) for at, waiter in enumerate(waiters)]
+
+
+# Renewals that a leader answers before it has applied them
+
+_renew = EarlyRenewals._renew
+
+
+def renew_at_any_time(
+    self: EarlyRenewals, leases: Iterable[int], _log_time_ms: int
+) -> dict[int, int]:
+    """Take every lease in the table for alive, because no entry has removed it yet."""
+    return _renew(self, leases, 0)
