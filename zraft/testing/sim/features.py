@@ -19,7 +19,7 @@ from collections.abc import Callable, Container
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import combinations
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Settings
@@ -76,6 +76,11 @@ def _add_fault_group(kinds: tuple[str, ...], mean: float, plan: Plan, draws: Ran
 # Reads and sessions
 
 
+def _setting(**values: Any) -> Callable[[Plan, RandomStream], Plan]:
+    """Return the `add` of a feature that only sets fields of the plan, and draws nothing."""
+    return lambda plan, _draws: replace(plan, **values)
+
+
 def _add_leases(plan: Plan, draws: RandomStream) -> Plan:
     """Let leaders answer reads under a lease.
 
@@ -88,10 +93,6 @@ def _add_leases(plan: Plan, draws: RandomStream) -> Plan:
         limits=plan.limits._replace(lease_reads=True),
         lease_reads=draws.pick((0.3, 0.7)),
     )
-
-
-def _add_mixed_timeouts(plan: Plan, _draws: RandomStream) -> Plan:
-    return replace(plan, mixes_settings=True)
 
 
 def _add_sessions(plan: Plan, draws: RandomStream) -> Plan:
@@ -241,18 +242,6 @@ def _add_store(plan: Plan, draws: RandomStream) -> Plan:
     return replace(plan, watchers=draws.pick((2, 3)))
 
 
-def _add_guarded_puts(plan: Plan, _draws: RandomStream) -> Plan:
-    return replace(plan, guarded_puts=True)
-
-
-def _add_locks(plan: Plan, _draws: RandomStream) -> Plan:
-    return replace(plan, lockers=3)
-
-
-def _add_gateways(plan: Plan, _draws: RandomStream) -> Plan:
-    return replace(plan, gateways=True)
-
-
 def _add_users(plan: Plan, _draws: RandomStream) -> Plan:
     return with_faults(replace(plan, users=True), ("back-alone", 1.5))
 
@@ -393,14 +382,6 @@ def _add_edits(plan: Plan, draws: RandomStream) -> Plan:
     )
 
 
-def _add_database(plan: Plan, _draws: RandomStream) -> Plan:
-    return replace(plan, edits_database=True)
-
-
-def _add_worker(plan: Plan, _draws: RandomStream) -> Plan:
-    return replace(plan, has_worker=True)
-
-
 def _add_long_entries(plan: Plan, draws: RandomStream) -> Plan:
     """Return a world with long commands beside the store, and with holders of leases."""
     return replace(
@@ -442,7 +423,7 @@ FEATURES = {
     feature.name: feature
     for feature in (
         Feature("leases", 0.45, _add_leases),
-        Feature("mixed-timeouts", 0.4, _add_mixed_timeouts, needs=("leases",)),
+        Feature("mixed-timeouts", 0.4, _setting(mixes_settings=True), needs=("leases",)),
         # Only leases rely on when an iteration reads the clock.
         Feature(
             "turn-stalls", 0.4, partial(_add_fault_group, ("stall-turn",), 2.0), needs=("leases",)
@@ -462,9 +443,9 @@ FEATURES = {
         Feature("idle", 0.2, partial(_add_fault_group, ("idle",), 0.5)),
         Feature("bulk-deletes", 0.2, _add_bulk_deletes),
         Feature("store", 0.5, _add_store),
-        Feature("guarded-puts", 0.5, _add_guarded_puts, needs=("store",)),
-        Feature("locks", 0.4, _add_locks, needs=("store",)),
-        Feature("gateways", 0.33, _add_gateways),
+        Feature("guarded-puts", 0.5, _setting(guarded_puts=True), needs=("store",)),
+        Feature("locks", 0.4, _setting(lockers=3), needs=("store",)),
+        Feature("gateways", 0.33, _setting(gateways=True)),
         Feature("users", 0.4, _add_users),
         Feature("progress", 0.2, _add_progress, nodes=(3, 5)),
         Feature("dead-connections", 0.4, _add_dead_connections, needs=("progress",)),
@@ -487,8 +468,8 @@ FEATURES = {
                 "slow-queries",
             ),
         ),
-        Feature("database", 0.5, _add_database, needs=("edits",)),
-        Feature("worker", 0.7, _add_worker, needs=("edits", "database")),
+        Feature("database", 0.5, _setting(edits_database=True), needs=("edits",)),
+        Feature("worker", 0.7, _setting(has_worker=True), needs=("edits", "database")),
         Feature("long-edits", 0.4, _add_long_edits, needs=("edits",)),
         Feature("slow-queries", 0.5, _add_slow_queries, needs=("edits",)),
         Feature(

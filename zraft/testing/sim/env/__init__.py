@@ -5,7 +5,6 @@ clock          a node's drifting clock
 disk           an in-memory file system that loses unsynced data
 state_files    the real files of a user's durable machine, beside that disk
 storage        the production WAL on that disk, with a shadow copy of the durable state
-boots          the production boot counter and mark, in worlds with restored disks
 crash_trigger  crashes a process or fails its disk in the middle of an iteration
 network        directed links that drop, duplicate, delay and reorder frames
 backlog        a queue that makes the frames of a link late

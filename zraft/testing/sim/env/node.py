@@ -54,14 +54,20 @@ from zraft.node.server.user_code.ports import InnerIterationPort
 from zraft.protocol.client import Code, Consistency, Reply, Request
 from zraft.storage.recovery import recover
 from zraft.testing.sim.checks.iterations import check_skipped_passes
-from zraft.testing.sim.env.boots import count_boot, make_marker
 from zraft.testing.sim.env.clock import NodeClock
 from zraft.testing.sim.env.code import Source
 from zraft.testing.sim.env.core import ObservedRaft
 from zraft.testing.sim.env.crash_trigger import CrashTrigger
 from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
 from zraft.testing.sim.env.long_entries import LongEntries, ProcessEnded
-from zraft.testing.sim.env.node_parts import make_core, make_iteration, make_server, open_disk
+from zraft.testing.sim.env.node_parts import (
+    count_boot,
+    make_core,
+    make_iteration,
+    make_marker,
+    make_server,
+    open_disk,
+)
 from zraft.testing.sim.env.origins import Origin, Origins
 from zraft.testing.sim.env.ports import SimBulk, SimClients, SimPeers
 from zraft.testing.sim.env.settings import NodeSettings

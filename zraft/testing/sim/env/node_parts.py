@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from zraft.config import Machine
@@ -13,6 +14,7 @@ from zraft.machine.kv.store import KV
 from zraft.machine.load import load_machine, make_machine
 from zraft.machine.object_settings import load_objects
 from zraft.machine.objects.machine import ObjectMachine
+from zraft.node.end_mark import EndMarker
 from zraft.node.server import assembly
 from zraft.node.server.environment import Environment
 from zraft.node.server.iteration import Iteration
@@ -23,10 +25,12 @@ from zraft.node.server.user_code.verification.verifier import VerificationPorts
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.voters import process_id
 from zraft.storage.base import Identity, LoadWindow
+from zraft.storage.directory import next_incarnation, vouch_for_mark
 from zraft.storage.mark import EndMarkFile
 from zraft.storage.settled import VerifiedDigestFile
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.state_directories import StateDirectories
+from zraft.storage.wal import Wal
 from zraft.storage.watermarks import WatermarkFile
 from zraft.testing.sim.env.code import till
 from zraft.testing.sim.env.core import ObservedRaft
@@ -47,6 +51,26 @@ if TYPE_CHECKING:
 WALL_START_NS = 946_684_800 * 10**9  # each run begins on 1 January 2000
 WITH_GUARD = 6  # the level of the first version that keeps watermarks
 WITH_NAMED_PROCESS = 6  # earlier voters name none, and ignore link faults: gateways must notice
+
+
+def count_boot(node: SimNode) -> EndMarkFile:
+    """Count a start on the node's disk, and return its mark. Raises what a real start raises.
+
+    This is for worlds with restored disks. Elsewhere a member's disk is always its real one, so
+    counting its starts in memory is the same.
+    """
+    directory, identity = member_directory(node.member_id), Identity(CLUSTER_ID, node.member_id)
+    node.boot = next_incarnation(directory, files=node.disk)
+    return EndMarkFile(directory, identity, node.boot, files=node.disk)
+
+
+def make_marker(node: SimNode, mark: EndMarkFile, wal: Wal, store: SnapshotStore) -> EndMarker:
+    """Return the `EndMarker` of a loaded log. The second start changes the mark to format 2."""
+    vouch = partial(vouch_for_mark, member_directory(node.member_id), node.boot, files=node.disk)
+    marker = EndMarker(mark, wal, store, vouch=vouch, report=node.report, now_ms=node.now_ms)
+    if node.boot > 1:
+        marker.allow_format_2()
+    return marker
 
 
 def open_disk(
