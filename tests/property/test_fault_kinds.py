@@ -35,7 +35,7 @@ RATES = st.floats(0.05, 1.0)
 
 
 def make_links(*faults: ProbabilisticFault) -> LinkFaultSet:
-    links = LinkFaultSet(random.Random(0))
+    links = LinkFaultSet()
     for fault in faults:
         links.add(fault)
     return links
@@ -47,7 +47,7 @@ def pass_all(
     """Send numbered frames, one a millisecond; return (arrival, number) in order of arrival."""
     held = DelayedFrames()
     for number in range(count):
-        for at_ms, frame in links.outgoing(dst, 0, kind, number.to_bytes(4, "big"), number):
+        for at_ms, frame in links.outgoing(dst, kind, number.to_bytes(4, "big"), number):
             held.add(at_ms, dst, frame)
     found: list[tuple[int, int]] = []
     while (due_ms := held.next_deadline_ms()) is not None:
@@ -138,18 +138,18 @@ def test_a_rule_leaves_other_members_and_other_messages_alone() -> None:
     assert len(pass_all(links, 10, dst=OTHER, kind=wire.KIND_REQUEST_VOTE)) == 10
     assert len(pass_all(links, 10, kind=wire.KIND_APPEND_ENTRIES)) == 10
     assert pass_all(links, 10, kind=wire.KIND_REQUEST_VOTE) == []
-    assert links.incoming(PEER, 0, wire.KIND_REQUEST_VOTE, b"x", 7) == [(7, b"x")]
+    assert links.incoming(PEER, wire.KIND_REQUEST_VOTE, b"x", 7) == [(7, b"x")]
     assert drop.hits == 10
 
 
 def test_a_cut_is_one_way_or_both() -> None:
     """What leaves and what arrives are cut apart; forwarded requests ask the same rule."""
-    links = LinkFaultSet(random.Random(1))
+    links = LinkFaultSet()
     fault = links.add(Cut("f1", to=[PEER], from_=[OTHER], kind="one-way"))
-    assert links.outgoing(PEER, 0, 3, b"x", 0) == []
-    assert links.incoming(PEER, 0, 3, b"x", 0) == [(0, b"x")]
-    assert links.outgoing(OTHER, 0, 3, b"x", 0) == [(0, b"x")]
-    assert links.incoming(OTHER, 0, 3, b"x", 0) == []
+    assert links.outgoing(PEER, 3, b"x", 0) == []
+    assert links.incoming(PEER, 3, b"x", 0) == [(0, b"x")]
+    assert links.outgoing(OTHER, 3, b"x", 0) == [(0, b"x")]
+    assert links.incoming(OTHER, 3, b"x", 0) == []
     assert links.cut(PEER, outgoing=True)
     assert not links.cut(PEER, outgoing=False)
     assert fault.hits == 3
@@ -188,7 +188,7 @@ def test_a_damaged_frame_is_refused_by_filter_or_codec(message: Message, seed: i
     corrupt = Corrupt("f1", [PEER], rate=1.0, random=random.Random(seed))
     links = make_links(corrupt)
     frame = encode(message)
-    ((_, damaged),) = links.outgoing(PEER, 0, 3, frame, 0)
+    ((_, damaged),) = links.outgoing(PEER, 3, frame, 0)
     assert damaged != frame
     receiver = HeaderFilter(me=PEER, cluster=CLUSTER, peers=[ME, OTHER], lane=0)
     checked = receiver.check([b"id", damaged])

@@ -7,7 +7,6 @@ fails after a generous deadline with what the nodes have counted and reported.
 from __future__ import annotations
 
 import os
-import random
 import shutil
 import signal
 import socket
@@ -91,7 +90,7 @@ class Node:
         self.inbox: list[Message] = []
         self.downs: list[PeerDown] = []
         self.events: list[tuple[str, dict[str, object]]] = []
-        self.links = LinkFaultSet(random.Random(me))
+        self.links = LinkFaultSet()
         self.context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self.refused: list[str] = []  # why the ZAP handler refused connections
         self.zap = ZapHandler(self.context, net.keys, self.refused.append)

@@ -45,7 +45,7 @@ class End:
         self.reading = True
         self.chunks: list[InstallSnapshot] = []
         self.events: list[tuple[str, dict[str, object]]] = []
-        self.links = LinkFaultSet(random.Random(me))
+        self.links = LinkFaultSet()
         self.traced = Traced()
         self.poller = Poller(sweep_ms=0)
         self._net = net

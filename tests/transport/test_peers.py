@@ -12,7 +12,7 @@ import zmq
 from tests.transport.traced import Traced
 from zraft import clock
 from zraft.core.messages import AppendEntries, Message, RequestVote
-from zraft.core.model import Command, Entries, MemberId, Random
+from zraft.core.model import Command, Entries, MemberId
 from zraft.errors import (
     EXIT_LOCKED,
     CopiedDataError,
@@ -220,14 +220,10 @@ class Echoed(LinkFault):
 
     kind = "echoed"
 
-    def outgoing(
-        self, dst: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
-    ) -> list[Delivery]:
+    def outgoing(self, dst: MemberId, kind: int, delivery: Delivery) -> list[Delivery]:
         return [delivery, Delivery(delivery.deliver_at_ms + 30, delivery.frame)]
 
-    def incoming(
-        self, src: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
-    ) -> list[Delivery]:
+    def incoming(self, src: MemberId, kind: int, delivery: Delivery) -> list[Delivery]:
         return [delivery, Delivery(delivery.deliver_at_ms + 30, delivery.frame)]
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, cast
 
@@ -74,7 +73,7 @@ class Door:
             cluster=CLUSTER,
             endpoint_of=lambda _member: None,
             garbage=self.garbage,
-            links=LinkFaultSet(random.Random(1)),
+            links=LinkFaultSet(),
             trust=trust,
         )
         self.control = Control(

@@ -84,11 +84,8 @@ class ProbabilisticFault(LinkFault):
         """Return whether the rule applies to frames to `peer`."""
         return peer in self.peers
 
-    def outgoing(
-        self, dst: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
-    ) -> list[Delivery]:
+    def outgoing(self, dst: MemberId, kind: int, delivery: Delivery) -> list[Delivery]:
         """Apply `change` to a matching frame, with probability `rate`."""
-        del lane, random
         if not self.concerns(dst) or (self._kinds and kind not in self._kinds):
             return [delivery]
         if self._random.random() >= self._rate:

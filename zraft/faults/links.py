@@ -15,7 +15,7 @@ import heapq
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
-from zraft.core.model import MemberId, Random
+from zraft.core.model import MemberId
 
 
 class Delivery(NamedTuple):
@@ -62,18 +62,14 @@ class LinkFault:
         del peer, outgoing
         return False
 
-    def outgoing(
-        self, dst: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
-    ) -> list[Delivery]:
+    def outgoing(self, dst: MemberId, kind: int, delivery: Delivery) -> list[Delivery]:
         """Return the deliveries that replace an outgoing one to `dst`."""
-        del dst, lane, kind, random
+        del dst, kind
         return [delivery]
 
-    def incoming(
-        self, src: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
-    ) -> list[Delivery]:
+    def incoming(self, src: MemberId, kind: int, delivery: Delivery) -> list[Delivery]:
         """Return the deliveries that replace an incoming one from `src`."""
-        del src, lane, kind, random
+        del src, kind
         return [delivery]
 
 
@@ -99,15 +95,11 @@ class Cut(LinkFault):
         """Return whether the link to (or from) `peer` is blocked completely."""
         return peer in (self.to if outgoing else self.from_)
 
-    def outgoing(
-        self, dst: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
-    ) -> list[Delivery]:
+    def outgoing(self, dst: MemberId, kind: int, delivery: Delivery) -> list[Delivery]:
         """Drop frames to the affected members."""
         return self._drop(delivery, cut=self.cuts(dst, outgoing=True))
 
-    def incoming(
-        self, src: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
-    ) -> list[Delivery]:
+    def incoming(self, src: MemberId, kind: int, delivery: Delivery) -> list[Delivery]:
         """Drop frames from the affected members."""
         return self._drop(delivery, cut=self.cuts(src, outgoing=False))
 
@@ -137,10 +129,9 @@ class LinkFaultSet:
     `active` is False exactly when no rule is in force; test it before anything else.
     """
 
-    def __init__(self, random: Random) -> None:
-        """Start without faults. The owner seeds `random`, so random rules are reproducible."""
+    def __init__(self) -> None:
+        """Start without faults."""
         self.active = False
-        self._random = random
         self._faults: list[LinkFault] = []
         self._last_id = 0
 
@@ -189,29 +180,21 @@ class LinkFaultSet:
                 return True
         return False
 
-    def outgoing(
-        self, dst: MemberId, lane: int, kind: int, frame: bytes, now_ms: int
-    ) -> list[Delivery]:
+    def outgoing(self, dst: MemberId, kind: int, frame: bytes, now_ms: int) -> list[Delivery]:
         """Apply the rules to an outgoing frame; an empty list means that it was dropped."""
         deliveries = [Delivery(now_ms, frame)]
         for fault in self._faults:
             deliveries = [
-                kept
-                for delivery in deliveries
-                for kept in fault.outgoing(dst, lane, kind, delivery, self._random)
+                kept for delivery in deliveries for kept in fault.outgoing(dst, kind, delivery)
             ]
         return deliveries
 
-    def incoming(
-        self, src: MemberId, lane: int, kind: int, frame: bytes, now_ms: int
-    ) -> list[Delivery]:
+    def incoming(self, src: MemberId, kind: int, frame: bytes, now_ms: int) -> list[Delivery]:
         """Apply the rules to an incoming frame; an empty list means that it was dropped."""
         deliveries = [Delivery(now_ms, frame)]
         for fault in self._faults:
             deliveries = [
-                kept
-                for delivery in deliveries
-                for kept in fault.incoming(src, lane, kind, delivery, self._random)
+                kept for delivery in deliveries for kept in fault.incoming(src, kind, delivery)
             ]
         return deliveries
 

@@ -273,7 +273,7 @@ class FrameSocket(ABC, Generic[M]):
             counter = SENT if lane.send(frame, now_ms, awaited_seq) else SENT_DROPPED
         else:
             counter = SENT_FAULT
-            for at_ms, copy in self.links.outgoing(lane.peer, self.LANE, kind, frame, now_ms):
+            for at_ms, copy in self.links.outgoing(lane.peer, kind, frame, now_ms):
                 if at_ms > now_ms:
                     self._delayed_out.add(at_ms, lane.peer, copy)
                     counter = SENT
@@ -320,7 +320,7 @@ class FrameSocket(ABC, Generic[M]):
 
     def _apply_faults(self, header: PeerHeader, frame: bytes, now_ms: int) -> None:
         """Drop an accepted frame, or queue its copies, as the fault rules say."""
-        deliveries = self.links.incoming(header.src, self.LANE, header.kind, frame, now_ms)
+        deliveries = self.links.incoming(header.src, header.kind, frame, now_ms)
         if not deliveries:
             self._drop(rules.DROPPED_FAULT, header)
         for at_ms, copy in deliveries:

@@ -244,7 +244,7 @@ class PeerSockets(FrameSocket[Message]):
             src=self._me, dst=lane.peer, arriving=arriving, **self._next_head(lane)
         )
         passes = not self.links.active or bool(
-            self.links.outgoing(lane.peer, Lane.PEER, KIND_HEARD, frame, now_ms)
+            self.links.outgoing(lane.peer, KIND_HEARD, frame, now_ms)
         )
         if passes and lane.send(frame, now_ms, 0):
             self._counters[HEARD_SENT] += 1

@@ -2,38 +2,32 @@
 
 from __future__ import annotations
 
-import random
-
-from zraft.core.model import MemberId, Random
+from zraft.core.model import MemberId
 from zraft.faults.links import DelayedFrames, Delivery, LinkFault, LinkFaultSet
 
 FRAME = b"frame"
 
 
-def make_links() -> LinkFaultSet:
-    return LinkFaultSet(random.Random(1))
-
-
 def leaves(links: LinkFaultSet, dst: MemberId, now_ms: int = 0) -> bool:
-    return bool(links.outgoing(dst, 0, 3, FRAME, now_ms))
+    return bool(links.outgoing(dst, 3, FRAME, now_ms))
 
 
 def arrives(links: LinkFaultSet, src: MemberId, now_ms: int = 0) -> bool:
-    return bool(links.incoming(src, 0, 3, FRAME, now_ms))
+    return bool(links.incoming(src, 3, FRAME, now_ms))
 
 
 def test_a_healthy_node_has_nothing_active() -> None:
     """Without rules `active` is False and a frame passes at once and unchanged."""
-    links = make_links()
+    links = LinkFaultSet()
     assert not links.active
-    assert links.outgoing(2, 0, 3, FRAME, 7) == [(7, FRAME)]
-    assert links.incoming(2, 0, 3, FRAME, 7) == [(7, FRAME)]
+    assert links.outgoing(2, 3, FRAME, 7) == [(7, FRAME)]
+    assert links.incoming(2, 3, FRAME, 7) == [(7, FRAME)]
     assert links.next_deadline_ms() is None
 
 
 def test_isolate_drops_in_both_directions_and_only_the_named_members() -> None:
     """Frames to and from member 2 are dropped; member 3 notices nothing."""
-    links = make_links()
+    links = LinkFaultSet()
     fault = links.isolate([2])
     assert links.active
     assert not leaves(links, 2)
@@ -45,7 +39,7 @@ def test_isolate_drops_in_both_directions_and_only_the_named_members() -> None:
 
 def test_isolate_without_peers_isolates_from_all() -> None:
     """An empty list of members concerns every member, also one that joins later."""
-    links = make_links()
+    links = LinkFaultSet()
     links.isolate()
     assert not leaves(links, 2)
     assert not arrives(links, 99)
@@ -53,7 +47,7 @@ def test_isolate_without_peers_isolates_from_all() -> None:
 
 def test_a_fault_ends_at_its_time() -> None:
     """A fault with `until_ms` is in force before that time and gone at it."""
-    links = make_links()
+    links = LinkFaultSet()
     fault = links.isolate([2], until_ms=100)
     lasting = links.isolate([3])
     assert links.next_deadline_ms() == 100
@@ -67,7 +61,7 @@ def test_a_fault_ends_at_its_time() -> None:
 
 def test_heal_ends_one_fault_or_all() -> None:
     """By id the others stay; without an id nothing stays, and `active` is False again."""
-    links = make_links()
+    links = LinkFaultSet()
     first, second, third = links.isolate([2]), links.isolate([2]), links.isolate([3])
     assert links.heal(first.fault_id) == [first]
     assert not leaves(links, 2)
@@ -80,35 +74,27 @@ def test_heal_ends_one_fault_or_all() -> None:
 
 def test_a_rule_can_be_read() -> None:
     """For the log and for people: what it does, and to whom, by name."""
-    links = make_links()
+    links = LinkFaultSet()
     assert links.isolate([3, 2]).rule("n{}".format) == "isolate n2, n3"
     assert links.isolate().rule(str) == "isolate all"
 
 
 class Doubled(LinkFault):
-    """Each frame leaves twice: now, and after a time drawn from the seeded generator."""
+    """Each frame leaves twice: now, and 30 ms later."""
 
     kind = "doubled"
 
-    def outgoing(
-        self, dst: MemberId, lane: int, kind: int, delivery: Delivery, draws: Random
-    ) -> list[Delivery]:
-        late_ms = delivery.deliver_at_ms + 1 + int(draws.random() * 100)
+    def outgoing(self, dst: MemberId, kind: int, delivery: Delivery) -> list[Delivery]:
+        late_ms = delivery.deliver_at_ms + 30
         return [delivery, Delivery(late_ms, delivery.frame)]
 
 
-def test_rules_apply_one_after_the_other_and_repeat_from_their_seed() -> None:
-    """Two doubling rules make four copies, at the same times for the same seed."""
-    times = []
-    for _ in range(2):
-        links = make_links()
-        links.add(Doubled("f1", ()))
-        links.add(Doubled("f2", ()))
-        copies = links.outgoing(2, 0, 3, FRAME, 10)
-        assert len(copies) == 4
-        assert copies[0] == (10, FRAME)
-        times.append([copy.deliver_at_ms for copy in copies])
-    assert times[0] == times[1]
+def test_rules_apply_one_after_the_other() -> None:
+    """Two doubling rules make four copies."""
+    links = LinkFaultSet()
+    links.add(Doubled("f1", ()))
+    links.add(Doubled("f2", ()))
+    assert links.outgoing(2, 3, FRAME, 10) == [(at_ms, FRAME) for at_ms in (10, 40, 40, 70)]
 
 
 def test_held_frames_come_out_in_the_order_in_which_they_are_due() -> None:

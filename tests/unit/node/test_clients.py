@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import select
 import shutil
 import tempfile
@@ -53,7 +52,7 @@ class Bench:
         self.node_endpoint = f"ipc://{directory}/node"
         self.leader_endpoint = f"ipc://{directory}/leader"
         self.pollers: dict[ClientSockets, Poller] = {}
-        self.links = LinkFaultSet(random.Random(1))
+        self.links = LinkFaultSet()
         self.garbage = InvalidFrameCounter(lambda _event, /, **fields: self.reports.append(fields))
         self.node = self.sockets()
         self.router = self.node.bind(self.node_endpoint)

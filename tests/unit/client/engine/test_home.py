@@ -24,7 +24,7 @@ class HomeBench(WitnessBench):
         members = [Member(key, f"n{key}", "") for key in keys]
         self.client = HomeCore(members, rng=Random(1), cluster=CLUSTER)
         for server in self.servers.values():
-            server.routing.client_confirmed.links = LinkFaultSet(Random(1))
+            server.routing.client_confirmed.links = LinkFaultSet()
             server.routing.client_confirmed.process_id = 0 if is_old else 1
         self.warm_up(100)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import random
 from typing import Any, Literal
 
 import pytest
@@ -25,7 +24,7 @@ class Bench:
 
     def __init__(self, allowed: Literal["allowed", "refused"] = "allowed") -> None:
         self.events: list[tuple[str, dict[str, Any]]] = []
-        self.links = LinkFaultSet(random.Random(1))
+        self.links = LinkFaultSet()
         self.faults = LinkFaults(
             self.links,
             lambda event, **fields: self.events.append((event, fields)),
@@ -36,7 +35,7 @@ class Bench:
 
     def leaves(self, dst: int, kind: int = APPEND) -> bool:
         """Whether a frame to a member leaves."""
-        return bool(self.links.outgoing(dst, 0, kind, b"frame", NOW_MS))
+        return bool(self.links.outgoing(dst, kind, b"frame", NOW_MS))
 
     def in_force(self) -> list[str]:
         """The ids of what is in force."""
@@ -44,7 +43,7 @@ class Bench:
 
     def arrives(self, src: int) -> bool:
         """Whether a frame of a member arrives."""
-        return bool(self.links.incoming(src, 0, APPEND, b"frame", NOW_MS))
+        return bool(self.links.incoming(src, APPEND, b"frame", NOW_MS))
 
 
 def rule(
@@ -116,11 +115,11 @@ def test_every_kind_acts_on_what_leaves_and_only_on_its_messages(kind: FaultKind
     links = (("n1", "n2"), ("n2", "n1"))
     bench.faults.hold([rule(kind=kind, links=links, delay_ms=5, messages=["append"])], NOW_MS)
     frame = b"x" * 50
-    changed = bench.links.outgoing(2, 0, APPEND, frame, NOW_MS)
+    changed = bench.links.outgoing(2, APPEND, frame, NOW_MS)
     assert changed != [(NOW_MS, frame)]
-    assert bench.links.outgoing(2, 0, 1, frame, NOW_MS) == [(NOW_MS, frame)]
-    assert bench.links.outgoing(3, 0, APPEND, frame, NOW_MS) == [(NOW_MS, frame)]
-    assert bench.links.incoming(2, 0, APPEND, frame, NOW_MS) == [(NOW_MS, frame)]
+    assert bench.links.outgoing(2, 1, frame, NOW_MS) == [(NOW_MS, frame)]
+    assert bench.links.outgoing(3, APPEND, frame, NOW_MS) == [(NOW_MS, frame)]
+    assert bench.links.incoming(2, APPEND, frame, NOW_MS) == [(NOW_MS, frame)]
     assert bench.faults.hold([rule(kind=kind, links=links, delay_ms=5, messages=["append"])], 0)
 
 

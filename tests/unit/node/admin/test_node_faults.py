@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import random
 import signal
 import time
 
@@ -185,7 +184,7 @@ def test_a_fault_that_is_renewed_or_returns_does_not_jump_again(node):
 
 
 def test_a_link_fault_keeps_its_real_duration_under_a_clock_fault(node, host):
-    links = LinkFaultSet(random.Random(1))
+    links = LinkFaultSet()
     faults = LinkFaults(
         links, lambda *_, **__: None, me="n1", names={2: "n2"}, loop_ms=node.clocks.loop_ms
     )

@@ -185,7 +185,7 @@ class SimNode:
         self.worker_draws = scene.draws(f"worker of node {member_id}")
         self.process_draws = scene.draws(f"processes of node {member_id}")
         self.settings = NodeSettings(plan, scene.draws(f"settings of node {member_id}"))
-        self.link_faults = LinkFaultSet(self.draws)  # those it knows of; the network applies them
+        self.link_faults = LinkFaultSet()  # those it knows of; the network applies them
         self.replies_sent = 0
         self.crash_trigger = CrashTrigger()
         self.next_sync_us = 0  # extra cost of the next sync
