@@ -409,6 +409,7 @@ def check_owner(file: Path) -> None:
             why=f"its owner has uid {uid}, and settings can name code that runs with your rights",
             try_=(
                 f"if you trust it, name it, as in: --config {quoted(file.absolute())}",
+                f"if this command lacks that flag: chown root {quoted(file.absolute())}",
                 "or run the command in another directory",
             ),
         )

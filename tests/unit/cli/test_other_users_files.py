@@ -2,6 +2,7 @@
 
 import importlib
 import os
+import subprocess
 import sys
 from pathlib import Path
 
@@ -55,6 +56,15 @@ def test_their_settings_count_only_if_they_are_named(name, given):
         load_config(given, {}, {})
     named = Path(refusal.value.try_[0].rpartition("--config ")[2])
     assert load_config(named, {}, {})[0].timing.heartbeat_ms == 33
+
+
+def test_a_command_without_the_flag_for_settings_gets_advice_that_works():
+    """Such as `backup restore`, and `host run` in a container with a mounted file."""
+    theirs("zraft.toml", SETTINGS)
+    with pytest.raises(ConfigError) as refusal:
+        load_config(None, {}, {})
+    subprocess.run(refusal.value.try_[1].partition(": ")[2], shell=True, check=True)
+    assert load_config(None, {}, {})[0].timing.heartbeat_ms == 33
 
 
 def test_their_link_to_our_settings_is_refused_too():
