@@ -35,8 +35,6 @@ from zraft.protocol.results import to_json
 
 EXIT_OK = 0
 EXIT_INTERNAL = 1
-EXIT_USAGE = 2
-EXIT_NOT_RUNNING = 3
 EXIT_CHECK_FAILED = 8
 EXIT_INCONCLUSIVE = 9
 EXIT_DEGRADED = 10

@@ -49,13 +49,7 @@ from zraft.protocol.supervisor import Up
 from zraft.storage.backups import Backup, Settings
 from zraft.storage.scratch import remove_abandoned_near
 from zraft.system.interrupts import exit_on_signals
-from zraft.topology.paths import (
-    ClusterFile,
-    advisor_for,
-    cluster_dir,
-    read_cluster,
-    read_cluster_file,
-)
+from zraft.topology.paths import ClusterFile, advisor_for, cluster_dir, read_cluster
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
@@ -109,10 +103,6 @@ def imported_source(
     machine = with_objects(Machine(), [class_name])
     database_class(machine)
     scratch = scratch_path(link, directory)
-    older = scratch.with_name(scratch_path(link, None).name)  # 0.10.0 took this also with --dir
-    with suppress(NotRunning):
-        if read_cluster_file(link).restored_from == str(older / BACKUP_NAME):
-            scratch = older
     _check_restorable(link, path, nodes, converted=scratch / BACKUP_NAME)
     confirm()
     with scratch_directory(scratch, report):
