@@ -17,6 +17,8 @@ from __future__ import annotations
 import gc
 import platform
 import shlex
+import traceback
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -167,8 +169,7 @@ class Simulation:
         outcome.events = self._scheduler.events
         outcome.simulated_ms = self._scheduler.now_us // 1000
         outcome.operations = len(world.history.operations)
-        for operation in world.history.operations:
-            outcome.statuses[operation.status] = outcome.statuses.get(operation.status, 0) + 1
+        outcome.statuses = dict(Counter(one.status for one in world.history.operations))
         outcome.faults = dict(self.world.nemesis.hits)
         if world.operators.begun:
             outcome.faults["change"] = world.operators.begun
@@ -410,13 +411,12 @@ class Simulation:
             raise Violation(f"{node.member_id} has an election timeout of {st.election_max_ms} ms")
         self._scene.marks.counts["limits_grown"] = 1
 
-    def _wait(self, what: str, limit_us: int, done: object) -> None:
+    def _wait(self, what: str, limit_us: int, done: Callable[[], bool]) -> None:
         """Run the world until `done()`; Violation if that takes longer than the limit.
 
         A slow sync from before the wait may let the election timeouts grow only during it. The
         limit then grows by what ten of them have gained.
         """
-        assert callable(done)
         scheduler = self._scheduler
         end_us = scheduler.now_us + limit_us
         timeouts_us = self._timeouts_us(LEADER_TIMEOUTS)
@@ -680,13 +680,8 @@ def _are_equal(healed: list[SimNode]) -> bool:
 
 def _frames(error: BaseException) -> list[str]:
     """Return where an exception in production code came from, innermost last."""
-    lines: list[str] = []
-    trace = error.__traceback__
-    while trace is not None:
-        code = trace.tb_frame.f_code
-        lines.append(f"# {code.co_filename}:{trace.tb_lineno} {code.co_qualname}")
-        trace = trace.tb_next
-    return lines[-6:]
+    places = [(frame.f_code, line) for frame, line in traceback.walk_tb(error.__traceback__)]
+    return [f"# {code.co_filename}:{line} {code.co_qualname}" for code, line in places[-6:]]
 
 
 def run_seed(
