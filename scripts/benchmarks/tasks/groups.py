@@ -29,7 +29,7 @@ def sqlite(one, scale):
     write, read = partial(one.call, "transaction"), partial(one.call_anew, "query")
     yield "a bulk insert", lambda: write(*INSERT)
     write(INDEX)
-    for _ in range(3):  # it is short, so one run varies by a third
+    for _ in range(5):  # it is short, so one run varies by a third
         yield "a cold scan", lambda: read(TOTAL)
     yield "a cold read of 10 % by an index", lambda: read(f"{TOTAL} WHERE site BETWEEN 300 AND 399")
     yield "a migration that copies a table", lambda: write(*MIGRATION)
