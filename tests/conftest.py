@@ -27,7 +27,7 @@ from tests.support.costs import Costs
 from tests.support.needs import is_missing, skip_or_fail
 from tests.support.ports import reserved_ports
 from tests.support.processes import with_variable
-from tests.support.tiers import TIERS, Tiers, tier_of
+from tests.support.tiers import TIERS, Tiers, mark_other_cases, marked_tier
 from zraft import clock
 from zraft.node.crashes import CRASH_LOG_VARIABLE
 from zraft.system.memory import FAKE_PROC_VARIABLE
@@ -82,10 +82,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Add the plugins, and the markers for scripts/test-portable and ZRAFT_TEST_SPREAD=1."""
+    """Add the plugins, and the markers that choose tests for a run."""
     config.pluginmanager.register(Costs())
     if tier := config.getoption("tier"):
         config.pluginmanager.register(Tiers(tier))
+    config.addinivalue_line("markers", "ci_cases(n): all cases of the test but n are thorough")
     config.addinivalue_line("markers", "portable: CI runs it again without Linux's own calls")
     config.addinivalue_line(
         "markers", "local_paths: needs the directories of all nodes on one host"
@@ -114,10 +115,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Iterator[None]:
 
     Within a file, the tests that borrow a cluster come last: it costs time even while it is idle.
     """
-    yield  # others deselect first
+    mark_other_cases(items)
+    yield  # others deselect in between
     weights: Counter[Path] = Counter()
     for item in items:
-        weights[item.path] += USUAL_S[tier_of(item)] + ("cluster" in item.keywords)
+        weights[item.path] += USUAL_S[marked_tier(item)] + ("cluster" in item.keywords)
     items.sort(key=lambda item: (-weights[item.path], item.path, borrows(item)))
 
 

@@ -1,4 +1,4 @@
-"""A thorough test that is renamed must not drop out of CI unnoticed."""
+"""CI runs the tests that it is meant to run: none drops out unnoticed."""
 
 import subprocess
 import sys
@@ -19,3 +19,27 @@ def test_ci_runs_the_named_thorough_tests_and_no_others():
     assert [name for name in VITAL if not counts[name]] == []
     assert [name for name in SAMPLE if counts[name] != 1] == []
     assert len(chosen) == sum(counts.values())
+
+
+CASES = """
+import pytest
+
+@pytest.mark.slow
+@pytest.mark.ci_cases(2)
+@pytest.mark.parametrize("seed", range(5))
+def test_some(seed): ...
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_all(seed): ...
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("tier", "counts"), [("slow", (2, 3)), ("thorough", (5, 3))])
+def test_ci_runs_as_many_cases_as_a_test_names(tier, counts, tmp_path):
+    (tmp_path / "test_cases.py").write_text(CASES)
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "tests.conftest"]
+    command += ["-c", "pyproject.toml", "--tier", tier, tmp_path]
+    listed = subprocess.check_output(command, cwd=ROOT, text=True)
+    assert (listed.count("::test_some["), listed.count("::test_all[")) == counts

@@ -184,6 +184,7 @@ HARMLESS = {
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize(
     ("name", "wrong"),
     [(name, wrong) for name in PLACES for wrong in WRONG_SETS if (name, wrong) not in HARMLESS],

@@ -95,6 +95,7 @@ def test_a_solution_passes_all_stages(name):
     assert verdicts == ["passed"] * len(STAGES)
 
 
+@pytest.mark.ci_cases(5)
 @pytest.mark.parametrize("slip", SLIPS, ids=lambda slip: f"{slip[0]} {slip[1]}")
 def test_a_slip_fails_its_stage_with_its_reason(slip):
     number, words, *change = slip

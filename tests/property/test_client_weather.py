@@ -45,6 +45,7 @@ class Server:
         return [(self.rng.randrange(self.slowest_ms), reply) for _ in range(copies)]
 
 
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize("seed", range(25))
 def test_under_random_faults_every_request_ends_once_and_no_write_is_applied_twice(
     seed: int,

@@ -299,6 +299,7 @@ class Chain:
     rest: "Chain | None" = None
 
 
+@pytest.mark.thorough
 def test_a_flat_list_counts_towards_the_depth_of_a_value():
     legacy = Codec(Chain)
     general, short = EqualCodec(ExactCodec(legacy)), short_codec(legacy)

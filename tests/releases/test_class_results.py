@@ -14,17 +14,17 @@ from tests.releases import class_results
 from tests.releases.class_results import WITH_CLASSES, WITH_DATABASES, WITH_OBJECTS, WITH_SCHEMA
 from tests.releases.programs import (
     HAS_OLDEST_LIBRARIES,
-    RELEASES,
     ROOT,
     python,
     unpack,
     with_oldest_libraries,
 )
+from tests.releases.test_stored_data import releases_from
 from tests.support.desk_code import draw
 from zraft.machine.levels import NEWEST
 from zraft.protocol.entries import pack
 
-pytestmark = [pytest.mark.thorough, pytest.mark.needs("history")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
 
 RECURSION_LIMIT = 1000  # Python's default
 MARGIN = 20
@@ -91,7 +91,7 @@ def has_returned(applied):
     return code == 0 and msgspec.msgpack.decode(result)[0] == 0
 
 
-@pytest.mark.parametrize("release", [r for r in RELEASES if r.level >= WITH_CLASSES], ids=str)
+@pytest.mark.parametrize("release", releases_from(WITH_CLASSES))
 def test_commands_have_the_same_results_and_overflow_at_the_same_depth(release, tmp_path):
     level, rng = release.level, random.Random(release.level)
     wanted = {place: [] for place in places_at(level)}
@@ -112,6 +112,7 @@ def test_commands_have_the_same_results_and_overflow_at_the_same_depth(release, 
         assert new[place]["snapshot"] == old[place]["snapshot"]
 
 
+@pytest.mark.thorough
 def test_at_the_newest_level_zraft_stays_within_the_guides_margin():
     """From level 9 on, that is all that a later version has to keep."""
     wanted = {place: probes(place) for place in places_at(NEWEST.number)}

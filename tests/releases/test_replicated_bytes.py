@@ -10,7 +10,7 @@ import pytest
 import zraft
 from tests.releases import replay
 from tests.releases.programs import RELEASES, python, todays_source, unpack, with_oldest_libraries
-from tests.releases.test_stored_data import LIBRARIES
+from tests.releases.test_stored_data import LIBRARIES, releases_from
 from tests.support.kv_commands import draw
 from zraft.core.model import EntryType
 from zraft.machine.objects.addressed import encode_addressed
@@ -196,7 +196,7 @@ def todays_report(machine, level, first):
     return replay.replay(machine, level, logs_at(level)[machine], first)
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=str)
+@pytest.mark.parametrize("release", releases_from(1))
 @pytest.mark.parametrize(
     "libraries", [pytest.param(name, marks=marks) for name, marks in LIBRARIES.items()]
 )

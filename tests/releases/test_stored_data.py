@@ -179,13 +179,24 @@ def keys_of(documents, lines):
     return {path for path in paths if not BY_CHANCE.search(path)}
 
 
+def releases_from(level):
+    """Return the releases from this level on, as cases of which CI runs the last of each level."""
+    last = {one.level: one for one in RELEASES}.values()
+    return [
+        pytest.param(one, id=str(one), marks=() if one in last else pytest.mark.thorough)
+        for one in RELEASES
+        if one.level >= level
+    ]
+
+
 def kinds_in_ci(release, kinds):
-    """Return all kinds for the last release, and store and classes for the last of each level."""
+    """Return the kinds that CI opens. test_replicated_bytes.py replays a log of each level."""
     if release == LAST:
-        return kinds
-    if release != {one.level: one for one in RELEASES}[release.level]:
-        return []
-    return kinds[-1:] if release.level >= WITH_OBJECTS else ["store", kinds[-1]]
+        return ["jobs", "all"]
+    if release == RELEASES[0]:
+        return ["store"]
+    # The last release without a verified digest, whose commands today's nodes must replay.
+    return kinds[-1:] if release.level == WITH_HOLDS - 1 else []
 
 
 def cases():

@@ -78,11 +78,12 @@ CHEAPER_SEEDS = {"worker": 5417, "members": 1742, "turn-stalls": 1594}
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("time_s", [4, pytest.param(TIME_S, marks=pytest.mark.thorough)])
 @pytest.mark.parametrize("feature", FEATURES)
-def test_a_world_with_the_feature_holds(feature: str) -> None:
+def test_a_world_with_the_feature_holds(feature: str, time_s: float) -> None:
     """The quick form of the search below. The seed draws the other features."""
     seed = CHEAPER_SEEDS.get(feature) or int.from_bytes(feature.encode()) % 9973
-    outcome = run_seed(seed, time_s=TIME_S, world=f"+{feature}")
+    outcome = run_seed(seed, time_s=time_s, world=f"+{feature}")
     assert outcome.violations == [], outcome.replay
     assert outcome.marks
 

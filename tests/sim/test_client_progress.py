@@ -17,6 +17,7 @@ BUGS = {
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("seed", range(10))
 def test_the_client_keeps_both_rules(seed):
     assert run_seed(seed, time_s=TIME_S, world=WORLD).violations == []

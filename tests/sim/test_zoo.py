@@ -256,6 +256,7 @@ SEARCHED = {
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize("bug", SEARCHED)
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
     """A violation names a property, not a crash."""

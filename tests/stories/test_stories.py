@@ -23,6 +23,7 @@ def sample():
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(20)
 @pytest.mark.parametrize("series", sample(), ids=str)
 def test_the_verdicts_are_the_pinned_ones(series):
     assert search.complaint(series, search.play(series), PINNED) is None

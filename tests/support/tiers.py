@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import zlib
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -10,10 +12,8 @@ TIERS = ("quick", "slow", "thorough")
 ROOT = Path(__file__).parents[2]
 
 VITAL = (
-    "tests/apps/test_imports.py::test_a_class_lives_with[settings]",
     "tests/apps/test_layouts.py::test_the_project_of_the_guide",
     "tests/apps/test_own_tests.py::test_zraft_run_",
-    "tests/apps/test_service.py",
     "tests/apps/test_upgrades.py::test_a_node_has_the_build_that_it_had[gevent]",
     "tests/apps/test_upgrades.py::test_an_upgrade_names_",
     (
@@ -33,8 +33,6 @@ VITAL = (
     "tests/cluster/sqlite/test_faults.py::test_a_backup_under_load_",
     "tests/hosts/test_sqlite.py::test_transfers_go_on_",
     "tests/releases/test_sqlite_stamps.py",
-    "tests/releases/test_class_results.py::test_commands_have_the_same_results_",
-    "tests/releases/test_replicated_bytes.py::test_the_same_entries_give_the_same_results_",
     "tests/etcd/test_same_as_etcd.py::test_answers_and_events_are_those_of_etcd[0]",
 )
 """How the ids of the tests begin that CI always runs, whatever they cost."""
@@ -69,11 +67,29 @@ SAMPLE = (
 """The same for one cheap thorough test of each other area."""
 
 
-def tier_of(item: pytest.Item) -> str:
-    """Return a test's highest mark, unless it is vital or sampled; one without a mark is quick."""
-    if item.nodeid.startswith(VITAL + SAMPLE):
-        return "slow"
+def mark_other_cases(items: list[pytest.Item]) -> None:
+    """Of each test with the mark `ci_cases(n)`, make all cases but `n` thorough.
+
+    A hash of their names chooses them, so that a new case changes at most one of the choices.
+    """
+    cases = defaultdict(list)
+    for item in items:
+        if (marker := item.get_closest_marker("ci_cases")) and marked_tier(item) != "thorough":
+            cases[item.nodeid.partition("[")[0], *marker.args].append(item)
+    for (_, count), of_one_test in cases.items():
+        of_one_test.sort(key=lambda item: zlib.crc32(item.name.encode()))
+        for item in of_one_test[count:]:
+            item.add_marker("thorough")
+
+
+def marked_tier(item: pytest.Item) -> str:
+    """Return a test's highest mark; one without a mark is quick."""
     return next((tier for tier in TIERS[:0:-1] if item.get_closest_marker(tier)), TIERS[0])
+
+
+def tier_of(item: pytest.Item) -> str:
+    """Return the tier in which a test runs: that of its mark, unless it is vital or sampled."""
+    return "slow" if item.nodeid.startswith(VITAL + SAMPLE) else marked_tier(item)
 
 
 class Tiers:

@@ -207,6 +207,7 @@ def test_no_snapshot_is_awaited_that_a_renamed_node_could_not_use(place):
     assert not status.snapshot_is_lost
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("place", [SMALL_SEGMENTS], ids=["segments"], indirect=True)
 @pytest.mark.parametrize(
     ("number", "lose", "is_killed"),
@@ -262,6 +263,7 @@ def lose_the_last_batches(segment):
     os.truncate(segment, 1024)
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     "lose", [os.unlink, empty, replace_by_older_copy, delete_the_directory, lose_the_last_batches]
 )

@@ -124,6 +124,7 @@ def test_a_delete_beyond_the_retention_is_watched_whole_or_not_at_all():
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize("seed", range(30))
 def test_bulk_blocks_agree_with_a_list_of_all_revisions(seed, monkeypatch):
     """Reads, watches, compactions and snapshots, with blocks and steps of a few changes."""
