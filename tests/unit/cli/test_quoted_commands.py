@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -61,9 +62,17 @@ def words_of(text: str) -> list[str]:
     return words
 
 
+PROGRAM = make_program()
+
+
+@cache  # the program builds all commands of a noun each time that it is asked for one
+def subcommand(group: Any, name: str) -> Any:
+    return group.get_command(None, name)
+
+
 def check(quote: Quote) -> None:
     """Walk a command through the tree, as the program does, without running it."""
-    command: Any = make_program()
+    command = PROGRAM
     words = quote.words
     while True:
         context = command.context_class(command, info_name="zraft")
@@ -74,7 +83,7 @@ def check(quote: Quote) -> None:
         options, words, _ = command.make_parser(context).parse_args(list(words))
         if not hasattr(command, "get_command") or not words:
             break
-        below = command.get_command(context, words[0])
+        below = subcommand(command, words[0])
         assert below is not None, f"there is no command {words[0]}"
         command, words = below, words[1:]
     assert not words, f"too many arguments: {words}"
