@@ -84,7 +84,7 @@ def awaited_text(status: NodeStatus) -> tuple[str, Text]:
     return text, (
         "Run `" + start + "`. If that is not possible, or stops the nodes, undo the edit or the"
         " setting that differs, and restart each node that had it. If the voter is lost"
-        " permanently: `" + remove + "`. If the old code is lost too: " + replay
+        " permanently: `" + remove + "`. If the nodes then stop, for lack of the result: " + replay
     )
 
 

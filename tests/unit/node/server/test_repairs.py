@@ -199,7 +199,12 @@ def test_a_leader_does_not_count_a_follower_that_gave_way_to_a_claim_it_never_he
     nodes.down.add(1)
     nodes.start(2)
     nodes.run_for(9000)
-    assert nodes.exits.keys() == {2, 3}
+    assert nodes.exits.keys() == {2}  # only the other has heard who has the result
+    assert nodes.verifier(3).awaited_voters == [1]
+    nodes.install()
+    nodes.start(1)
+    nodes.run_for(3000)
+    assert nodes.totals() == {1: 13, 3: 13}
 
 
 def test_a_forced_compaction_waits_until_a_repair_is_restored(nodes):

@@ -331,6 +331,34 @@ def test_followers_wait_for_a_lost_leader_that_alone_has_the_result(events, form
         assert not any(nodes.verifier(node).awaited_voters for node in nodes.ids)
 
 
+def test_the_removal_of_that_leader_stops_the_followers_and_a_replay_starts_them(nodes):
+    leader = impose_a_result(nodes)
+    others = {*nodes.ids} - {leader}
+    nodes.down.add(leader)
+    nodes.run_for(4000)
+    nodes.change(ChangeKind.REMOVE, leader)
+    nodes.run_for(2000)
+    assert nodes.exits.keys() == others
+    nodes.erase(*others)
+    nodes.start(*others)
+    nodes.run_for(6000)
+    assert {*nodes.first.raft.configuration.electorate} == others
+    assert len({*nodes.totals().values()}) == 1
+
+
+def test_a_node_that_is_cut_off_from_its_snapshot_waits_and_blames_no_voter(nodes):
+    nodes.restart_with([HIGHER_FEE], 3)
+    nodes.run_for(1000)
+    nodes.passes = lambda report: not (nodes.gave_way and 3 in (report.src, report.dst))
+    assert nodes.call("pay", 1) == 13
+    nodes.run_for(6000)
+    assert nodes.verifier(3).repairs.cause
+    assert (nodes.exits, nodes.verifier(3).awaited_voters) == ({}, [])
+    nodes.passes = lambda report: True
+    nodes.run_for(2000)
+    assert nodes.totals() == {1: 13, 2: 13, 3: 13}
+
+
 def disagree_while_one_is_down(nodes):
     nodes.restart_with([HIGHER_FEE], 2)
     nodes.run_for(1000)

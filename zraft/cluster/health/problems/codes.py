@@ -466,7 +466,7 @@ CODES = {
         stops=True,
     ),
     "voter-awaited": _critical(
-        "The running nodes disagree on a command's result, so requests wait for a missing voter.",
+        "The running nodes disagree on a result, or lack it, so requests wait for a missing voter.",
         "start that voter, or undo the edit or the setting that differs, and restart its node",
         explains="overloaded",
     ),

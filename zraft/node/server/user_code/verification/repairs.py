@@ -34,7 +34,7 @@ class Repairs:
         self.last_cause = ""
         """What the last snapshot has repaired; empty if there was none."""
         self.awaited_voters: list[MemberId] = []
-        """The silent voters that had the result, while no other one can help."""
+        """The silent voters that alone have the result, unless they are a quorum by themselves."""
         self._raft = raft
         self._st = raft.state
         self._reports = reports
@@ -80,8 +80,10 @@ class Repairs:
         if self.cause is None or not st.wanted_snapshot_index:
             return
         helper = self._choose_helper({*lagging}, now_ms)
-        self.awaited_voters = [] if helper != NOBODY else self._voters_with_result()
-        if helper == NOBODY and not self.awaited_voters:
+        silent = [] if helper != NOBODY else self._voters_with_result()
+        # A quorum may well serve clients, and this node be the one that is cut off.
+        self.awaited_voters = [] if holds_quorum(silent, st.configuration) else silent
+        if helper == NOBODY and not silent:
             self._helpless_polls += 1
             has_heard_all = self._reports.by_member.keys() >= {*st.peers}
             if self._helpless_polls > (WAIT_POLLS if has_heard_all else START_POLLS):
