@@ -107,7 +107,11 @@ def test_many_seeds_hold_and_reach_every_situation() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "exit_code"),
-    [("", 0), ("--break quorum-off-by-one", 8), ("--object examples.inventory:Inventory", 0)],
+    [
+        ("", 0),
+        ("--break quorum-off-by-one", 8),
+        pytest.param("--object examples.inventory:Inventory", 0, marks=pytest.mark.thorough),
+    ],
 )
 def test_seed_42_fails_only_with_a_planted_bug(flags: str, exit_code: int) -> None:
     assert main(["sim", "run", "42", "-q", *flags.split()]) == exit_code

@@ -180,6 +180,7 @@ def accept_stale_files(patch):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("plant", "words"),
     [

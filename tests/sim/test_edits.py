@@ -323,6 +323,7 @@ def play_without_a_bug(scene):
     scene()
 
 
+@pytest.mark.ci_cases(6)
 @pytest.mark.parametrize("bug", BUGS)
 def test_each_rule_is_needed(bug):
     scene, complaint = BUGS[bug]

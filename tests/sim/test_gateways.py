@@ -110,6 +110,7 @@ RULES = {
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("rule", RULES)
 def test_each_rule_is_needed(rule):
     patches, fault, complaint = RULES[rule]

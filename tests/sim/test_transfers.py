@@ -55,6 +55,7 @@ def run_until(world, what, is_done):
     assert done_us, f"no progress: {what} within {BOUND_MS} ms"
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_transfers_that_break_off_beside_long_commands_end_in_time(seed):
     world = World(plan_of(seed), steps=10)

@@ -487,6 +487,7 @@ def small_store(seed):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("bug", STORE)
 def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
     """It names the rule that the bug breaks, in a world that is sound without it."""
@@ -494,6 +495,7 @@ def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("bug", RECOVERY)
 def test_the_last_phase_finds_the_planted_bug(bug):
     """It names what does not recover, in a world that is sound without the bug."""
