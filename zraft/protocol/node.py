@@ -639,7 +639,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     running_entry: RunningEntry | None = None
     worker_problem: str = ""  # why a node with a database has no worker
     preparation: Preparation | None = None
-    awaited_voters: list[str] = []  # on a leader: the silent voters that could end its `dispute`
+    awaited_voters: list[str] = []  # the silent voters that could end its `dispute`
     code_warnings: list[str] = []  # what it could not check or reproduce; to follow its name
     snapshot_warning: str = ""  # why a low-level machine's snapshot is not known to be whole
     recent: dict[str, int] = {}  # see `zraft.node.admin.recent`
@@ -648,7 +648,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     snapshot_verifying: bool = False  # see `GetStatus.verify`
     snapshot_is_lost: bool = False  # whichever file `lost_file` names
     build_tag: str = ""  # the ZRAFT_BUILD_TAG in its build, in quotes
-    dispute: str = ""  # on a leader: why no quorum agrees on a result; to follow its name
+    dispute: str = ""  # why it cannot settle a result; to follow its name
     odd_result: str = ""  # the last one that has differed in this process; to follow its name
 
     @property
