@@ -115,7 +115,7 @@ def test_after_a_clean_stop_up_starts_with_another_signature_and_names_the_class
     project = charged_once(place, 3)
     project.run("cluster down")
     project.write(source(5).replace("def charge(self)", "def charge(self, note: str = '')"))
-    assert "zraft call Account" in project.run("cluster up")
+    assert "zraft -C t call Account" in project.run("cluster up")
     assert project.run("call Account.charge note=new").strip() == str(START - 6)
 
 

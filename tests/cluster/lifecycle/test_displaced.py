@@ -98,7 +98,7 @@ def test_a_moved_cluster_goes_on_and_keeps_its_sockets():
         _, node = pids_of(place)
         place.directory.rename(place.state / "new")
         assert "was moved" in cli(place, "cluster down", 3)
-        assert "down --here -C new" in cli(place, "cluster up -n 1", 75)
+        assert "zraft -C new cluster down --here" in cli(place, "cluster up -n 1", 75)
         assert living(node)
         for line in ("kv put a 1", "snapshot take all", "cluster restart"):
             cli(place, f"{line} -C new --timeout 60s")

@@ -132,7 +132,7 @@ def test_a_frozen_learner_is_not_called_running(live):
     wait_until(
         "frozen", lambda: live.cluster.table()["n3"].state == "paused" or None, timeout_ms=60_000
     )
-    assert "node resume n3" in live.cluster.act("start", ["n3"])[0].message
+    assert live.cluster.act("start", ["n3"])[0].message == "paused; resume it to continue"
     follow(live.cluster, "learner-down", lambda line: run(live, line))
     follow(live.cluster, "no-spare", lambda line: run(live, line))
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -114,7 +115,7 @@ def test_classes_are_added_to_a_running_store_and_outlive_restarts_and_a_restore
                 client.kv.put("a", "1")
                 client.proxy(Jobs).add("pack")
             added = run("cluster", "up", "-C", cluster.name, "--object", "tests.support.shop:Shop")
-            assert "zraft cluster restart" in "".join(added["warnings"])
+            assert re.search(r"zraft -C \S+ cluster restart", "".join(added["warnings"]))
             cluster.restart("all")
             assert cluster.proxy(Shop, **PATIENT).add("apple") == 1
         with zraft.start(settings=STEADY, **given) as cluster:
