@@ -44,7 +44,7 @@ def advice(alert, **words):
     }
     for word, value in words.items():
         text = text.replace(word, value)
-    commands = re.findall(r"`(zraft .*?)`", text)
+    commands = re.findall(r"`((?:echo \S+ \| )?zraft .*?)`", text)
     assert commands, f"{alert} names no command in backticks"
     return commands
 

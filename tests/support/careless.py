@@ -315,9 +315,9 @@ class Operator:
 
 def advice_in(printed):
     """Return the first command in a text that changes something. Without one, deploy."""
-    if names := re.findall(r"zraft node start ([\w,]+)", printed):
+    if names := re.findall(r"zraft -C t node start ([\w,]+)", printed):
         return f"node start {','.join(dict.fromkeys(','.join(names).split(',')))}"
-    return "cluster up" if "zraft cluster up" in printed else "cluster deploy"
+    return "cluster up" if "zraft -C t cluster up" in printed else "cluster deploy"
 
 
 def play(seed):

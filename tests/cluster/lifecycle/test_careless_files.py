@@ -47,7 +47,7 @@ class User:
         """Run a command. If it is refused, its advice must help."""
         code, _, error = self.run(line)
         if code:
-            advice = re.search(r"try: +zraft (cluster down --here -C (\w))", error)
+            advice = re.search(r"try: +zraft (-C (\w) cluster down --here)", error)
             assert advice, error
             self.down(advice[2], advice[1])
             code, _, error = self.run(line)
