@@ -2,7 +2,7 @@
 
 The node applies nothing more, and asks for a snapshot in its reports. Only a leader sends one, and
 only of settled state. So a leader that needs one first hands over to a voter that does not. If
-the only voters with the result fall silent, the node waits for them: nobody would start it again.
+the only voters with the result are unreachable, the node waits, because no restart follows an exit.
 
 A snapshot repairs the state, and not the code. So the node stops after all if no voter can help it,
 or if it differs a second time while the others are a quorum without it. The commands from before
