@@ -83,8 +83,10 @@ class Timed(CoreCluster):
         return [message for message in sent if type(message) is AppendEntries]
 
 
-def in_burst(members=3, **options):
+def in_burst(members=3, *, has_calls=False, **options):
     cluster = Timed(members, **options)
+    if has_calls:
+        cluster.raft(1).expect_calls(until_ms=cluster.now_ms + 10_000)
     cluster.write(20)
     assert cluster.lag(members) > 0
     return cluster
@@ -171,18 +173,32 @@ def test_large_entries_are_not_held():
     assert cluster.lag(2) == cluster.lag(3) == 0
 
 
-def test_a_paused_prompt_follower_delays_one_write_briefly():
-    cluster = in_burst()
+@pytest.mark.parametrize("has_calls", [False, True])
+def test_a_paused_prompt_follower_delays_one_write_briefly(has_calls):
+    cluster = in_burst(has_calls=has_calls)
     cluster.paused.add(2)
     assert cluster.write() == LATE_MS
     assert [cluster.write() for _ in range(100)] == [0] * 100
 
 
-def test_a_dead_prompt_follower_delays_no_write():
-    cluster = in_burst()
+@pytest.mark.parametrize("has_calls", [False, True])
+def test_a_dead_prompt_follower_delays_no_write(has_calls):
+    cluster = in_burst(has_calls=has_calls)
     cluster.crash(2)
     cluster.peer_down(1, 2)
-    assert cluster.write() == 0
+    assert [cluster.write() for _ in range(3)] == [0] * 3
+
+
+@pytest.mark.parametrize(("has_calls", "deferred"), [(False, 2), (True, 3)])
+def test_a_follower_with_a_batch_to_apply_does_not_become_the_one_whose_votes_count(
+    has_calls, deferred
+):
+    cluster = in_burst(has_calls=has_calls)
+    cluster.delays_ms[2] = 1
+    for _ in range(MAX_DEFER_MS):
+        cluster.write()
+    cluster.write()
+    assert cluster.deferred() == [deferred]
 
 
 def test_distant_followers_are_not_taken_for_late():
