@@ -474,3 +474,16 @@ def test_the_proposal_of_a_short_command_carries_the_commit_unless_its_receiver_
     nodes.settle()  # no time passes, so no heartbeat announces the commit
     assert {report.dst for report in reports if report.commit} == {2}
     assert (nodes.result("pay", request), nodes.totals()) == (15, {1: 15, 2: 15, 3: 15})
+
+
+def test_commands_that_take_a_little_more_than_a_slice_share_one_exchange_of_votes():
+    with closing(Voters()) as nodes:
+        assert nodes.call("pay", 1) == 13
+        proposals = []
+        nodes.passes = lambda report: proposals.append(len(report.digests)) is None
+        nodes.slow_us = 1000
+        requests = [nodes.send("pay", 1) for _ in range(7)]
+        nodes.settle()
+        nodes.slow_us = 0
+        assert [nodes.result("pay", request) for request in requests] == [*range(15, 28, 2)]
+        assert {*proposals} - {0} == {7}
