@@ -30,6 +30,8 @@ from zraft.inputs.units import format_size
 Source: TypeAlias = str | os.PathLike[str]
 
 STDIN = "-"
+INPUT_COPY = "zraft-standard-input"
+"""The name of a temporary copy of standard input, for a file that is read more than once."""
 LINE_LIMIT = 16 * 1024 * 1024
 """Characters in a line, for files that have no limit of their own."""
 MAX_DOTS = 256
@@ -50,6 +52,16 @@ def name_of(source: Source) -> str:
     """Return the name of a source for messages."""
     path = os.fspath(source)
     return "standard input" if path == STDIN else printable(path)
+
+
+def shown_path(path: Path) -> str:
+    """Return a path for a sentence. A copy of standard input is gone when that is read."""
+    return name_of(STDIN) if path.name == INPUT_COPY else str(path)
+
+
+def typed_path(path: Path) -> str:
+    """Return a path as the argument of a command, which is `-` for such a copy."""
+    return STDIN if path.name == INPUT_COPY else str(path)
 
 
 def packing_of(path: Path) -> tuple[str, str] | None:

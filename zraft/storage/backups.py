@@ -28,6 +28,7 @@ import msgspec
 
 from zraft.core.model import HardState, SnapshotMeta
 from zraft.errors import CorruptLogError, DecodeError, ForeignDataError, StorageError
+from zraft.inputs.files import shown_path
 from zraft.protocol.entries import pack, unpack
 from zraft.storage.base import Identity
 from zraft.storage.files import OS_FILES, Files
@@ -173,7 +174,7 @@ def open_backup(path: Path, *, files: Files = OS_FILES) -> Backup:
         raise damaged("not a backup", path, str(error)) from error
     if origin is None:
         raise ForeignDataError(
-            f"{path} is a backup of a newer format",
+            f"{shown_path(path)} is a backup of a newer format",
             why=f"this version of zraft reads formats up to {WITH_SETTINGS}",
             try_="restore it with the version of zraft that wrote it",
         )
@@ -236,7 +237,7 @@ def seed_member(
 
 def damaged(what: str, path: Path, why: str, offset: int = 0) -> CorruptLogError:
     """Return the error for a damaged backup."""
-    return CorruptLogError(what, path=str(path), offset=offset, why=why, try_=_REMEDY)
+    return CorruptLogError(what, path=shown_path(path), offset=offset, why=why, try_=_REMEDY)
 
 
 @contextlib.contextmanager
@@ -245,7 +246,7 @@ def as_backup_error(path: Path) -> Iterator[None]:
     try:
         yield
     except CorruptLogError as error:
-        if error.path == str(path):
+        if error.path == shown_path(path):
             error.advice = (_REMEDY,)
         raise
 

@@ -33,6 +33,7 @@ import msgspec
 from zraft.core.model import Configuration, Entries, EntryId, HardState
 from zraft.core.records import new_record
 from zraft.errors import CorruptLogError, ForeignDataError
+from zraft.inputs.files import shown_path
 from zraft.storage.base import ASK_DOCTOR, Identity
 from zraft.storage.batch import (
     HEADER_BYTES,
@@ -312,4 +313,4 @@ def check_follows(path: Path, last: Batch, batch: Batch) -> None:
 
 def corrupt(what: str, path: Path, offset: int, why: str) -> CorruptLogError:
     """Return the error for damaged bytes."""
-    return CorruptLogError(what, path=str(path), offset=offset, why=why, try_=_REMEDIES)
+    return CorruptLogError(what, path=shown_path(path), offset=offset, why=why, try_=_REMEDIES)

@@ -1,5 +1,6 @@
 """`-` as the file of a backup, and standard output that holds only the result."""
 
+import gzip
 import json
 import os
 import subprocess
@@ -9,6 +10,8 @@ import pytest
 
 from tests.cluster.in_process import run_in_process
 from tests.cluster.supervised import NAME, home
+from zraft.inputs.files import INPUT_COPY
+from zraft.storage.snapshots.format import MAGIC
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -67,6 +70,23 @@ def test_a_backup_goes_through_pipes(place):
     cli(place, "backup restore - -n 1 --yes", saved.stdout)
     assert cli(place, "kv get a").stdout == b"kept\n"
     assert os.listdir(place.state) == [NAME]
+
+
+@pytest.mark.parametrize(
+    ("verb", "stream", "says"),
+    [
+        ("verify", gzip.compress(b"a backup"), b"gzip -dc - > FILE"),
+        ("verify", b'{"header": {}}', b"kv import -"),
+        ("verify", b"SQLite format 3\0" + bytes(200), b"restore - --object"),
+        ("verify", MAGIC + bytes(200), b"standard input: "),
+        ("restore --object app:Shop", b"CREATE TABLE t (a)", b"standard input is not an SQLite"),
+    ],
+    ids=["gzip", "json", "sqlite", "damaged", "sql"],
+)
+def test_a_refusal_never_names_the_copy_of_standard_input(place, verb, stream, says):
+    stderr = cli(place, f"backup {verb} -", stream, 65).stderr
+    assert says in stderr
+    assert INPUT_COPY.encode() not in stderr
 
 
 def test_a_dash_is_never_a_file(place):

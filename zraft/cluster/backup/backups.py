@@ -42,6 +42,7 @@ from zraft.errors import (
     StorageError,
     UnusableStateError,
 )
+from zraft.inputs.files import shown_path
 from zraft.machine.authorized_keys import KeyTable
 from zraft.machine.base import CommandError, Ctx, StateMachine
 from zraft.machine.durable.directories import Directories
@@ -218,7 +219,9 @@ def verify_backup(
     directories = None if extract is None else ScratchDirectories(parent=extract.parent)
     replica = _new_replica(backup.origin, directories)
     if extract is not None and replica.durables is None:
-        raise ControlError(f"{path} has no files to extract", why="it holds no zraft.Database")
+        raise ControlError(
+            f"{shown_path(path)} has no files to extract", why="it holds no zraft.Database"
+        )
     try:
         with as_backup_error(path):
             sections = counted_sections(read_sections(backup), "read", progress)
@@ -228,7 +231,7 @@ def verify_backup(
             _verify_files(replica, progress)
     except UnusableStateError as error:
         raise UnusableStateError(
-            f"the state's files in {path} are damaged",
+            f"the state's files in {shown_path(path)} are damaged",
             why=error.why,
             try_=(
                 "another backup, perhaps with another leader",

@@ -22,6 +22,7 @@ from zraft.cluster.backup.scratch import ANY_MEMBERS, scratch_directory
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
 from zraft.errors import ConfigError, ForeignDataError, StorageError
+from zraft.inputs.files import shown_path, typed_path
 from zraft.inputs.text import plural, printable
 from zraft.inputs.units import format_size
 from zraft.machine.base import CommandError
@@ -153,7 +154,7 @@ class EtcdBackup:
         """Refuse a file without a hash: ForeignDataError (exit 65)."""
         if self.snapshot.sha256 is None:
             raise ForeignDataError(
-                f"{self.snapshot.path} is a database of etcd without a hash",
+                f"{shown_path(self.snapshot.path)} is a database of etcd without a hash",
                 why="it is a copy of member/snap/db, or a snapshot that has lost its end. Damage to"
                 " a value would go unnoticed, and a copy may lack the last writes",
                 try_=(
@@ -167,10 +168,11 @@ class EtcdBackup:
         if self.store_bytes >= max_bytes:
             enough_mib = 2 * self.store_bytes >> 20
             raise ConfigError(
-                f"the keys of {self.snapshot.path} do not fit into the store; nothing was restored",
+                f"the keys of {shown_path(self.snapshot.path)} do not fit into the store;"
+                " nothing was restored",
                 why=f"they take {self.store_bytes:,} bytes, and store.max_bytes is {max_bytes:,}",
                 try_=f"ZRAFT_STORE_MAX_BYTES={enough_mib}MiB "
-                + suggest("backup restore", self.snapshot.path),
+                + suggest("backup restore", typed_path(self.snapshot.path)),
             )
 
     def _add_users(self, secret: bytes) -> None:
@@ -184,7 +186,7 @@ class EtcdBackup:
                 self._replica.users.change(decode_change(pack(change)))  # which checks the sizes
             except CommandError as error:
                 raise ForeignDataError(
-                    f"the users of {self.snapshot.path} cannot be restored",
+                    f"the users of {shown_path(self.snapshot.path)} cannot be restored",
                     why=f'at "{printable(name[:SHOWN_BYTES])}": {error}',
                     try_=(
                         "change that in etcd, and save another snapshot",
@@ -200,7 +202,7 @@ class EtcdBackup:
             self._too_large.append(f'"{name}" ({key_bytes:,} + {value_bytes:,} bytes)')
 
     def _check_limits(self) -> None:
-        path, revision = self.snapshot.path, self.snapshot.revision
+        path, revision = shown_path(self.snapshot.path), self.snapshot.revision
         if names := sorted(self._too_large):
             more = f" and {len(names) - NAMED_KEYS:,} more" if len(names) > NAMED_KEYS else ""
             raise ForeignDataError(

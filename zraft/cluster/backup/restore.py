@@ -43,6 +43,7 @@ from zraft.cluster.lifecycle.up import UpEvent, UpResult, UpSpec
 from zraft.cluster.provision.hosts_file import HostsFile
 from zraft.config import KEYS, Config, Machine, to_jsonable
 from zraft.errors import ConfigError, Conflict, ControlError, NotRunning
+from zraft.inputs.files import shown_path
 from zraft.inputs.text import printable
 from zraft.machine.object_settings import found_here, with_objects
 from zraft.protocol.supervisor import Up
@@ -206,7 +207,7 @@ def _first_revision(spec: RestoreSpec, link: Path) -> FirstRevision | None:
         if above or small_leap:
             raise ControlError(
                 "--revision-above and --small-leap are for the built-in store",
-                why=f"the state machine of {backup.path} is {backup.origin.machine}",
+                why=f"the state machine of {shown_path(backup.path)} is {backup.origin.machine}",
                 try_="the same command without them",
             )
         return None
@@ -300,12 +301,12 @@ def settings_of(backup: Backup, host: str, listen: str) -> Settings:
     recorded = backup.origin.settings
     if recorded is None:
         raise ConfigError(
-            f"{backup.path} has no settings",
+            f"{shown_path(backup.path)} has no settings",
             why="they are recorded once all nodes, and the program that saves, are 0.6.0 or newer;"
             " a snapshot of etcd never has any",
             try_=WITHOUT_FLAG,
         )
-    unusable = f"the settings in {backup.path} cannot be used"
+    unusable = f"the settings in {shown_path(backup.path)} cannot be used"
     try_ = ("restore it with the version of zraft that wrote it", WITHOUT_FLAG)
     if unknown := [key for key in by_key(recorded) if key not in KEYS]:
         why = f"this version does not know {printable(', '.join(unknown))}"

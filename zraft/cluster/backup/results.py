@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from msgspec import UNSET, UnsetType
 
+from zraft.inputs.files import typed_path
 from zraft.protocol.results import Result
 
 if TYPE_CHECKING:
@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from zraft.cluster.lifecycle.up import NodePid
     from zraft.storage.backups import Backup, Settings
     from zraft.topology.addresses import KnownKey
-
-INPUT_COPY = "zraft-standard-input"
 
 
 class _AboutBackup(Result, kw_only=True):
@@ -73,16 +71,11 @@ class RestoreResult(Result, tag="zraft.backup.restore/1", kw_only=True):
     join: str | None = None  # an invitation for further hosts
 
 
-def shown_path(path: Path) -> str:
-    """Return a backup's path; "-" for the temporary copy of standard input."""
-    return "-" if path.name == INPUT_COPY else str(path)
-
-
 def backup_fields(backup: Backup) -> dict[str, Any]:
     """Return the fields that describe a backup in each result."""
     meta, origin = backup.meta, backup.origin
     return {
-        "path": shown_path(backup.path),
+        "path": typed_path(backup.path),
         "cluster": origin.cluster,
         "cluster_id": f"{backup.cluster_id:016x}",
         "state_machine": origin.machine,

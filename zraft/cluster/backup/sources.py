@@ -14,7 +14,7 @@ from zraft.cluster.backup.backups import has_digest, keys_in, verify_backup
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.backup.results import VerifyResult, backup_fields
 from zraft.errors import ControlError, CorruptLogError, ForeignDataError, StorageError
-from zraft.inputs.files import packing_of
+from zraft.inputs.files import packing_of, shown_path, typed_path
 from zraft.machine.rights.messages import SECRET_BYTES
 from zraft.machine.rights.table import UserTable
 from zraft.machine.sections import MACHINE, USERS
@@ -73,7 +73,9 @@ def read_source(
         if not is_database(path):
             return Source(verify_backup(path, report.progress, extract, scans=not skip_hash_check))
         if extract is not None:
-            raise ControlError(f"{path} has no files to extract", why="it is a snapshot of etcd")
+            raise ControlError(
+                f"{shown_path(path)} has no files to extract", why="it is a snapshot of etcd"
+            )
         from zraft.cluster.backup.etcd_backups import EtcdBackup
 
         etcd = EtcdBackup(
@@ -115,10 +117,10 @@ def check_sqlite(path: Path) -> None:
     with DiskStep("read", path):
         path.open("rb").close()
     raise ForeignDataError(
-        f"{path} is not an SQLite database",
+        f"{shown_path(path)} is not an SQLite database",
         why="it does not begin as one does; it may be SQL, empty, encrypted, or a WAL",
         try_=(
-            f"sqlite3 app.sqlite < {quoted(path)}    makes a database from a dump",
+            f"sqlite3 app.sqlite < {quoted(typed_path(path))}    makes a database from a dump",
             "a backup of zraft or a snapshot of etcd needs no --object",
         ),
     )
@@ -152,21 +154,22 @@ def check_kind(path: Path) -> None:
             why="it is read more than once",
             try_=("cat > FILE    stores it; then give that file", "or give - for standard input"),
         )
+    typed = typed_path(path)
     if (packing := packing_of(path)) is not None:
         why, unpacker = packing
-        try_: list[Text] = [f"{unpacker} {quoted(path)} > FILE    unpacks it"]
+        try_: list[Text] = [f"{unpacker} {quoted(typed)} > FILE    unpacks it"]
     elif _ETCDCTL_JSON.match(_head_of(path)):
         why = "it is JSON, as etcdctl get -w json prints it"
-        try_ = [suggest("kv import", path, note="adds its keys to a running cluster")]
+        try_ = [suggest("kv import", typed, note="adds its keys to a running cluster")]
     elif is_sqlite(path):
         why = "it is an SQLite database"
         try_ = [
-            suggest("backup restore", path, object="MODULE:CLASS", note="imports its rows"),
-            suggest("sqlite import NAME", path, note="imports it for zraft.sqlite"),
+            suggest("backup restore", typed, object="MODULE:CLASS", note="imports its rows"),
+            suggest("sqlite import NAME", typed, note="imports it for zraft.sqlite"),
         ]
     else:
         return
-    raise CorruptLogError("not a backup", path=str(path), offset=0, why=why, try_=(*try_,))
+    raise CorruptLogError("not a backup", path=shown_path(path), offset=0, why=why, try_=(*try_,))
 
 
 def _etcd_database(directory: Path) -> Path:

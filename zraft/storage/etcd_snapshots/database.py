@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from zraft.advice import suggest
 from zraft.errors import CorruptLogError, ForeignDataError, StorageError
+from zraft.inputs.files import shown_path
 from zraft.storage.backups import damaged
 from zraft.storage.etcd_snapshots import layout
 from zraft.storage.etcd_snapshots.layout import (
@@ -155,7 +156,7 @@ class Database:
         """Return the valid meta pages: one at least."""
         if _byte_order(self._fd) == "big":
             raise ForeignDataError(
-                f"{self._path} is from a big-endian machine",
+                f"{shown_path(self._path)} is from a big-endian machine",
                 why="zraft reads only the little-endian snapshots of etcd",
                 try_='etcdctl get --prefix "" -w json | ' + suggest("kv import"),
             )
@@ -176,7 +177,7 @@ class Database:
             return None
         if version != layout.VERSION:
             raise ForeignDataError(
-                f"{self._path} is a bbolt database of version {version}",
+                f"{shown_path(self._path)} is a bbolt database of version {version}",
                 why=f"this version of zraft reads version {layout.VERSION}",
             )
         return _Meta(transaction, page_bytes, root, pages)

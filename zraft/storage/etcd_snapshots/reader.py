@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from zraft.advice import suggest
 from zraft.errors import DecodeError, ForeignDataError
+from zraft.inputs.files import shown_path
 from zraft.storage.etcd_snapshots import layout
 from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, decode_role, decode_user
 from zraft.storage.etcd_snapshots.database import Database, Element, open_database
@@ -173,7 +174,7 @@ class _Buckets:
         self._buckets = database.buckets()
         if not {layout.KEY_BUCKET, layout.META_BUCKET} <= self._buckets.keys():
             raise ForeignDataError(
-                f"{path} is a bbolt database, but not a snapshot of etcd",
+                f"{shown_path(path)} is a bbolt database, but not a snapshot of etcd",
                 why='it lacks the bucket "key" or "meta"',
                 try_="etcdctl snapshot save snapshot.db",
             )
@@ -243,7 +244,7 @@ def _version(buckets: _Buckets, path: Path) -> str:
     version = versions[0][:20].decode(errors="replace") if versions else ""
     if version and not version.startswith("3."):
         raise ForeignDataError(
-            f"{path} is a snapshot of etcd {version!r}",
+            f"{shown_path(path)} is a snapshot of etcd {version!r}",
             why="this version of zraft reads those of etcd 3",
             try_='etcdctl get --prefix "" -w json | ' + suggest("kv import"),
         )

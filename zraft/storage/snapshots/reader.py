@@ -9,6 +9,7 @@ from pathlib import Path
 
 from zraft.core.model import SnapshotMeta
 from zraft.errors import ForeignDataError
+from zraft.inputs.files import shown_path
 from zraft.storage.base import ASK_DOCTOR, Identity
 from zraft.storage.files import OS_FILES, DiskStep, Files, read_exactly
 from zraft.storage.segment import corrupt
@@ -178,7 +179,7 @@ def _as_corruption(path: Path) -> Iterator[None]:
         raise corrupt(damage.what, path, damage.offset, damage.why) from None
     except NewerFormat as newer:
         raise ForeignDataError(
-            f"{path}: the snapshot has {newer}",
+            f"{shown_path(path)}: the snapshot has {newer}",
             why=f"this version of zraft reads format {FORMAT}",
             try_="start it with the version of zraft that wrote it",
         ) from None

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from zraft.advice import Text, suggest
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, plural
-from zraft.cluster.backup.results import VerifyResult, shown_path
+from zraft.cluster.backup.results import VerifyResult
+from zraft.inputs.files import typed_path
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
@@ -109,7 +110,7 @@ def _etcd_rows(backup: EtcdBackup) -> list[tuple[str, str]]:
     snapshot = backup.snapshot
     checked = f"SHA-256 {snapshot.sha256}: every byte was checked"
     return [
-        ("snapshot", shown_path(snapshot.path)),
+        ("snapshot", typed_path(snapshot.path)),
         ("of", f"etcd {snapshot.version}".strip()),
         ("state", etcd_contents(backup)),
         ("store", f"{backup.store_bytes} bytes of store.max_bytes"),

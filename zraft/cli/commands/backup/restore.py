@@ -26,6 +26,7 @@ from zraft.cli.shared.hosts import check_absent, wait_for_hosts
 from zraft.cluster.backup.results import RestoreResult
 from zraft.cluster.backup.revisions import revision_warnings
 from zraft.errors import ControlError, ZraftError
+from zraft.inputs.files import shown_path, typed_path
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.restore import RestorePlan
@@ -167,7 +168,9 @@ def restore_backup(
         restored = restore(plan, run.out, partial(show_progress, run.out))
     except ZraftError as error:
         if isinstance(error, UpFailed) and not (source.etcd or source.imported):
-            verify = suggest("backup verify", path, note="lists the keys that are valid again")
+            verify = suggest(
+                "backup verify", typed_path(path), note="lists the keys that are valid again"
+            )
             error.advice = (*error.advice, verify)
         elif flags.with_settings and settings["etcd"]["listen"] and error.section == "etcd":
             error.advice = (*error.advice, "--etcd off    leaves out the backup's etcd gateways")
@@ -207,8 +210,10 @@ def _show_plan(run: CommandContext, plan: RestorePlan, flags: RestoreFlags) -> N
 
 
 def _confirm(run: CommandContext, path: Path, flags: RestoreFlags) -> None:
-    again = suggest("backup restore", path).with_flags(*flags.words())
-    confirm(run, f'Create cluster "{run.cluster}" from {path}', flag="--yes", again=again)
+    again = suggest("backup restore", typed_path(path)).with_flags(*flags.words())
+    confirm(
+        run, f'Create cluster "{run.cluster}" from {shown_path(path)}', flag="--yes", again=again
+    )
 
 
 def _let_hosts_join(run: CommandContext, hosts: HostsFile, flags: RestoreFlags) -> None:

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-from zraft.advice import Advice, Text, parts_of, suggest
+from zraft.advice import Text, suggest
 from zraft.cli.options import CommandContext
 from zraft.cli.stdout import make_file_private, reserved_stdout
-from zraft.cluster.backup.results import INPUT_COPY
-from zraft.errors import ControlError, StorageError, ZraftError
+from zraft.errors import ControlError, StorageError
+from zraft.inputs.files import INPUT_COPY
 from zraft.inputs.text import is_url
 
 DASH = "-"
@@ -73,13 +73,7 @@ def input_file(
                 why=error.strerror or "",
                 try_="store it on a disk with room, and give that file",
             ) from error
-        try:
-            yield path
-        except ZraftError as error:  # the copy is gone by the time that this is read
-            error.what = error.what.replace(str(path), "standard input")
-            error.why = error.why.replace(str(path), "standard input")
-            error.advice = (_with_dash(line, str(path)) for line in error.advice)
-            raise
+        yield path
 
 
 def _first_byte() -> bytes:
@@ -89,15 +83,3 @@ def _first_byte() -> bytes:
         return head
     what = f"standard input is {'a terminal' if is_terminal else 'empty'}"
     raise StorageError(what, why='"-" reads the backup from there', try_="give a file's name")
-
-
-def _with_dash(line: Text, path: str) -> Advice:
-    """Return advice whose commands read standard input instead of this file."""
-    return Advice(
-        *(
-            part.replace(path, DASH)  # in the command of another program
-            if isinstance(part, str)
-            else part._replace(argv=(*(DASH if word == path else word for word in part.argv),))
-            for part in parts_of(line)
-        )
-    )

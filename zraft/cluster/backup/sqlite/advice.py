@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-from pathlib import Path
 
 from zraft.advice import quoted
 from zraft.cluster.backup.sqlite.schemas import Schema, fold
@@ -13,7 +12,7 @@ from zraft.machine.database.rules import RESERVED, ROW_LIMIT
 _DAMAGE = {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
 
 
-def advice_on_schema(of_file: Schema, path: Path) -> list[str]:
+def advice_on_schema(of_file: Schema, path: str) -> list[str]:
     """Return the steps for a file whose schema does not fit the class's."""
     edits = _edits(of_file)
     if not edits:
@@ -64,7 +63,7 @@ def _is_fts5(sql: str) -> bool:
     return names[names.index("using", 4) + 1] == "fts5"
 
 
-def advice_on_error(error: Exception, path: Path, *, is_of_keys: bool) -> list[str]:
+def advice_on_error(error: Exception, path: str, *, is_of_keys: bool) -> list[str]:
     """Return the steps after an error of SQLite, which may be one of the check of foreign keys."""
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if code in _DAMAGE:

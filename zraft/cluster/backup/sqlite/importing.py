@@ -14,7 +14,6 @@ from typing import Any, NamedTuple
 
 from zraft.advice import suggest
 from zraft.cluster.backup.reporter import Progress, counted_sections
-from zraft.cluster.backup.results import shown_path
 from zraft.cluster.backup.scratch import ANY_MEMBERS
 from zraft.cluster.backup.sqlite.advice import advice_on_error, advice_on_schema
 from zraft.cluster.backup.sqlite.headers import keep_header
@@ -25,6 +24,7 @@ from zraft.config import Machine
 from zraft.core.model import Command, EntryType, SnapshotMeta
 from zraft.errors import ConfigError, ForeignDataError, StorageError
 from zraft.faults.sqlite_files import FILE_NAME
+from zraft.inputs.files import shown_path, typed_path
 from zraft.machine.database.base import Database
 from zraft.machine.database.tables import Tables
 from zraft.machine.durable.directories import TemporaryDirectories
@@ -56,7 +56,7 @@ class Imported(NamedTuple):
 
     def summary(self) -> dict[str, Any]:
         """Return what was imported, for a result."""
-        source = {"path": shown_path(self.source), "class": self.class_name}
+        source = {"path": typed_path(self.source), "class": self.class_name}
         return {**source, "rows": self.rows, "differences": self.differences}
 
 
@@ -158,9 +158,9 @@ def _compare(of_file: Schema, of_class: Schema, path: Path, class_name: str) -> 
     found = differences(of_file, of_class)
     if any(difference.is_fatal for difference in found):
         raise ForeignDataError(
-            f"{path} does not fit the schema of {class_name}; nothing was imported",
+            f"{shown_path(path)} does not fit the schema of {class_name}; nothing was imported",
             why="\n".join(text if is_fatal else f"(allowed) {text}" for text, is_fatal in found),
-            try_=(*advice_on_schema(of_file, path),),
+            try_=(*advice_on_schema(of_file, typed_path(path)),),
         )
     return [difference.text for difference in found]
 
@@ -201,9 +201,9 @@ def _explained(path: Path, step: Callable[[], str]) -> Iterator[None]:
         if str(error) in _INTERRUPTED:
             raise KeyboardInterrupt from None
         code = getattr(error, "sqlite_errorcode", 0) & 0xFF
-        what = f"{path} was not imported, because {step()} failed"
+        what = f"{shown_path(path)} was not imported, because {step()} failed"
         if code in _OF_THE_DISK:
             try_ = "make room beside the cluster's directory, and in $TMPDIR for sorting"
             raise StorageError(what, why=str(error), try_=try_) from error
-        steps = advice_on_error(error, path, is_of_keys=step() == CHECKING_KEYS)
+        steps = advice_on_error(error, typed_path(path), is_of_keys=step() == CHECKING_KEYS)
         raise ForeignDataError(what, why=f"{error!s:.2000}", try_=(*steps,)) from error
