@@ -12,9 +12,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from types import FrameType
 
-_PREFIX = "warning: "
 _ENDING = [one for one in signal.Signals if one.name in {"SIGTERM", "SIGHUP"}]  # Windows has one
 """They come from `timeout`, a cancelled job of a pipeline, or a lost connection."""
+
+
+class _Warning(str):
+    """Tells a held warning from an exception's other notes."""
+
+    __slots__ = ()
 
 
 class HeldWarnings:
@@ -39,7 +44,7 @@ class HeldWarnings:
     def attach_to(self, error: Exception) -> None:
         """Let them travel with an exception, whose report asks `why_with_warnings`."""
         while self.texts:
-            error.add_note(_PREFIX + self.texts.pop(0))
+            error.add_note(_Warning(f"warning: {self.texts.pop(0)}"))
 
     def _write_and_die(self, number: int, _frame: FrameType | None) -> None:
         signal.signal(number, signal.SIG_DFL)  # a second one need not wait for a full pipe
@@ -51,7 +56,7 @@ class HeldWarnings:
 
 def why_with_warnings(why: str, error: BaseException) -> str:
     """Return the `why` of a report, followed by the warnings that are attached to its exception."""
-    warnings = [note for note in getattr(error, "__notes__", ()) if note.startswith(_PREFIX)]
+    warnings = [note for note in getattr(error, "__notes__", ()) if type(note) is _Warning]
     return "\n".join(filter(None, [why, *warnings]))
 
 

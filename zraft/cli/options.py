@@ -421,7 +421,7 @@ def _translate(error: typer.TyperException, command: Any, ctx: Any) -> ControlEr
     flag = getattr(error, "option_name", "")
     parameter: Any = getattr(error, "param", None)
     name = "" if parameter is None else _name(parameter)
-    meant = None
+    meant, extras = None, 0
     match type(error).__name__:
         case "NoSuchOption":
             what = f'no such flag {flag} for "{path}"'
@@ -436,11 +436,11 @@ def _translate(error: typer.TyperException, command: Any, ctx: Any) -> ControlEr
         case "BadParameter":
             what = f"{name}: {message}"
         case _:
-            what = re.sub(
+            what, extras = re.subn(
                 r"Got unexpected extra argument\(s\) \((.*)\)", r"too many arguments: \1", message
             )
     guess = [f"did you mean {meant}?"] if meant else []
-    if what.startswith("too many arguments"):
+    if extras:
         guess = ["put quotes around an argument that has spaces"]
         if all(known.param_type_name == "option" for known in command.get_params(ctx)):
             guess = ["give each value after its flag, in quotes if it has spaces"]

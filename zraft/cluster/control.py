@@ -756,7 +756,10 @@ def _results(action: Action, names: list[str], reply: SupervisorReply) -> list[A
     """Return one result per node of a host, also when the host as a whole failed."""
     if isinstance(reply, ControlFailure):
         return [
-            ActionResult(name=name, action=action, changed=False, failure=reply) for name in names
+            ActionResult(
+                name=name, action=action, changed=False, failure=reply, has_host_failed=True
+            )
+            for name in names
         ]
     assert isinstance(reply, ActReply), f"not an answer to an action: {reply}"
     return reply.results

@@ -170,6 +170,7 @@ class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int | None = None
     message: str = ""
     failure: ControlFailure | None = None
+    has_host_failed: bool = False  # the failure is the whole host's, and so names no node
     power_loss: PowerLoss | None = None  # of a power cut; None if its writes were not tracked
     lost: str = ""  # a warning, if the node has stopped without a file it needs
 

@@ -7,6 +7,8 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from msgspec.structs import asdict
+
 from zraft.advice import Advisor, Text, suggest
 from zraft.cluster.connect.view import ClusterView, survey
 from zraft.cluster.health.failures import can_replace
@@ -20,6 +22,12 @@ from zraft.topology.paths import read_cluster
 Verdict = Literal["ok", "warn", "error"]
 
 
+class ClusterProblem(Problem[str], frozen=True, kw_only=True):
+    """A problem, and the cluster that has it."""
+
+    cluster: str
+
+
 class Check(NamedTuple):
     """The result of one check: its name, verdict, finding (`says`) and advice."""
 
@@ -27,7 +35,7 @@ class Check(NamedTuple):
     verdict: Verdict
     says: str
     try_: Text = ""
-    problem: Problem[str] | None = None
+    problem: ClusterProblem | None = None
 
 
 def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
@@ -47,7 +55,7 @@ def cluster_checks(facts: Facts) -> Iterator[Check]:
     # An error sets the exit code, whatever has caused it.
     errors = [one for one in health.effects if CODES[one.code].doctor == "error"]
     for problem in (*health.problems, *errors):
-        one = problem.rendered(Advisor(cluster))
+        one = ClusterProblem(cluster=cluster, **asdict(problem.rendered(Advisor(cluster))))
         verdict = CODES[one.code].doctor
         yield Check(name, verdict, one.text, one.advice, one)
     yield from (_warning(cluster, str(one)) for one in health.unchecked)

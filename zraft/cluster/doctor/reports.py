@@ -6,17 +6,15 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 
 from msgspec import Struct, field
-from msgspec.structs import asdict
 
 from zraft.advice import Text
 from zraft.cluster.backup.recovery.plan import lost_origin
 from zraft.cluster.backup.recovery.replay import FatalEntry, ReplayOptions, find_fatal_entries
 from zraft.cluster.backup.reporter import Reporter
-from zraft.cluster.doctor.checkup import Check, Verdict
+from zraft.cluster.doctor.checkup import Check, ClusterProblem, Verdict
 from zraft.cluster.doctor.entries import describe_entry
 from zraft.cluster.doctor.environment import check_clusters, check_environment
 from zraft.cluster.doctor.state_files import check_state_files, lacks_files, local_members
-from zraft.cluster.health.problems.codes import Problem
 from zraft.errors import ChangedResultError
 from zraft.protocol.results import Result
 from zraft.storage.inspection import LogDamage, TornEnd
@@ -32,12 +30,6 @@ class CheckRow(Struct):
     try_: Text | None = field(name="try")
 
 
-class ClusterProblem(Problem[str], frozen=True, kw_only=True):
-    """A problem, and the cluster that has it."""
-
-    cluster: str
-
-
 class Checkup(Result, tag="zraft.doctor/1", kw_only=True):
     """The checks of this machine and its clusters. It is `ok` if none is an error."""
 
@@ -47,11 +39,7 @@ class Checkup(Result, tag="zraft.doctor/1", kw_only=True):
     @classmethod
     def of(cls, checks: Sequence[Check]) -> Checkup:
         """Sum up some checks."""
-        problems = [
-            ClusterProblem(cluster=one.name.removeprefix("cluster "), **asdict(one.problem))
-            for one in checks
-            if one.problem is not None
-        ]
+        problems = [one.problem for one in checks if one.problem is not None]
         rows = [CheckRow(one.name, one.verdict, one.says, one.try_ or None) for one in checks]
         return cls(ok=all(one.verdict != "error" for one in rows), checks=rows, problems=problems)
 

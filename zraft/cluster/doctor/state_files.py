@@ -15,8 +15,8 @@ from zraft.topology.paths import read_cluster_file, state_root
 
 def lacks_files(directory: Path, checks: Iterable[Check]) -> bool:
     """Return whether these checks report that the node in a directory has lost a file."""
-    problems = (one.problem for one in checks if one.name == f"cluster {directory.parent.name}")
-    return any(one and one.code == "file-lost" and directory.name in one.nodes for one in problems)
+    lost = (one.problem for one in checks if one.problem and one.problem.code == "file-lost")
+    return any(one.cluster == directory.parent.name and directory.name in one.nodes for one in lost)
 
 
 def local_members(environ: Mapping[str, str]) -> list[Path]:

@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from tests.support.advice import commands_in
 from tests.support.statuses import HOSTS, NAMES, Document, answer, facts_of, problems_of, row, shown
@@ -212,9 +212,8 @@ def test_one_cause_is_one_problem_in_every_view(code):
     assert lines in shown(status, is_terminal=True)
     assert f"\n{problem.severity} {lines}" in shown(status)
     assert len(shown(status, "plain").splitlines()) == len(NAMES)
-    assert next(cluster_checks(found)).problem == evaluate(found).problems[0].rendered(
-        Advisor("default")
-    )
+    rendered = asdict(evaluate(found).problems[0].rendered(Advisor("default")))
+    assert asdict(next(cluster_checks(found)).problem) == {**rendered, "cluster": "default"}
     families = HostCollector(HostSample("c", 50, {}, {}), found).collect()
     ((*others, sample),) = (one.samples for one in families if one.name == "zraft_problem")
     assert len(others) == len(beside)

@@ -63,9 +63,9 @@ def raise_failures(results: Sequence[ActionResult]) -> None:
     """Raise the first failure of an action, if any, with its own error code and exit code."""
     from zraft.transport.control import error_of
 
-    if failed := [(one.name, one.failure) for one in results if one.failure is not None]:
-        (name, failure), others = failed[0], ", ".join(name for name, _ in failed[1:])
-        what = failure.message if failure.message.startswith(name) else f"{name}: {failure.message}"
+    if failed := [(one, one.failure) for one in results if one.failure is not None]:
+        (first, failure), others = failed[0], ", ".join(one.name for one, _ in failed[1:])
+        what = f"{first.name}: {failure.message}" if first.has_host_failed else failure.message
         why = f"{failure.why}; {others} failed too" if others else failure.why
         raise error_of(msgspec.structs.replace(failure, message=what, why=why))
 
