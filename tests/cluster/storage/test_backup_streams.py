@@ -63,6 +63,9 @@ def test_a_backup_goes_through_pipes(place):
     assert not (place.base / "-").exists()
     assert json.loads(cli(place, "backup verify - --json", saved.stdout).stdout)["path"] == "-"
     assert b"standard input" in cli(place, "backup verify -", saved.stdout[:-9], 65).stderr
+    exists = cli(place, "backup restore - --yes", saved.stdout, 2).stderr
+    assert b"backup restore - " in exists
+    assert INPUT_COPY.encode() not in exists
     (place.state / f".import-{NAME}").mkdir()
     cli(place, "cluster down --purge --yes")
     assert b"restore - --yes" in cli(place, "backup restore -", saved.stdout, 2).stderr

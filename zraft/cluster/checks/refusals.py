@@ -12,6 +12,7 @@ from pathlib import Path
 
 from zraft.advice import suggest
 from zraft.errors import ControlError
+from zraft.inputs.files import typed_path
 from zraft.protocol.supervisor import Down, Up
 from zraft.system import check_system
 from zraft.topology.paths import MAX_NODES, ClusterFile, missing_target
@@ -112,13 +113,12 @@ def check_same(up: Up, cluster: ClusterFile) -> None:
             try_=suggest("cluster up", transport=up.transport, cluster="NAME"),
         )
     if up.restore is not None and up.restore != cluster.restored_from:
+        file = typed_path(Path(up.restore))
         raise ControlError(
             f'cluster "{name}" exists',
             why="a backup becomes a new cluster; the state of one that exists is never replaced",
             try_=(
-                suggest(
-                    "backup restore", up.restore, cluster="NAME", note="makes another one beside it"
-                ),
+                suggest("backup restore", file, cluster="NAME", note="makes another one beside it"),
                 suggest("cluster down --purge", note="deletes this one and its data"),
             ),
         )
