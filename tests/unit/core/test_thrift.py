@@ -181,6 +181,18 @@ def test_a_paused_prompt_follower_delays_one_write_briefly(has_calls):
     assert [cluster.write() for _ in range(100)] == [0] * 100
 
 
+@pytest.mark.parametrize(("delay_ms", "heartbeat_ms"), [(30, 50), (5, 10)])
+def test_a_paused_follower_does_not_stay_prompt_because_heartbeats_come_before_it_is_late(
+    delay_ms, heartbeat_ms
+):
+    cluster = Timed(delays_ms={2: delay_ms, 3: delay_ms}, heartbeat_ms=heartbeat_ms)
+    cluster.raft(1).expect_calls(until_ms=cluster.now_ms + 10_000)
+    cluster.write(10)
+    assert cluster.deferred() == [3]
+    cluster.paused.add(2)
+    assert [cluster.write() for _ in range(8)][1:] == [2 * delay_ms] * 7
+
+
 @pytest.mark.parametrize("has_calls", [False, True])
 def test_a_dead_prompt_follower_delays_no_write(has_calls):
     cluster = in_burst(has_calls=has_calls)
