@@ -376,10 +376,11 @@ def _parse_search_kinds(nemesis: str) -> list[str]:
     named = parse_nemeses(",".join(word for word in words if word != "client"), has_program=True)
     if others := [kind for kind in named if kind not in KINDS]:
         refused = "all" if "all" in words else others[0]
+        instead = suggest("run -- COMMAND").with_flags("--nemesis", refused)
         raise ControlError(
             f'--exhaustive cannot try "{refused}"',
             why=f"its faults are {', '.join(KINDS)}",
-            try_="let a seed choose instead: " + suggest("run -- COMMAND", nemesis=refused),
+            try_="let a seed choose instead: " + instead,
         )
     return [*KINDS] if "client" in words or not named else named
 

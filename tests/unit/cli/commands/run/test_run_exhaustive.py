@@ -242,6 +242,7 @@ def test_no_values_keeps_keys_out_of_the_summary(program, capsys, mode):
     ("flags", "error"),
     [
         ("--exhaustive --nemesis kill", 'cannot try "kill"'),
+        ("--exhaustive --nemesis pause", "instead: zraft run --nemesis pause -- COMMAND"),
         ("--exhaustive --nemesis client,outage", 'cannot try "outage"'),
         ("--exhaustive --nemesis all", 'cannot try "all"'),
         ("--exhaustive --seed 0", "--seed contradicts"),
