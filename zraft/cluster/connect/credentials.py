@@ -146,7 +146,7 @@ def render_access_file(access: AccessFile) -> str:
     name = access.key_pair.public.hex()[:16] if access.format == ADVANCE_FORMAT else access.label
     heading = (
         f'# Access to the zraft cluster "{access.cluster}". Keep this file secret.\n'
-        f"# To revoke it: {Advisor().render(suggest('key revoke', name))}\n"
+        f"# To revoke it: {Advisor(access.cluster).render(suggest('key revoke', name))}\n"
     )
     return heading + render_toml(plain, members=members)
 

@@ -87,7 +87,7 @@ def test_an_access_file_is_read_back_and_says_how_to_end_it() -> None:
     """The file is for people, too."""
     text = render_access_file(ACCESS)
     assert parse_access_file(text, "prod.zraft") == ACCESS
-    assert "zraft key revoke laptop" in text
+    assert f"zraft -C {ACCESS.cluster} key revoke laptop" in text
 
 
 @pytest.mark.parametrize(
