@@ -17,3 +17,7 @@ class ClockStore(KV):
         if isinstance(decoded, Put) and decoded.value == b"now":
             command = encode_put(decoded.key, str(clock.monotonic_ns()).encode())
         return super().apply(ctx, command)
+
+    def digest(self) -> int:
+        """Hide the state, or zraft would repair the difference. The lesson is about Raft alone."""
+        return 0

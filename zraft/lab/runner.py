@@ -5,9 +5,10 @@
     expect no event NAME [where …]   it has not happened since then
     expect answer where …            what the last command answered, as with `--json`
     expect everywhere KEY = VALUE    all running nodes have it, or will soon
+    expect different KEY             they all have it, but not with one value
     expect logs equal                all nodes have the same entries, or will soon
     measure 150-300 [hint]           one curve of Figure 16; its fields are the next answer
-    expect states equal|differ       the hashes of their states, at one index
+    expect states equal              the hashes of their states, at one index
 
 The condition after `where` is that of `zraft logs --where`. An event has the fields of
 docs/reference/events.md. An answer also has `ok`, `elapsed_ms`, and `code` if the command failed.
@@ -241,13 +242,17 @@ class LessonRun:
                 ok = self._find(world, name, holds, world.now_ms) is None
                 told, told_zh = f"no {name}", f"没有 {name}"
             case ["everywhere", key, "=", value]:
-                ok = self._until(world, lambda: _have(world, key, value), end_ms)
+                ok = self._until(world, lambda: {*_values(world, key).values()} == {value}, end_ms)
                 told, told_zh = f"all: {key}={value}", f"全部：{key}={value}"
+            case ["different", key]:
+                ok = self._until(world, lambda: len({*_values(world, key).values()}) > 1, end_ms)
+                fields = _values(world, key)
+                told = "  ".join(f"{name} {value}" for name, value in fields.items())
             case ["logs", "equal"]:
                 ok = self._until(world, lambda: _logs_equal(world), end_ms)
                 told, told_zh = "all logs are equal", "所有日志都相同"
-            case ["states", "equal" | "differ" as how]:
-                ok = self._until(world, lambda: _compared(world) == how, end_ms)
+            case ["states", "equal"]:
+                ok = self._until(world, lambda: len({*world.digests().values()}) == 1, end_ms)
                 fields = {name: digest for name, (_, digest) in world.digests().items()}
                 told = "  ".join(f"{name} {digest[:8]}" for name, digest in fields.items())
             case _:
@@ -289,24 +294,15 @@ def _value(text: str) -> int | bool | str:
     return int(text) if _NUMBER.fullmatch(text) else text
 
 
-def _have(world: World, key: str, value: str) -> bool:
-    """Return whether all running nodes have this value now."""
+def _values(world: World, key: str) -> dict[str, Any]:
+    """Return a key's value on each running node; nothing unless they all have it."""
     try:
-        found = [
-            world.get(key, at=name, timeout_ms=1000, stale=True)["value"]
+        return {
+            name: world.get(key, at=name, timeout_ms=1000, stale=True)["value"]
             for name in world.running()
-        ]
+        }
     except NotFound:
-        return False
-    return {*found} == {value}
-
-
-def _compared(world: World) -> str:
-    """Compare the states at one index: equal, differ, or nothing while nodes are behind."""
-    digests = [*world.digests().values()]
-    if len({index for index, _ in digests}) != 1:
-        return ""
-    return "equal" if len({digest for _, digest in digests}) == 1 else "differ"
+        return {}
 
 
 def _logs_equal(world: World) -> bool:
