@@ -136,7 +136,9 @@ def test_a_crash_before_the_last_step_brings_no_revoked_key_back(new_site):
     (a,) = site.hosts
     site.start(a)
     site.wait_for(a, CREATED)
-    site.use("admin", re.search("zraft (key .*)", (site.base / "keys/app.zraft").read_text())[1])
+    a.zraft(
+        *re.search("cluster: zraft (.*)", (site.base / "keys/app.zraft").read_text())[1].split()
+    )
     site.kill(a)
     (a.home / "default/first-start").touch()
     site.start(a)

@@ -144,9 +144,11 @@ def render_access_file(access: AccessFile) -> str:
             del plain[optional]
     # A key that was made in advance gets another label if a restored cluster has this one.
     name = access.key_pair.public.hex()[:16] if access.format == ADVANCE_FORMAT else access.label
+    # Elsewhere, the cluster's name may belong to another cluster.
+    revoke = suggest("key revoke", name, on="a host of the cluster")
     heading = (
         f'# Access to the zraft cluster "{access.cluster}". Keep this file secret.\n'
-        f"# To revoke it: {Advisor(access.cluster).render(suggest('key revoke', name))}\n"
+        f"# To revoke it, {Advisor(access.cluster).render(revoke)}\n"
     )
     return heading + render_toml(plain, members=members)
 
