@@ -2,11 +2,13 @@
 
 import json
 import os
+import re
 from contextlib import contextmanager
 
-from tests.hosts.clusters import invitation_in
 from tests.hosts.network import hosts
 from tests.support.shops import STEADY, WAIT_S
+
+JOIN_CODE = re.compile(r"zr1:\S+")  # each release prints another command around it
 
 
 class Fleet:
@@ -39,7 +41,7 @@ class Fleet:
         first, *others = self.hosts
         printed = self.run(first, f"cluster up --host {first.address} --object {name}")
         for host in others:
-            self.run(host, invitation_in(printed))
+            self.run(host, f"cluster join {JOIN_CODE.search(printed)[0]}")
 
 
 @contextmanager

@@ -124,5 +124,5 @@ def test_at_the_newest_level_zraft_stays_within_the_guides_margin():
             depths += {"room": [value], "rooms": value}.get(name, [])
     assert len(depths) > 2 * len(ON_FIELDS) + len(ON_TABLES)
     page = (ROOT / "docs/build/classes.md").read_text(encoding="utf-8")
-    assert f"Keep a command {MARGIN} frames or more below the limit" in page
+    assert f"at least {MARGIN} frames below Python's recursion limit" in page
     assert max(abs(depth - RECURSION_LIMIT) for depth in depths) < MARGIN

@@ -52,7 +52,8 @@ class Dask:
                 [*command, "--no-dashboard"],
                 stdout=file,
                 stderr=file,
-                cwd=self._directory,  # where `python -m` looks first
+                cwd=self._directory,
+                env={**os.environ, "PYTHONPATH": str(self._directory)},  # for another zraft
                 start_new_session=True,
             )
         self._processes.append(process)

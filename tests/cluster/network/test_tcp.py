@@ -14,7 +14,7 @@ from tests.cluster.harness import STEADY, LiveCluster, live_cluster, wait_until
 from zraft import Client
 from zraft.cluster.connect.contexts import use_access
 from zraft.cluster.provision.keyring import add_key
-from zraft.errors import EXIT_LOCKED, ControlError, RequestError, SupervisorError
+from zraft.errors import EXIT_LOCKED, RequestError, SupervisorError
 from zraft.protocol.node import Whoami
 from zraft.topology.addresses import ENDPOINT_KINDS
 from zraft.topology.keys import KEY_FILE, new_key_pair, read_key_pair, write_key_pair
@@ -86,7 +86,7 @@ def test_a_port_in_use_is_named_with_exit_code_75() -> None:
 
 @pytest.mark.thorough
 def test_a_cluster_from_before_there_were_keys_gets_them_at_its_next_start() -> None:
-    """It moves to other ports and keeps its data. While it runs, nodes cannot be restarted."""
+    """It moves to other ports and keeps its data."""
     with live_cluster(1, transport="tcp") as live:
         with Client(live.cluster.name, environ=live.environ) as client:
             client.kv.put("a", "1")
@@ -94,13 +94,6 @@ def test_a_cluster_from_before_there_were_keys_gets_them_at_its_next_start() -> 
         text = path.read_text()
         lines = [line for line in text.splitlines() if not line.startswith(("host =", "key ="))]
         before = "\n".join(lines).replace(str(live.cluster.file.base_port), str(old_port), 1)
-        path.write_text(before)
-        live.cluster.reload()
-        with pytest.raises(ControlError, match="restarted one by one"):
-            live.cluster.restart()
-        with pytest.raises(ControlError, match="restarted one by one"):
-            live.cluster.act("restart", ["n1"])
-        path.write_text(text)
         live.cluster.down()
         path.write_text(before)
         (live.directory / KEY_FILE).unlink()

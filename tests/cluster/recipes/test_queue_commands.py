@@ -82,14 +82,14 @@ def test_any_value_is_shown_as_text_and_as_json(client, run):
 
 
 @pytest.mark.thorough
-def test_mistakes_change_nothing_and_say_what_to_try(client, run):
+def test_mistakes_change_nothing_and_say_what_to_try(cluster, client, run):
     queue = client.queue("kept")
     kill(queue, "dead")
     job_id = queue.put("waits")
-    assert "zraft -C t queue purge kept --yes" in run("purge", "kept", code=2)
+    assert f"zraft -C {cluster.name} queue purge kept --yes" in run("purge", "kept", code=2)
     assert "--all" in run("retry", "kept", code=2)
     assert "it is waiting, and not dead" in run("retry", "kept", job_id, code=4)
-    assert "zraft -C t queue show kept" in run("cancel", "kept", "nonsense", code=4)
+    assert f"zraft -C {cluster.name} queue show kept" in run("cancel", "kept", "nonsense", code=4)
     assert "zraft -C t queue list" in run("cancel", "kapt", job_id, code=4)
     assert "zraft -C t queue list" in run("retry", "kapt", "--all", stream="stderr")
     assert "running" in run("show", "kept", "--state", "failed", code=2)
