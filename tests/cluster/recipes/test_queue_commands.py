@@ -90,8 +90,9 @@ def test_mistakes_change_nothing_and_say_what_to_try(cluster, client, run):
     assert "--all" in run("retry", "kept", code=2)
     assert "it is waiting, and not dead" in run("retry", "kept", job_id, code=4)
     assert f"zraft -C {cluster.name} queue show kept" in run("cancel", "kept", "nonsense", code=4)
-    assert "zraft -C t queue list" in run("cancel", "kapt", job_id, code=4)
-    assert "zraft -C t queue list" in run("retry", "kapt", "--all", stream="stderr")
+    lists = f"zraft -C {cluster.name} queue list"
+    assert lists in run("cancel", "kapt", job_id, code=4)
+    assert lists in run("retry", "kapt", "--all", stream="stderr")
     assert "running" in run("show", "kept", "--state", "failed", code=2)
     assert run("retry", "kept", "--all", "--field", "retried") == "1\n"
     assert run("purge", "kept", "--dead", "--yes", "--field", "removed") == "0\n"
