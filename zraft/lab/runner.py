@@ -247,7 +247,8 @@ class LessonRun:
             case ["different", key]:
                 ok = self._until(world, lambda: len({*_values(world, key).values()}) > 1, end_ms)
                 fields = _values(world, key)
-                told = "  ".join(f"{name} {value}" for name, value in fields.items())
+                values = "  ".join(f"{name} {value}" for name, value in fields.items())
+                told, told_zh = f"{key} differs on {values}", f"{key} 各不相同：{values}"
             case ["logs", "equal"]:
                 ok = self._until(world, lambda: _logs_equal(world), end_ms)
                 told, told_zh = "all logs are equal", "所有日志都相同"
