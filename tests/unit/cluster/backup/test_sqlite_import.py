@@ -238,6 +238,13 @@ def test_the_advice_for_what_no_class_can_have_leads_to_an_import(importer):
         importer.run("CREATE TABLE notes (body)")
     edits = [step for step in refused.value.try_ if step.startswith("sqlite3 copy.sqlite '")]
     importer.write(";".join(shlex.split(edit)[2] for edit in edits))
+    rebuild = 'rebuild the table "notes" with another name for its column _rowid_'
+    assert rebuild in refused.value.try_
+    importer.write("""
+        CREATE TABLE new AS SELECT body, _rowid_ AS number FROM notes;
+        DROP TABLE notes;
+        ALTER TABLE new RENAME TO notes;
+    """)
     with closing(sqlite3.connect(importer.path)) as copy:
         schema = ";".join(sql for (sql,) in copy.execute("SELECT sql FROM sqlite_master") if sql)
     assert importer.run(schema).rows == {"notes": 1, "my_zraft_mine": 0, "kept": 0}

@@ -15,7 +15,13 @@ _DAMAGE = {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
 def advice_on_schema(of_file: Schema, path: str) -> list[str]:
     """Return the steps for a file whose schema does not fit the class's."""
     edits = _edits(of_file)
-    if not edits:
+    # SQLite 3.54 refuses to rename such a column, so there is no statement to suggest.
+    by_hand = [
+        f"rebuild the table {tokens.quoted(table.name)} with another name for its column _rowid_"
+        for table in of_file.tables.values()
+        if "_rowid_" in table.columns
+    ]
+    if not (edits or by_hand):
         return [
             f"sqlite3 {quoted(path)} .schema    prints the file's schema",
             "give the class that schema, and change it after the import, with a migration",
@@ -24,6 +30,7 @@ def advice_on_schema(of_file: Schema, path: str) -> list[str]:
         "no class can have this schema. Drop or rename these parts in a copy, and import that:",
         f"sqlite3 {quoted(path)} '.backup copy.sqlite'",
         *(f"sqlite3 copy.sqlite {quoted(edit)}" for edit in edits),
+        *by_hand,
         "sqlite3 copy.sqlite .schema    give the class this schema",
         (
             "a migration can then add an FTS5 index, or an ordinary table, in place of a virtual"
@@ -43,8 +50,6 @@ def _edits(of_file: Schema) -> list[str]:
             dropped.add(key)
         elif kind == "table" and key.startswith(RESERVED):
             edits.append(f"ALTER TABLE {name} RENAME TO {tokens.quoted(f'my_{definition.name}')}")
-        elif kind == "table" and "_rowid_" in of_file.tables[key].columns:
-            edits.append(f"ALTER TABLE {name} RENAME _rowid_ TO row_id")
     # A trigger that keeps a dropped index up to date would fail each write to its table.
     users = [
         f"DROP {kind.upper()} {tokens.quoted(definition.name)}"
