@@ -23,7 +23,6 @@ ROOT = Path(__file__).resolve().parent.parent
 VENV = ROOT / ".venv"
 PYTHON = VENV / "bin" / "python3"
 EXIT_CONFIG = 78
-TYPER = "typer<0.29"  # later ones need pydantic; see ADR 5
 PIP = [str(PYTHON), "-m", "pip", "--disable-pip-version-check", "--no-input"]
 
 
@@ -74,7 +73,7 @@ def run(command: list[str]) -> str | None:
 
 def usable() -> bool:
     """Tell whether `.venv` holds a working interpreter, new enough, with pip."""
-    probe = "import sys, pip; sys.exit(sys.version_info < (3, 11))"
+    probe = "import sys, pip; sys.exit(sys.version_info < (3, 15))"
     return PYTHON.exists() and run([str(PYTHON), "-c", probe]) is None
 
 
@@ -107,7 +106,7 @@ def build(wanted: str) -> None:
                 f"{ROOT} is writable, and repeat the command",
             )
     target = f"{ROOT}[dev]" if wanted == "dev" else f"{ROOT}[web,etcd,sqlite]"
-    packages = ["--quiet", "--editable", target, TYPER]
+    packages = ["--quiet", "--editable", target]
     is_installed = wanted == "dev" and install_with_uv(packages)
     trouble = None if is_installed else run([*PIP, "install", *packages])
     if trouble is not None:

@@ -5,7 +5,7 @@
 
 Python comes with Pyodide, from npm. `scripts/pyodide` pins what is fetched, by checksums; it is
 fetched once, into build/pyodide. The core is the checkout's: every module that it imports,
-unchanged.
+unchanged. Pyodide has no release with Python 3.15 yet, so those modules must also run on 3.14.
 """
 
 from __future__ import annotations
@@ -146,7 +146,7 @@ def run(*command: str, cwd: Path = ROOT) -> str:
     try:
         done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
     except FileNotFoundError:
-        fail(f"{command[0]} is missing", "Pyodide comes from npm", f"apt install {command[0]}")
+        fail(f"{command[0]} is missing", "Pyodide comes from npm", "install Node.js 26")
     if done.returncode:
         lines = (done.stderr or done.stdout).splitlines()
         why = "\n       ".join([line for line in lines if not line.startswith("WARNING")][:5])

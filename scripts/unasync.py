@@ -33,7 +33,7 @@ REPLACEMENTS = [
         (r"\bawait ", ""),
         (r"\b__a(enter|exit|iter)__\b", r"__\1__"),
         (r"\basynccontextmanager\b", "contextmanager"),
-        (r"\banext\b", "next"),
+        (r"\ba(next|closing)\b", r"\1"),
         (r"\bAsync([A-Z]\w*)", r"\1"),
         (r"\bAwaitable, |, Awaitable$", ""),
         (r"\bAwaitable\[([\w |]+)\]", r"\1"),

@@ -24,7 +24,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.support import newest_etcd
 from tests.support.costs import Costs
-from tests.support.needs import is_missing, skip_or_fail
+from tests.support.needs import skip_or_fail
 from tests.support.ports import reserved_ports
 from tests.support.processes import with_variable
 from tests.support.tiers import TIERS, Tiers, mark_other_cases, marked_tier
@@ -41,9 +41,6 @@ os.environ[FAKE_PROC_VARIABLE] = os.devnull  # or a small container adds warning
 # Or every child would compile the earlier releases, and whatever was edited, anew.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 newest_etcd.prefer()
-
-collect_ignore = ["newest"] if is_missing("python-3.14") else []
-"""Those tests cannot pass on an older Python. CI runs them in `scripts/test-versions newest`."""
 
 if sys.platform == "darwin":
     from zraft.transport.listeners import raise_limit

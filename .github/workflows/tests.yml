@@ -15,7 +15,6 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04, macos-15]
-        python: ["3.11", "3.15"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
     steps:
@@ -24,7 +23,10 @@ jobs:
           fetch-depth: 0  # tests/releases runs the earlier releases
       - uses: actions/setup-python@v7
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
+      - uses: actions/setup-node@v7
+        with:
+          node-version-file: .node-version
       - name: The main tests, without Linux's own calls
         if: runner.os == 'Linux'
         run: scripts/test-portable
@@ -35,25 +37,6 @@ jobs:
       - name: All quick tests
         if: ${{ !cancelled() }}
         run: CI=1 scripts/test
-  versions:
-    strategy:
-      fail-fast: false
-      matrix:
-        include:  # as in scripts/test-versions
-          - {end: newest, python: "3.15"}
-          - {end: oldest, python: "3.11"}
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v7
-        with:
-          fetch-depth: 0
-      - uses: actions/setup-python@v7
-        with:
-          python-version: ${{ matrix.python }}
-      - run: sudo apt-get update && sudo apt-get install --no-install-recommends etcd-client
-      - name: The README and a sample of the tests, with the ${{ matrix.end }} Python and libraries
-        run: CI=1 scripts/test-versions ${{ matrix.end }}
   everything:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     strategy:
@@ -70,7 +53,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:  # .ci/run installs Debian's packages, and tests/hosts makes namespaces
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v7
@@ -78,5 +61,5 @@ jobs:
           fetch-depth: 0
       - run: git config --system --add safe.directory '*'
       - run: apt-get update && apt-get install -y --no-install-recommends iproute2 systemd
-      - uses: mamba-org/setup-micromamba@v2  # .ci/run installs Helm and Kubernetes with it
+      - uses: mamba-org/setup-micromamba@v2  # .ci/run installs Helm, Kubernetes and Node.js with it
       - run: ${{ matrix.command }}

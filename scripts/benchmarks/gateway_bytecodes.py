@@ -54,7 +54,7 @@ def counting(counts):
         return on_event
 
     before = sys.gettrace()
-    sys._getframe().f_trace_opcodes = True  # Python 3.12 looks at this when tracing begins
+    sys._getframe().f_trace_opcodes = True  # Python looks at this when tracing begins
     sys.settrace(on_call)
     try:
         yield

@@ -1,29 +1,19 @@
 """An environment with the libraries of real applications, and a project that runs in it."""
 
 import fcntl
-import subprocess
 import sys
 import venv
 from hashlib import sha256
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.supervised import home
 from tests.releases.programs import ROOT
+from tests.support.installing import install
 from tests.support.shops import ShopProject
 
 REQUIREMENTS = Path(__file__).with_name("requirements.txt")
-
-
-def install(python, *wanted):
-    """Install packages without compiling them, because most of their modules are never used."""
-    if find_spec("uv"):  # scripts/make_venv.py has added it, unless pip has an index of its own
-        words = ["uv", "pip", "install", "--python", python]
-    else:
-        words = ["pip", "--python", python, "install", "--no-compile"]
-    subprocess.run([sys.executable, "-m", *words, "--quiet", *wanted], check=True)
 
 
 @pytest.fixture(scope="session")

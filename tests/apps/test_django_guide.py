@@ -15,7 +15,6 @@ from tests.hosts.test_sqlite_guide import ReaderOnHosts, users_in
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 GUIDE = (Path(__file__).parents[2] / "docs/build/django.md").read_text("utf-8")
-GUIDE = re.sub(r"(?m)^from django\.tasks .*with Django 5\.2: ", "", GUIDE)  # which is pinned here
 TESTS = """
 from django.core.cache import cache
 from django.test import TestCase

@@ -2,15 +2,17 @@
 
 import fcntl
 import json
-import os
 import re
+import shutil
 import subprocess
 import sys
 import tomllib
+from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.support.archives import untar
+from tests.support.installing import install
 
 ROOT = Path(__file__).parents[2]
 COMMAND = "import sys; from zraft.cli.main import main; sys.exit(main())"
@@ -26,6 +28,8 @@ for sys.argv[1:] in json.loads(sys.argv[1]):
     print(json.dumps([code, *(one.detach().getvalue().decode() for one in streams)]))
 """
 """Runs several commands, and prints the exit code and the two streams of each."""
+OTHER_LIBRARIES = "pyzmq psutil structlog typer rich bcrypt cronsim sortedcontainers".split()
+OTHER_LIBRARIES += ["pytz", "python-dateutil"]  # for the values of the tests
 READ_ONLY = re.compile(
     r"version|explain|completion|check file|host keys|node inspect|backup verify|config validate"
     r"|fault crash-points|sql|call \w+$|cluster (status|wait)"
@@ -52,8 +56,8 @@ def release(version):
     return next(one for one in RELEASES if one.version == version)
 
 
-HAS_OLDEST_LIBRARIES = sys.version_info < (3, 13)
-"""Whether they have wheels for this Python."""
+OLD_PYTHON = shutil.which("python3.11", path="/usr/bin") or shutil.which("python3.11")
+"""The oldest Python of the releases up to 0.14.0. Other paths may hold a mere shim of pyenv."""
 
 
 def has_history():
@@ -93,14 +97,14 @@ def _extracted(version):
         if not done.exists():
             unfinished = done.with_suffix(".new")
             extract(version, unfinished, "zraft", "supervisor")
-            if version.version == "0.7.0" and sys.version_info >= (3, 14):
+            if version.version == "0.7.0":
                 _mend_commands(unfinished)
             unfinished.rename(done)
     return done
 
 
 def with_oldest_libraries(source, version=None):
-    """Add the oldest libraries that a version allows to the directory of its source; return that.
+    """Make a version run on the oldest Python and libraries that it allows; return its `source`.
 
     These are the libraries that encode data. Without a version, they are those of today's zraft.
     """
@@ -109,9 +113,11 @@ def with_oldest_libraries(source, version=None):
     else:
         words = ["git", "show", f"{version.commit}:pyproject.toml"]
         text = subprocess.check_output(words, cwd=ROOT, text=True)
-    allowed = " ".join(tomllib.loads(text)["project"]["dependencies"])
-    for name, bound in re.findall(r"\b(msgspec|msgpack)>=([\d.]+)", allowed):
-        (source / name).symlink_to(_installed(name, bound) / name)
+    project = tomllib.loads(text)["project"]
+    interpreter = OLD_PYTHON if project["requires-python"] == ">=3.11" else sys.executable
+    allowed = " ".join(project["dependencies"])
+    pins = map("==".join, re.findall(r"\b(msgspec|msgpack)>=([\d.]+)", allowed))
+    (source / "venv").symlink_to(_environment(interpreter, *sorted(pins), *OTHER_LIBRARIES))
     return source
 
 
@@ -121,23 +127,21 @@ def todays_source(directory):
     return directory
 
 
-def _installed(name, version):
-    done = ROOT / "build/releases" / f"{name}-{version}-{sys.implementation.cache_tag}"
+def _environment(interpreter, *requirements):
+    name = sha256(repr([interpreter, requirements]).encode()).hexdigest()[:16]
+    done = ROOT / "build/releases" / f"venv-{name}"
     done.parent.mkdir(parents=True, exist_ok=True)
-    with Path(f"{done}.lock").open("w") as lock:
+    with done.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not done.exists():
-            unfinished = Path(f"{done}.new")
-            pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--upgrade"]
-            environ = os.environ | {"PIP_CONSTRAINT": ""}  # scripts/test-versions sets it
-            words = [*pip, "--target", unfinished, f"{name}=={version}"]
-            subprocess.run(words, env=environ, check=True)
-            unfinished.rename(done)
+        if not (done / "stamp").exists():
+            subprocess.run([interpreter, "-m", "venv", "--without-pip", done], check=True)
+            install(done / "bin/python", *requirements)
+            (done / "stamp").touch()
     return done
 
 
 def _mend_commands(source):
-    """Make the commands of 0.7.0 run on Python 3.14 and newer, where they crash as released."""
+    """Make the commands of 0.7.0 run on today's Python, where they crash as released."""
     path = source / "zraft/cli/parameters.py"
     mended = "getattr(function, '__wrapped__', function).__annotations__["
     path.write_text(path.read_text().replace("function.__annotations__[", mended))
@@ -151,8 +155,10 @@ def extract(version, directory, *paths):
 
 def python(source):
     """Return the command that runs Python with the zraft in the directory `source`."""
+    own = source / "venv/bin/python"
+    interpreter = str(own) if own.exists() else sys.executable
     # -P: the working directory, where today's program lies, is not searched.
-    return ("env", f"PYTHONPATH={source}:{source}/supervisor", sys.executable, "-P")
+    return ("env", f"PYTHONPATH={source}:{source}/supervisor", interpreter, "-P")
 
 
 def in_batches(lines):

@@ -13,7 +13,6 @@ import pytest
 from tests.releases import class_results
 from tests.releases.class_results import WITH_CLASSES, WITH_DATABASES, WITH_OBJECTS, WITH_SCHEMA
 from tests.releases.programs import (
-    HAS_OLDEST_LIBRARIES,
     ROOT,
     python,
     unpack,
@@ -24,7 +23,7 @@ from tests.support.desk_code import draw
 from zraft.machine.levels import NEWEST
 from zraft.protocol.entries import pack
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("history", "python-3.11")]
 
 RECURSION_LIMIT = 1000  # Python's default
 MARGIN = 20
@@ -81,7 +80,7 @@ def places_at(level):
 
 
 def reports(source, level, wanted):
-    """Run a program in a new process: on Python 3.11, the depth varies as code warms up."""
+    """Run a program in a new process: the depth may vary as code warms up."""
     words = [*python(source), class_results.__file__]
     return msgspec.msgpack.decode(subprocess.check_output(words, input=pack([level, wanted])))
 
@@ -100,7 +99,7 @@ def test_commands_have_the_same_results_and_overflow_at_the_same_depth(release, 
         for place, calls in wanted.items():
             calls += probes(place)
     source = unpack(release, tmp_path)
-    if HAS_OLDEST_LIBRARIES and level >= WITH_SCHEMA:  # below, results name msgspec's errors
+    if level > LAST_EXACT_LEVEL:  # the depth of an overflow varies between Pythons
         with_oldest_libraries(source, release)
     version, old = reports(source, level, wanted)
     _, new = reports(ROOT, level, wanted)

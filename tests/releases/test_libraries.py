@@ -23,8 +23,10 @@ from tests.support.value_table import EQUAL, LOST, report, rows_of
 from zraft.machine.levels import NEWEST
 from zraft.protocol.entries import pack
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("history", "oldest-libraries")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
 
+FIRST_WITH_WHEELS = {"msgspec": [0, 22], "msgpack": [1, 2, 2]}
+"""For the Python that zraft requires, so no user of it has an older version."""
 CHOICE = (
     "(lambda enum: type('Choices', (enum.EnumMeta,), {})('Base', (enum.Enum,),"
     " enum.EnumMeta.__prepare__('Base', (enum.Enum,)))('Color', {'RED': 'r'}).RED)"
@@ -64,7 +66,8 @@ def test_an_upgrade_forces_no_other_version_of_a_library_that_encodes():
     for one in RELEASES:
         words = ["git", "show", f"{one.commit}:pyproject.toml"]
         then = bounds(subprocess.check_output(words, cwd=ROOT, text=True))
-        assert all(today[name] <= then[name] for name in ("msgspec", "msgpack")), one
+        for name, first in FIRST_WITH_WHEELS.items():
+            assert today[name] <= max(then[name], first), one
 
 
 def test_the_newest_level_has_the_same_bytes_with_the_oldest_libraries(oldest_today):
@@ -76,19 +79,11 @@ def test_the_newest_level_has_the_same_bytes_with_the_oldest_libraries(oldest_to
 
 @pytest.mark.parametrize("step", [4, pytest.param(1, marks=pytest.mark.thorough)])
 def test_values_have_the_same_bytes_with_the_oldest_libraries(step, oldest_today):
-    rows = [*rows_of(EQUAL, "0.19"), *rows_of(LOST, "0.19")][::step]
+    rows = [*rows_of(EQUAL), *rows_of(LOST)][::step]
     asked = pack([NEWEST.number, [(row, {}) for row in rows]])
     output = subprocess.check_output([*python(oldest_today), value_table.__file__], input=asked)
     for row, found in zip(rows, msgspec.msgpack.decode(output)[1], strict=True):
         assert msgspec.msgpack.decode(pack(report(row, NEWEST.number, {}))) == found, row
-
-
-def test_level_7_has_the_bytes_of_0_7_0_with_the_same_old_libraries(oldest_today, tmp_path):
-    old = release("0.7.0")
-    _, then = reports_of(with_oldest_libraries(unpack(old, tmp_path), old), old.level, LOGS)
-    assert reports_of(oldest_today, old.level, LOGS)[1] == then
-    _, (names, _, _) = msgspec.msgpack.decode(then["shop ZraftError"]["applied"][1][1])
-    assert names == ["ValidationError", "DecodeError", "MsgspecError"], "the library is not old"
 
 
 @pytest.mark.parametrize("version", ["0.7.0", "0.8.0"])

@@ -16,7 +16,6 @@ from tests.cluster.in_process import call_as_process, run_in_process
 from tests.cluster.supervised import NAME, home
 from tests.releases.breaks import unlisted
 from tests.releases.programs import (
-    HAS_OLDEST_LIBRARIES,
     LAST,
     RELEASES,
     ROOT,
@@ -30,7 +29,7 @@ from tests.releases.programs import (
 from tests.releases.spelled import FILES, shown_in, user_docs
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_HOLDS, WITH_OBJECTS, WITH_USERS
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history", "python-3.11")]
 
 PROGRAM = Path(__file__).with_name("old_program.py")
 MACHINES = {
@@ -50,9 +49,7 @@ LEVELS = {
     "all": range(WITH_USERS, NEWEST.number + 1),  # what "both" has, and a database and users
 }
 LIBRARIES = {"oldest": (), "installed": pytest.mark.thorough}
-if not HAS_OLDEST_LIBRARIES:
-    LIBRARIES = {"installed": ()}
-"""Those with which the release writes. Today's zraft reads with the installed ones."""
+"""The Python and the libraries with which the release writes. Today's zraft reads with today's."""
 CHANGES_OF_USERS = (
     "role add team{0}",
     "role grant team{0} readwrite --prefix team{0}/ --object Orders",

@@ -11,7 +11,6 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Callable, Iterable
 from functools import cache, partial
 from pathlib import Path
@@ -19,7 +18,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.releases.programs import HAS_OLDEST_LIBRARIES, has_history
+from tests.releases.programs import OLD_PYTHON, has_history
 from tests.support.uptime import can_set_uptime
 from zraft.node.gc import HAS_GENERATIONS
 from zraft.system import IS_LINUX
@@ -63,8 +62,7 @@ NEEDS = {
         lambda: IS_LINUX and has_history(),
         "git clone the repository on Linux, or git fetch --unshallow",
     ),
-    "oldest-libraries": Need(lambda: HAS_OLDEST_LIBRARIES, "use Python 3.11 or 3.12"),
-    "python-3.14": Need(lambda: sys.version_info >= (3, 14), "use scripts/test-versions newest"),
+    "python-3.11": Need(lambda: OLD_PYTHON is not None, "apt install python3.11"),
     "generations": Need(lambda: HAS_GENERATIONS, "use a Python that is not free-threaded"),
     "ipv6": Need(has_ipv6, "sysctl -w net.ipv6.conf.lo.disable_ipv6=0"),
     "namespaces": Need(
@@ -87,8 +85,8 @@ NEEDS = {
     ),
     "chromium": Need(partial(on_path, "chromium"), "apt install chromium"),
     "jq": Need(partial(on_path, "jq"), "apt install jq"),
-    "node": Need(partial(on_path, "node"), "apt install nodejs"),
-    "npm": Need(partial(on_path, "npm"), "apt install npm"),
+    "node": Need(partial(on_path, "node"), "micromamba install nodejs=26"),
+    "npm": Need(partial(on_path, "npm"), "micromamba install nodejs=26"),
     "systemd": Need(partial(on_path, "systemd-analyze"), "apt install systemd"),
     "etcd": Need(partial(on_path, "etcd"), "apt install etcd-server"),
     "etcdctl": Need(partial(on_path, "etcdctl"), "apt install etcd-client"),

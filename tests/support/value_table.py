@@ -261,10 +261,8 @@ class Row(NamedTuple):
         return f"{self.value} as {self.hint}"
 
 
-def rows_of(table, msgspec_version=msgspec.__version__):
-    rows = [Row(*declared, value) for declared, values in table.items() for value in values]
-    has_mixed_literals = [*map(int, msgspec_version.split(".")[:2])] >= [0, 22]
-    return [row for row in rows if has_mixed_literals or row.hint != "Literal['red', 1]"]
+def rows_of(table):
+    return [Row(*declared, value) for declared, values in table.items() for value in values]
 
 
 def scope_of(row):

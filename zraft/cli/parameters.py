@@ -11,8 +11,8 @@ number has to fit into the 64 bits that the protocol has for it.
 
 This works through typer's `parser=`, so values and errors are the same with each of its versions.
 
-From 0.29 on, typer imports pydantic to convert even a text or an absent value, which takes half as
-long as the rest of a command. `convert_directly` leaves it only the other types, and all errors.
+typer imports pydantic to convert even a text or an absent value, which takes half as long as the
+rest of a command. `convert_directly` leaves it only the other types, and all errors.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ def _is_group(hint: Any) -> bool:
 
 def convert_directly(parameters: Iterable[Any], function: Callable[..., object]) -> None:
     """Let the parameters that typer has made of a verb convert plain values on their own."""
-    # From Python 3.14 on, typer's wrapper does not inherit the annotations that `for_typer` set.
+    # typer's wrapper does not inherit the annotations that `for_typer` set.
     annotations = unwrap(function).__annotations__
     for parameter in parameters:
         kind, info = get_args(annotations[parameter.name])
@@ -114,7 +114,7 @@ def _process_value(parameter: Any, parse: Callable[[Any], Any] | None, ctx: Any,
     is_list = parameter.multiple or parameter.nargs == -1
     if value is None or (is_list and not value):
         if not parameter.required:
-            return None  # also for a list: the newest typer passes this on to the verb as it is
+            return None  # also for a list: typer passes this on to the verb as it is
     elif parse is not None:
         with suppress(typer.BadParameter, ValueError):  # typer repeats it, and words the error
             return [*map(parse, value)] if is_list else parse(value)

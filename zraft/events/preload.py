@@ -18,7 +18,7 @@ class _ImportedOnUse(ModuleType):
     """A placeholder in `sys.modules` that imports the real module on first use."""
 
     def __bool__(self) -> bool:
-        """Seem absent to `logging`, which from Python 3.12 on asks asyncio for the current task."""
+        """Seem absent to `logging`, which asks asyncio for the current task."""
         return False
 
     def __getattr__(self, name: str) -> object:

@@ -82,8 +82,8 @@ def with_ample_stack(function: Callable[..., T], *arguments: object) -> T:
 def _depth() -> int:
     """Return the depth that Python compares with its limit.
 
-    Python 3.11 also counts calls in C, so counting frames would be wrong. Only this refusal has the
-    number: "cannot set the recursion limit to 1 at the recursion depth 3: the limit is too low".
+    Counting frames would take longer. Only this refusal has the number:
+    "cannot set the recursion limit to 1 at the recursion depth 3: the limit is too low".
     """
     try:
         sys.setrecursionlimit(1)

@@ -20,7 +20,7 @@ from zraft.client.values.freshness import Listener, current_listener, note_answe
 REUSE_MS = 100
 """For so long a check serves. Without a limit, a loop that polls would never see a change."""
 
-_THREADS_INHERIT = getattr(sys.flags, "thread_inherit_context", False)  # from Python 3.14 on
+_THREADS_INHERIT = sys.flags.thread_inherit_context
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 

@@ -43,7 +43,7 @@
 
     - name: Make a virtual environment there
       ansible.builtin.command:
-        cmd: python3 -m venv {{ directory }}
+        cmd: python3.15 -m venv {{ directory }}
         creates: "{{ directory }}/bin/pip"
 
     # Ansible's own module for pip would need a further package on each host.

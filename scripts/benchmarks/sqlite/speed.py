@@ -1,7 +1,7 @@
 """`bench sqlite`: `zraft.sqlite` beside dqlite and PostgreSQL, each with three servers.
 
-This needs Debian's packages go-dqlite and postgresql, and from PyPI psycopg and dqlite-dbapi. The
-last one needs Python 3.13. docs/reference/performance.md has the method.
+This needs Debian's packages go-dqlite and postgresql, and from PyPI psycopg and dqlite-dbapi.
+docs/reference/performance.md has the method.
 """
 
 import json

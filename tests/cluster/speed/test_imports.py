@@ -1,7 +1,4 @@
-"""Imports are most of the time of a start. These modules must stay out of it.
-
-scripts/test-versions runs this file too: only the newest typer would import pydantic.
-"""
+"""Imports are most of the time of a start. These modules must stay out of it."""
 
 import re
 import subprocess

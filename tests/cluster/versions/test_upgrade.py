@@ -15,7 +15,7 @@ from tests.cluster.following import wait_for_problem
 from tests.cluster.harness import LiveCluster, wait_until
 from tests.cluster.supervised import NAME, home
 from tests.cluster.writers import writers_on
-from tests.releases.programs import COMMAND, LAST, ROOT, unpack
+from tests.releases.programs import COMMAND, LAST, ROOT, python, unpack, with_oldest_libraries
 from tests.support import careless
 from tests.support.accounts import Project
 from tests.support.shops import STEADY, ShopProject, source
@@ -28,33 +28,43 @@ pytestmark = [pytest.mark.cluster, pytest.mark.needs("history")]
 ALARMS = "apply.failed", "digest.", "node.failed", "process.", "repair.", "replay.", "tables."
 
 
-def test_a_rolling_upgrade_from_the_last_release_fails_no_write(tmp_path: Path) -> None:
-    """Its supervisor and nodes run while their files change; clients notice nothing."""
+@pytest.mark.parametrize(
+    "how",
+    [
+        "in place",
+        pytest.param("from 3.11", marks=[pytest.mark.slow, pytest.mark.needs("python-3.11")]),
+    ],
+)
+def test_a_rolling_upgrade_from_the_last_release_fails_no_write(how, tmp_path: Path) -> None:
+    """In place, its supervisor and nodes run while their files change; clients notice nothing."""
     last = LAST
     before, installed = tmp_path / "before", tmp_path / "installed"
     unpack(last, before)
     installed.symlink_to(before)
+    old = python(installed if how == "in place" else with_oldest_libraries(before, last))
+    new = python(installed if how == "in place" else ROOT)
     with home() as place:
-        place.environ["PYTHONPATH"] = f"{installed}:{installed}/supervisor"
         place.environ.update(STEADY)  # an unplanned election may leave a plain write unknown
 
-        def type_command(*words: str) -> None:
+        def type_command(program, *words: str) -> None:
             subprocess.run(
-                [sys.executable, "-P", "-c", COMMAND, *words],
+                [*program, "-c", COMMAND, *words],
                 env=place.environ,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 check=True,
             )
 
-        type_command("cluster", "up", "-C", NAME, "--nodes", "3")
+        type_command(old, "cluster", "up", "-C", NAME, "--nodes", "3")
         cluster = Cluster.open(NAME, place.environ)
         live = LiveCluster(place.state, place.run, place.environ, cluster, place.up())
         assert {live.status(name).version for name in live.names} == {last.version}
         with writers_on(live) as writers:
             installed.unlink()
             installed.symlink_to(ROOT)
-            type_command("cluster", "restart", "-C", NAME, "--rolling")
+            if how != "in place":
+                type_command(new, "cluster", "up", "-C", NAME)
+            type_command(new, "cluster", "restart", "-C", NAME, "--rolling")
             history = writers.stop()
         assert history
         assert [write for write in history if write.outcome != "ok"] == []

@@ -104,11 +104,11 @@ def test_changed_checkout_is_built_again(checkout: Path, tmp_path: Path, change:
 def test_old_or_missing_python_is_refused(
     checkout: Path, tmp_path: Path, python: str | None
 ) -> None:
-    """Without Python 3.11 the error says what is there and what to install."""
+    """Without Python 3.15 the error says what is there and what to install."""
     done = start(checkout, PATH=tools(tmp_path / "tools", python))
     assert done.returncode == 78
     assert done.stdout == ""
-    assert "error[python]: zraft needs Python 3.11 or newer" in done.stderr
+    assert "error[python]: zraft needs Python 3.15 or newer" in done.stderr
     assert ("3.9.1" if python else "missing") in done.stderr
     assert "try: install" in done.stderr
 

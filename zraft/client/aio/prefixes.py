@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
 from zraft import clock
-from zraft.client.aio.kv import AsyncKvClient
+from zraft.client.aio.kv import AsyncKvClient, first_page
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.recipes.keepalive import OUTAGES, RETRY_S, Event
 from zraft.client.recipes.wait_queue import Departures
@@ -31,7 +31,7 @@ async def read_all(
 ) -> tuple[int, list[KeyValue]]:
     """Return a current revision, and the keys with a prefix as they were at that revision."""
     while True:
-        page = await anext(kv.pages(prefix, timeout=timeout))
+        page = await first_page(kv.pages(prefix, timeout=timeout))
         if not page.more:
             return page.revision, page.items
         with suppress(Compacted):  # between two pages: begin again with a newer revision

@@ -45,24 +45,22 @@ class Mutex(_thread.RLock):  # type: ignore[misc]
     """A real, reentrant lock that no signal handler's exception leaves held.
 
     Its block must have no loop that ends in an `if`, and no comprehension with one: an exception
-    at such a loop's jump skips every handler of the function in Python 3.14. Use a function or a
-    generator for that. `tests/newest/test_mutexes.py` checks the bytecode.
+    at such a loop's jump can skip every handler of the function. Use a function or a generator for
+    that. `tests/cluster/client/test_mutexes.py` checks the bytecode.
     """
 
-    # From 3.14 on, Python runs handlers after an `__enter__` in C, and then skips `__exit__`. It
-    # runs none after a function in Python, but it does before one, so `__exit__` must stay in C.
+    # Python may run handlers after an `__enter__` in C, and then skip `__exit__`. It runs
+    # none after a function in Python, but it does before one, so `__exit__` must stay in C.
     # https://github.com/python/cpython/issues/148874
-    if sys.version_info >= (3, 14):
-
-        def __enter__(self) -> None:
-            try:
-                self.acquire()
-            except BaseException:
-                try:  # noqa: SIM105  # an interrupt could follow any other call, and skip the release
-                    self.release()
-                except RuntimeError:  # it was not acquired
-                    pass
-                raise
+    def __enter__(self) -> None:  # type: ignore[override]
+        try:
+            self.acquire()
+        except BaseException:
+            try:  # noqa: SIM105  # an interrupt could follow any other call, and skip the release
+                self.release()
+            except RuntimeError:  # it was not acquired
+                pass
+            raise
 
 
 class ProcessIdentity:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
 from zraft import clock
-from zraft.client.sync.kv import KvClient
+from zraft.client.sync.kv import KvClient, first_page
 from zraft.client.sync.requests import BaseClient
 from zraft.client.recipes.keepalive import OUTAGES, RETRY_S, Event
 from zraft.client.recipes.wait_queue import Departures
@@ -32,7 +32,7 @@ def read_all(
 ) -> tuple[int, list[KeyValue]]:
     """Return a current revision, and the keys with a prefix as they were at that revision."""
     while True:
-        page = next(kv.pages(prefix, timeout=timeout))
+        page = first_page(kv.pages(prefix, timeout=timeout))
         if not page.more:
             return page.revision, page.items
         with suppress(Compacted):  # between two pages: begin again with a newer revision

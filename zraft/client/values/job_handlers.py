@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import inspect
-import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Literal
 
 import msgspec
+from annotationlib import Format
 
 from zraft.client.values.arguments import as_integer
 from zraft.client.values.job_options import to_duration_ms
@@ -51,13 +51,9 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
 
 def signature_of(handler: Callable[..., object], *, follow_wrapped: bool) -> inspect.Signature:
     """Return the signature, even if its annotations name what only a type checker imports."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return inspect.signature(
-            handler, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
-        )
-    return inspect.signature(handler, follow_wrapped=follow_wrapped)
+    return inspect.signature(
+        handler, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
+    )
 
 
 def check_handler(handler: Callable[..., object]) -> None:

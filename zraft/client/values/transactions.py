@@ -66,8 +66,7 @@ class KeyAttribute:
         found: bytes | int
         if is_value and isinstance(operand, str | bytes | bytearray | memoryview):
             found = operand.encode() if isinstance(operand, str) else bytes(operand)
-        # `int` first: on Python 3.11, the check of a protocol takes as long as all the rest.
-        elif not is_value and isinstance(operand, (int, SupportsIndex)):
+        elif not is_value and isinstance(operand, SupportsIndex):
             found = as_natural(operand.__index__(), name)
         else:
             kind = "str or bytes" if is_value else "a number without a fraction"

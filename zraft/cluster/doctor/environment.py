@@ -60,7 +60,6 @@ from zraft.topology.paths import (
 )
 from zraft.transport.listeners import DescriptorBudget, attainable_limit
 
-OLDEST_PYTHON = (3, 11)
 SYNCS = 64
 SLOWEST_SYNC_MS = 2_000  # up to here, election timeouts adapt to the disk
 SYNC_BYTES = 4096
@@ -78,8 +77,6 @@ def check_environment(environ: Mapping[str, str]) -> list[Check]:
 
 def _python() -> Check:
     says = f"python {platform.python_version()} · {os.cpu_count()} cores"
-    if sys.version_info < OLDEST_PYTHON:
-        return Check("python", "error", says, "use Python 3.11 or newer")
     if sys.flags.optimize:
         says += " with -O: nodes refuse to start without their assertions"
         return Check("python", "error", says, "unset PYTHONOPTIMIZE")

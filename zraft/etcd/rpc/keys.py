@@ -9,7 +9,7 @@ from zraft.etcd.rpc.errors import EMPTY_KEY, RpcError
 from zraft.etcd.rpc.messages import Message
 from zraft.machine.kv.results import KeyValue
 
-ITEM_BYTES = 300  # what an item costs in memory besides its key and value
+ITEM_BYTES = 240  # what an item costs in memory besides its key and value
 COPIES = 3  # of a key and value at a time: the item, its message, and the message's bytes
 
 _TWO_TO_64 = 1 << 64

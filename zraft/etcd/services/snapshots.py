@@ -153,7 +153,7 @@ async def _exporting(paths: SnapshotPaths) -> AsyncIterator[asyncio.StreamReader
 
 
 class _Export:
-    """The child process. asyncio's own subprocesses need a thread before Python 3.12."""
+    """The child process."""
 
     def __init__(self, paths: SnapshotPaths) -> None:
         words = [sys.executable, "-P", "-m", export.PROGRAM, f"--parent={os.getpid()}"]

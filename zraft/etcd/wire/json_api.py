@@ -91,7 +91,7 @@ def _check_value(value: object, field: Any, depth: int) -> None:
 def _url_safe(value: object) -> object:
     """Return base64, or a list of it, in the alphabet of `urlsafe_b64decode`, which protobuf uses.
 
-    Python 3.15 warns that later versions of that function will drop `+` and `/`.
+    Python warns that later versions of that function will drop `+` and `/`.
     """
     if isinstance(value, list):
         return [_url_safe(item) for item in value]

@@ -157,7 +157,7 @@ class DatabaseMachine(ObjectMachine, DurableMachine):
         self._tables = tables = self._file.tables
         sum_before, self._has_returned = tables.sum, False
         try:
-            return ObjectMachine.apply(self, ctx, command)  # `super` is slow in Python 3.11
+            return ObjectMachine.apply(self, ctx, command)
         finally:
             if self._has_returned:
                 self._group.append((ctx, command))

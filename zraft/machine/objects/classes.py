@@ -23,6 +23,8 @@ from typing import (
     overload,
 )
 
+from annotationlib import Format
+
 from zraft import clock
 from zraft.errors import ConfigError
 from zraft.machine.base import Ctx, stamp_of
@@ -30,7 +32,7 @@ from zraft.machine.objects.equal import EqualCodec
 from zraft.machine.objects.exact import ExactCodec
 from zraft.machine.objects.exact_views import CallAborted
 from zraft.machine.objects.fields import VIEWS, declared_in_class
-from zraft.machine.objects.hints import evaluate_class, evaluate_function, untyped_signature
+from zraft.machine.objects.hints import evaluate_class, evaluate_function
 from zraft.machine.objects.values import Codec, advice_for
 
 P = ParamSpec("P")
@@ -269,7 +271,8 @@ def _parameters_of(member: Any) -> inspect.Signature | None:
     """Return what callers pass to a plain, static or class method; None for other attributes."""
     if inspect.isfunction(member) or isinstance(member, staticmethod | classmethod):
         with suppress(TypeError, ValueError):
-            return untyped_signature(member.__get__(object(), object))
+            bound = member.__get__(object(), object)
+            return inspect.signature(bound, annotation_format=Format.STRING)  # evaluates none
     return None
 
 

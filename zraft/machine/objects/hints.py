@@ -1,25 +1,23 @@
-"""Makes the annotations of a user's class mean the same on every Python.
+"""Makes each annotation of a user's class mean what its names meant where it stands.
 
-They decide the class's schema. Up to 3.13, Python evaluates an annotation where it stands. From
-3.14 on, it does so on first use, when a name may stand for something else: after `def list(self)`,
-the `list` in `list[str]` is that method, also in the lines above it.
+They decide the class's schema, which releases on Python 3.13 and older have stored. Python now
+evaluates an annotation on first use, when a name may stand for something else: after
+`def list(self)`, the `list` in `list[str]` is that method, also in the lines above it.
 
-Before 3.14, and under `from __future__ import annotations`, nothing has an `__annotate__` function,
-and this module changes nothing.
+Under `from __future__ import annotations`, nothing has an `__annotate__` function, and this module
+changes nothing.
 """
 
 from __future__ import annotations
 
 import builtins
 import inspect
-import sys
 from collections import ChainMap
 from collections.abc import Callable
 from contextlib import suppress
 from types import CellType, FunctionType, ModuleType
 from typing import Any, get_args, get_origin, get_type_hints
 
-_ARE_DEFERRED = sys.version_info >= (3, 14)
 _CLASS_SCOPE = "__classdict__"  # the variable through which `__annotate__` sees the class body
 _WRAPPED = "original_annotate"  # the one through which that of a NamedTuple calls the class's own
 _NOT_YET = (NameError, AttributeError, TypeError)
@@ -29,26 +27,24 @@ evaluates it again, and reports the error."""
 
 def evaluate_function(function: Callable[..., object]) -> None:
     """Evaluate the annotations of a function that was just defined. Python keeps the result."""
-    if _ARE_DEFERRED:
-        with suppress(*_NOT_YET):
-            inspect.get_annotations(function)
-            inspect.get_annotations(inspect.unwrap(function))
+    with suppress(*_NOT_YET):
+        inspect.get_annotations(function)
+        inspect.get_annotations(inspect.unwrap(function))
 
 
 def evaluate_class(kind: type) -> None:
     """Evaluate the annotations of a class and its bases. No method or default hides a type."""
-    if _ARE_DEFERRED:
-        for base in kind.__mro__:
-            annotate = getattr(base, "__annotate__", None)
-            if (uncovered := _uncovered(annotate)) is not annotate:
-                base.__annotate__ = uncovered  # type: ignore[attr-defined]
-            with suppress(*_NOT_YET):
-                inspect.get_annotations(base)
+    for base in kind.__mro__:
+        annotate = getattr(base, "__annotate__", None)
+        if (uncovered := _uncovered(annotate)) is not annotate:
+            base.__annotate__ = uncovered
+        with suppress(*_NOT_YET):
+            inspect.get_annotations(base)
 
 
 def evaluate_classes_in(hint: Any) -> None:
     """Do what `evaluate_class` does for each class that a value of this type may contain."""
-    pending = [hint] if _ARE_DEFERRED else []
+    pending = [hint]
     seen: dict[int, object] = {}  # it keeps the hints alive, so that their ids stay unique
     while pending:
         hint = pending.pop()
@@ -62,15 +58,6 @@ def evaluate_classes_in(hint: Any) -> None:
                 pending += get_type_hints(hint).values()
             else:  # an alias of the `type` statement, or a NewType
                 pending += [getattr(hint, name, None) for name in ("__value__", "__supertype__")]
-
-
-def untyped_signature(function: Callable[..., object]) -> inspect.Signature:
-    """Return a signature without evaluating its annotations, for a caller that ignores them."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return inspect.signature(function, annotation_format=Format.STRING)
-    return inspect.signature(function)
 
 
 def _uncovered(annotate: Any) -> Any:

@@ -17,7 +17,7 @@ from zraft.sqlite.dbapi.errors import with_code
 from zraft.sqlite.dbapi.statements import Statement, parse
 
 LEGACY_TRANSACTION_CONTROL = -1
-"""As in `sqlite3` from Python 3.12 on."""
+"""As in `sqlite3`."""
 
 _COMMIT = parse("COMMIT")
 _ROLLBACK = parse("ROLLBACK")

@@ -1,10 +1,8 @@
 """A guard of speed that counts the gateway's bytecodes, and takes no times.
 
-The budgets are about 15 % above the counts. `python -m scripts.benchmarks.gateway_bytecodes` lists
+The budgets are about 10 % above the counts. `python -m scripts.benchmarks.gateway_bytecodes` lists
 the functions.
 """
-
-import sys
 
 import pytest
 
@@ -12,12 +10,11 @@ from scripts.benchmarks.gateway_bytecodes import count
 
 pytestmark = pytest.mark.slow
 
-BUDGETS = {"put": 3_750, "get": 3_800, "guarded put": 3_900, "listed key": 275}  # on Python 3.11
-SLACK = 1 if sys.version_info[:2] == (3, 11) else 1.3  # each version has its own instructions
+BUDGETS = {"put": 3_750, "get": 3_800, "guarded put": 3_900, "listed key": 275}
 
 
 @pytest.mark.parametrize("name", BUDGETS)
 def test_calls_stay_within_their_budgets_of_bytecodes(name):
     bytecodes = count(name).total()
-    assert bytecodes <= BUDGETS[name] * SLACK
+    assert bytecodes <= BUDGETS[name]
     assert bytecodes > BUDGETS[name] / 2, "lower the budget, or mend the counting"

@@ -1,11 +1,10 @@
-"""A class has the same schema on every Python, although 3.14 evaluates annotations later.
+"""A class has the schema that it had on Python 3.11, although annotations are now deferred.
 
-This file must not import `annotations` from `__future__`. CI runs it on the newest Python too.
+This file must not import `annotations` from `__future__`.
 """
 
 import datetime as dt
 import functools
-import sys
 from dataclasses import dataclass
 from typing import Annotated, NamedTuple
 
@@ -158,9 +157,5 @@ def test_a_type_may_be_defined_later_where_python_allows_that():
         Later = int  # noqa: N806, F841
         return Store
 
-    if sys.version_info < (3, 14):
-        with pytest.raises(NameError):
-            define()
-    else:
-        expected = {"field items": "list[int]", "command add": "version 1[none, int]"}
-        assert schema_of(define()) == expected
+    expected = {"field items": "list[int]", "command add": "version 1[none, int]"}
+    assert schema_of(define()) == expected

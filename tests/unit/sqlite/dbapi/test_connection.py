@@ -216,9 +216,8 @@ def test_limits_can_be_lowered(db):
 
 
 def test_options_can_be_set(ours):
-    enable_foreign_keys = 1002  # Python 3.11 has no name for it
-    assert ours.getconfig(enable_foreign_keys) is False
-    ours.setconfig(enable_foreign_keys)
+    assert ours.getconfig(sqlite3.SQLITE_DBCONFIG_ENABLE_FKEY) is False
+    ours.setconfig(sqlite3.SQLITE_DBCONFIG_ENABLE_FKEY)
     assert ours.execute("PRAGMA foreign_keys").fetchone() == (1,)
 
 

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 Handler = Callable[[Any], Any]
 
-USUAL_GC_THRESHOLD = 700  # that of Python 3.11
+USUAL_GC_THRESHOLD = 2000  # Python's default
 USUAL_THREADS = min(32, (os.cpu_count() or 1) + 4)  # those of asyncio's default executor
 
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from zraft.client.aio.kv import SCAN_ATTEMPTS
+from zraft.client.aio.kv import SCAN_ATTEMPTS, first_page
 from zraft.client.aio.queueing.cluster_time import known_time
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.recipes.job_errors import JobError, decode_error
@@ -94,7 +94,7 @@ async def queue_names(
     while start < end:
         keys = KeyRange(start, end)
         pages = client.kv.pages(keys, limit=1, keys_only=True, revision=revision, timeout=timeout)
-        page = await anext(pages)
+        page = await first_page(pages)
         if not page.items:
             break
         escaped = page.items[0].key.removeprefix(ALL_QUEUES).partition(b"/")[0]

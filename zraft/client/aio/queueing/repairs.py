@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from zraft.client.aio.kv import first_page
 from zraft.client.aio.queueing.inspection import AsyncInspector
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.recipes.job_errors import JobError, decode_error
@@ -105,7 +106,8 @@ class AsyncRepairs:
 
     async def _page(self, keys: KeyRange) -> list[KeyValue]:
         """Return as many jobs as one transaction can move. A page's last value may be any size."""
-        jobs = (await anext(self._kv.pages(keys, limit=BATCH_JOBS, timeout=self._timeout))).items
+        pages = self._kv.pages(keys, limit=BATCH_JOBS, timeout=self._timeout)
+        jobs = (await first_page(pages)).items
         is_large = len(jobs) > 1 and sum(len(job.value) for job in jobs) > MAX_PAGE_BYTES
         return jobs[:-1] if is_large else jobs
 

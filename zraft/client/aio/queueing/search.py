@@ -11,6 +11,7 @@ from itertools import count
 from typing import NamedTuple
 
 from zraft import clock
+from zraft.client.aio.kv import first_page
 from zraft.client.aio.prefixes import AsyncWait
 from zraft.client.aio.queueing.cluster_time import read_time
 from zraft.client.aio.requests import AsyncBaseClient
@@ -249,7 +250,7 @@ class AsyncJobSearch:
         keys = KeyRange(prefix + start, prefix_end(prefix) if end is None else prefix + end)
         timeout = self._wait.request_timeout()
         pages = self._kv.pages(keys, limit=limit, keys_only=not with_values, timeout=timeout)
-        return await anext(pages)
+        return await first_page(pages)
 
 
 def _visible(pages: list[_Page]) -> set[StoredJob]:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from zraft.client.sync.kv import SCAN_ATTEMPTS
+from zraft.client.sync.kv import SCAN_ATTEMPTS, first_page
 from zraft.client.sync.queueing.cluster_time import known_time
 from zraft.client.sync.requests import BaseClient
 from zraft.client.recipes.job_errors import JobError, decode_error
@@ -95,7 +95,7 @@ def queue_names(
     while start < end:
         keys = KeyRange(start, end)
         pages = client.kv.pages(keys, limit=1, keys_only=True, revision=revision, timeout=timeout)
-        page = next(pages)
+        page = first_page(pages)
         if not page.items:
             break
         escaped = page.items[0].key.removeprefix(ALL_QUEUES).partition(b"/")[0]

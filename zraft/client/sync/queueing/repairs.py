@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from zraft.client.sync.kv import first_page
 from zraft.client.sync.queueing.inspection import Inspector
 from zraft.client.sync.requests import BaseClient
 from zraft.client.recipes.job_errors import JobError, decode_error
@@ -106,7 +107,8 @@ class Repairs:
 
     def _page(self, keys: KeyRange) -> list[KeyValue]:
         """Return as many jobs as one transaction can move. A page's last value may be any size."""
-        jobs = (next(self._kv.pages(keys, limit=BATCH_JOBS, timeout=self._timeout))).items
+        pages = self._kv.pages(keys, limit=BATCH_JOBS, timeout=self._timeout)
+        jobs = (first_page(pages)).items
         is_large = len(jobs) > 1 and sum(len(job.value) for job in jobs) > MAX_PAGE_BYTES
         return jobs[:-1] if is_large else jobs
 

@@ -12,6 +12,7 @@ from itertools import count
 from typing import NamedTuple
 
 from zraft import clock
+from zraft.client.sync.kv import first_page
 from zraft.client.sync.prefixes import Wait
 from zraft.client.sync.queueing.cluster_time import read_time
 from zraft.client.sync.requests import BaseClient
@@ -250,7 +251,7 @@ class JobSearch:
         keys = KeyRange(prefix + start, prefix_end(prefix) if end is None else prefix + end)
         timeout = self._wait.request_timeout()
         pages = self._kv.pages(keys, limit=limit, keys_only=not with_values, timeout=timeout)
-        return next(pages)
+        return first_page(pages)
 
 
 def _visible(pages: list[_Page]) -> set[StoredJob]:

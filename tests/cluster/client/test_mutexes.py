@@ -1,4 +1,4 @@
-"""From Python 3.14 on, a signal handler's exception can skip the `__exit__` of a lock."""
+"""A signal handler's exception can skip the `__exit__` of a lock."""
 
 import ast
 import dis
@@ -14,8 +14,6 @@ import pytest
 import zraft
 from tests.cluster.harness import live_cluster
 from zraft.client.net.threads import Mutex, Process
-
-pytestmark = pytest.mark.needs("python-3.14")
 
 
 def interrupts(call):

@@ -1,4 +1,4 @@
-"""From Python 3.14 on, annotations may name what only a type checker imports.
+"""Annotations of a handler may name what only a type checker imports.
 
 So this file must not have `from __future__ import annotations`.
 """
@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from logging import Logger
 
     from zraft import Delivery
-
-pytestmark = pytest.mark.needs("python-3.14")
 
 
 def handlers():

@@ -14,7 +14,7 @@ import pytest
 from tests.cluster.recipe_fixtures import client, cluster, shared  # noqa: F401
 
 # ruff: noqa: F811
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("python-3.14")]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 EXAMPLE = Path(__file__).parents[2] / "examples/zraft_tasks"
 SETTINGS = """
