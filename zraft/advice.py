@@ -55,13 +55,13 @@ class Advice:
     def __init__(self, *parts: str | Command) -> None:
         self.parts = parts
 
-    def __add__(self, other: "Text") -> "Advice":
+    def __add__(self, other: Text) -> Advice:
         return Advice(*self.parts, *parts_of(other))
 
-    def __radd__(self, other: str) -> "Advice":
+    def __radd__(self, other: str) -> Advice:
         return Advice(other, *self.parts)
 
-    def with_flags(self, *words: str) -> "Advice":
+    def with_flags(self, *words: str) -> Advice:
         """Return the same advice, with more flags in its last command."""
         *before, command = self.parts
         assert isinstance(command, Command), "the note comes after the flags"

@@ -33,7 +33,7 @@ class Etcd:
         self._addresses = [url.removeprefix("http://") for url in urls]
         self._timeout_s = timeout_s
 
-    def stream(self, method: str, **request: Any) -> Generator[Message, None, None]:
+    def stream(self, method: str, **request: Any) -> Generator[Message]:
         """Send a request, and yield its responses. The stream always ends with a `CallError`."""
         connection = http.client.HTTPConnection(self._addresses[0], timeout=self._timeout_s)
         reason = "the connection was closed"

@@ -24,7 +24,7 @@ class SkippingMirror:
         """Read all services."""
         self.etcd = etcd
         self.services, self.revision = list_services(etcd)
-        self._watch: Generator[Message, None, None] | None = None
+        self._watch: Generator[Message] | None = None
 
     def on_compaction(self, oldest: int) -> None:
         """The bug: the watch goes on with the oldest revision that is left."""

@@ -270,7 +270,7 @@ def _open_err(directory: Path) -> tuple[int, Path]:
 def _decode_ready(line: bytes) -> StartEvent | None:
     try:
         ready = msgspec.json.decode(line, type=_ReadyLine)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return None
     if ready.progress is not None:
         return StillRecovering(ready.progress)

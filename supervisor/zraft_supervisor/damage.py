@@ -177,7 +177,7 @@ def _flips(directory: Path) -> list[_Flip]:
     """Return the recorded flips that are still in the files, the oldest first."""
     try:
         recorded = msgspec.json.decode((directory / RECORD).read_bytes(), type=list[_Flip])
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         return []
     present: list[_Flip] = []
     sectors: dict[tuple[str, int], bytearray] = {}  # with the later flips undone

@@ -181,7 +181,7 @@ class FaultRegistry:
     def _load(self) -> None:
         try:
             found = msgspec.json.decode(self._path.read_bytes(), type=FaultFile)
-        except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        except OSError, msgspec.MsgspecError, UnicodeDecodeError:
             return
         self._last_id = found.last_id
         if found.boot_id == processes.boot_id():

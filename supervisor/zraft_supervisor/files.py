@@ -67,7 +67,7 @@ def _check_inside(directory: Path, name: str) -> None:
 def _entries(directory: Path, name: str) -> Iterator[FileEntry]:
     try:
         found = sorted(os.scandir(directory / name), key=lambda entry: entry.name)
-    except (OSError, ValueError):  # ValueError: no file can have this name
+    except OSError, ValueError:  # ValueError: no file can have this name
         return
     for entry in found:
         try:
@@ -83,7 +83,7 @@ def _read(directory: Path, piece: Piece, limit: int) -> bytes:
     for name in _names(directory, piece):
         try:
             fd = os.open(directory / name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         try:
             info = os.fstat(fd)

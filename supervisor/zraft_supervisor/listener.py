@@ -161,7 +161,7 @@ class TcpListener:
                 keys=keys,
                 listeners=self._listeners,
             )
-        except (SupervisorError, StorageError):
+        except SupervisorError, StorageError:
             if self._greet(endpoint, keys, None) is not None:
                 raise _copied_host(endpoint) from None
             raise
@@ -230,7 +230,7 @@ class TcpListener:
         for identity, body, role in [*early, *self.receive()]:
             try:
                 msgspec.json.decode(body, type=Hello)
-            except (msgspec.MsgspecError, ValueError):
+            except msgspec.MsgspecError, ValueError:
                 self._early.append((identity, body, role))
             else:
                 if role is not None and self.router is not None:

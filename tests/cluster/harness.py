@@ -23,7 +23,7 @@ import weakref
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from tests.support.processes import with_variable
 from zraft import clock
@@ -45,7 +45,6 @@ STEADY = {"timing": {"election_min_ms": 1_000, "election_max_ms": 2_000}}
 Event = dict[str, Any]
 OPEN: weakref.WeakSet[Cluster] = weakref.WeakSet()
 """Clusters of tests: their connections are closed after each test."""
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -174,7 +173,7 @@ def elections_won(events: list[Event]) -> list[tuple[int, str]]:
     return sorted(won)
 
 
-def wait_until(what: str, look: Callable[[], T | None], *, timeout_ms: int) -> T:
+def wait_until[T](what: str, look: Callable[[], T | None], *, timeout_ms: int) -> T:
     """Look again and again until `look` returns something else than None, and return that."""
     deadline_ms = clock.now_ms() + timeout_ms
     while (seen := look()) is None:

@@ -6,13 +6,12 @@ import contextlib
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psutil
 
 from zraft import clock
 
-T = TypeVar("T")
 Command = Sequence[str | Path]
 TIMEOUT_S = 90
 POLL_MS = 100
@@ -42,7 +41,7 @@ def attempt(
     )
 
 
-def eventually(what: str, look: Callable[[], T], *, timeout_s: float = TIMEOUT_S) -> T:
+def eventually[T](what: str, look: Callable[[], T], *, timeout_s: float = TIMEOUT_S) -> T:
     """Call `look` until it returns something true, and return that."""
     deadline_ms = clock.now_ms() + 1000 * timeout_s
     while not (seen := look()):
@@ -66,7 +65,7 @@ class Background:
         """Return what it wrote so far."""
         return self.log.read_text(errors="replace")
 
-    def wait_for(self, what: str, look: Callable[[], T], *, timeout_s: float = TIMEOUT_S) -> T:
+    def wait_for[T](self, what: str, look: Callable[[], T], *, timeout_s: float = TIMEOUT_S) -> T:
         """Like `eventually`, but fail at once if the program has ended."""
 
         def checked() -> T:

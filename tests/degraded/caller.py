@@ -94,7 +94,7 @@ def put_at(gateway, key):
         try:
             web.request("POST", "/v3/kv/put", body)
             return web.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
 
 

@@ -30,5 +30,5 @@ def _read(url):
     try:
         with GrpcClient(url) as client:
             return client.call(pb.RangeRequest(key=b"any"), hasleader="true")
-    except (ConnectionError, StatusError):
+    except ConnectionError, StatusError:
         return None

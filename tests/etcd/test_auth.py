@@ -233,7 +233,7 @@ def test_up_sets_and_replaces_the_authority_of_a_running_cluster(port):
         try:
             with connect(SimpleNamespace(url=url, files=port.files), certificate) as client:
                 return status_of(client.call, GET)
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return "no handshake"
 
     with live_cluster(1, transport="tcp") as live:

@@ -7,7 +7,7 @@ import random
 import sys
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, datetime, timedelta, timezone
-from typing import Annotated, Any, Generic, TypeVar
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 import pytest
@@ -136,7 +136,7 @@ class Frozen:
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     cents: T
     note: bytes | None = b"a"
 
@@ -296,7 +296,7 @@ def test_the_field_of_a_record_may_have_any_name(name):
 @dataclass
 class Chain:
     numbers: list[int]
-    rest: "Chain | None" = None
+    rest: Chain | None = None
 
 
 @pytest.mark.thorough

@@ -99,7 +99,7 @@ def either(run: Callable[[], object]) -> object:
     """Return an answer, or that there was none: the reasons have other words."""
     try:
         return run()
-    except (CommandError, Refused):
+    except CommandError, Refused:
         return "refused"
 
 

@@ -216,7 +216,7 @@ def test_a_damaged_value_is_refused_or_read_and_nothing_else(name: str) -> None:
         for value in spoiled(msgpack.unpackb(example, strict_map_key=False)):
             try:
                 read(pack(value))
-            except (DecodeError, VersionError, CommandError):
+            except DecodeError, VersionError, CommandError:
                 refused += 1
     assert refused > 10 * len(examples)
 

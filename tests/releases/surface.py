@@ -128,7 +128,7 @@ def resolve(path):
     """Return what an import path names; None for a file name, a host name or a schema."""
     try:
         return pkgutil.resolve_name(path)
-    except (ImportError, AttributeError, ValueError):
+    except ImportError, AttributeError, ValueError:
         return None
 
 

@@ -272,7 +272,7 @@ def test_directed_file_finds_the_planted_bug(bug: str) -> None:
     with planted(bug):
         try:
             shown = rewritten(text)
-        except (AssertionError, LookupError):  # an invariant, or a snapshot that was never taken
+        except AssertionError, LookupError:  # an invariant, or a snapshot that was never taken
             shown = ""
     assert shown != text
     assert rewritten(text) == text, "the bug was not taken out again"

@@ -237,7 +237,7 @@ class Stage(ServerBench):
         except MissedDeployError:
             self.network.clear()
             self.start(node)  # as its supervisor does
-        except (ChangedResultError, ConfigError, DivergedError):
+        except ChangedResultError, ConfigError, DivergedError:
             self.down.add(node)
             self.exited.add(node)
 

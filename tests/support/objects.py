@@ -6,21 +6,21 @@ import sys
 from functools import partial
 from textwrap import dedent
 from types import ModuleType, SimpleNamespace
-from typing import Generic, cast
+from typing import cast
 
 from zraft.core.model import Command, EntryType
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.levels import NEWEST, WITH_CLOCK, Versioned, encode_class_version, encode_level
 from zraft.machine.load import make_machine
 from zraft.machine.objects.calls import decode_result, encode_call
-from zraft.machine.objects.classes import AnyMethod, Object, newest_methods
+from zraft.machine.objects.classes import AnyMethod, Replicated, newest_methods
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.replica import Replica
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec
 
 
-class Hosted(Generic[Object]):
+class Hosted[Object: Replicated]:
     """`proxy` calls `machine`; `bugs` are what a node would log."""
 
     def __init__(self, kind: type[Object]) -> None:

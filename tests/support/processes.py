@@ -17,5 +17,5 @@ def _has(pid: int, name: str, value: str) -> bool:
             entries = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
             return os.fsencode(f"{name}={value}") in entries
         return psutil.Process(pid).environ().get(name) == value
-    except (psutil.Error, OSError):  # it ended meanwhile, or is not ours
+    except psutil.Error, OSError:  # it ended meanwhile, or is not ours
         return False

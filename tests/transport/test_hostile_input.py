@@ -157,7 +157,7 @@ def test_a_web_server_on_a_peers_endpoint_is_outlived(net: Net) -> None:
         nonlocal answered
         try:
             connection, _ = listener.accept()
-        except (BlockingIOError, OSError):
+        except BlockingIOError, OSError:
             return
         with connection, contextlib.suppress(OSError):
             connection.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")

@@ -6,7 +6,6 @@ import os
 from collections.abc import Iterator
 from socket import socket as plain_socket
 from socket import socketpair
-from typing import TypeAlias
 
 import pytest
 import zmq
@@ -14,7 +13,7 @@ import zmq
 from zraft.transport.poller import Poller, has_message
 
 NEVER_MS = 1 << 40
-Pair: TypeAlias = "tuple[zmq.Socket[bytes], zmq.Socket[bytes]]"
+type Pair = "tuple[zmq.Socket[bytes], zmq.Socket[bytes]]"
 
 
 @pytest.fixture

@@ -64,7 +64,7 @@ def refusal(words, arguments, flags):
             try:
                 chosen[name] = True
                 parse()
-            except (ControlError, typer.TyperException):
+            except ControlError, typer.TyperException:
                 chosen[name] = "1"
                 parse()
     except (ControlError, typer.TyperException, AssertionError) as error:

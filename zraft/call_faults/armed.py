@@ -50,7 +50,7 @@ def read_armed(supervisor_dir: Path) -> Armed:
     """Return what is in force: nothing, if the file is unreadable or from before the last boot."""
     try:
         armed = msgspec.json.decode((supervisor_dir / "faults.json").read_bytes(), type=Armed)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         return Armed()
     return armed if armed.is_on and armed.boot_id == processes.boot_id() else Armed()
 

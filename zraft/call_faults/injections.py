@@ -12,7 +12,6 @@ import zlib
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -27,8 +26,6 @@ _STRUCK = "calls.struck"
 _ONLY = "calls.only"
 _WORD = re.compile(rb"[0-9A-Za-z]+")
 _ID = re.compile(rb"\d|^[a-f]{4,}$")
-
-T = TypeVar("T")
 
 
 class Injection(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -73,7 +70,7 @@ def read_restriction(directory: Path) -> list[Injection] | None:
     return read_lines(directory / _ONLY, Injection)
 
 
-def read_lines(path: Path, kind: type[T]) -> list[T] | None:
+def read_lines[T](path: Path, kind: type[T]) -> list[T] | None:
     """Return the whole lines of a file that others append to; None if it cannot be read."""
     with suppress(OSError, msgspec.MsgspecError):
         whole_lines, _, _ = path.read_bytes().rpartition(b"\n")

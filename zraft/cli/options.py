@@ -13,7 +13,7 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 import typer
 import typer.core
@@ -39,9 +39,6 @@ from zraft.topology.paths import (
     refuse_empty_choice,
     selected_cluster,
 )
-
-P = ParamSpec("P")
-Code = TypeVar("Code", bound=int | None)
 
 SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
@@ -269,7 +266,7 @@ class ZraftCommand(typer.core.TyperCommand):
             if not code:
                 ctx.out.stdout.flush()  # a result that a full disk refuses is no success
             return code
-        except (BrokenPipeError, typer.Exit):  # no report follows these
+        except BrokenPipeError, typer.Exit:  # no report follows these
             raise
         except ZraftError as error:
             ctx.out.held_warnings.attach_to(error)
@@ -470,7 +467,7 @@ def noun(
     )
 
 
-def command(
+def command[Code: int | None, **P](
     app: typer.Typer,
     path: str,
     *,

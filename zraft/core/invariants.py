@@ -12,8 +12,6 @@ LogCabin's RaftConsensusInvariants). `check_settings` runs at the start.
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 from zraft.core.model import NOBODY, Configuration, MemberId, Role, Settings
 from zraft.core.progress import ProgressState
 from zraft.core.quorum import reached_by_quorum
@@ -23,7 +21,7 @@ _CANDIDATE, _LEADER = Role.CANDIDATE, Role.LEADER  # faster than through the cla
 _PRE_CANDIDATE = Role.PRE_CANDIDATE
 
 
-Seen: TypeAlias = tuple[int, MemberId, int, int]
+type Seen = tuple[int, MemberId, int, int]
 """What `check_delta` compares: term, vote, commit index, applied index."""
 
 

@@ -132,14 +132,14 @@ class Command(_CommandFields):
     is_plain = True
     """Whether it has only its fields."""
 
-    def of_user(self, user: int) -> "Command":
+    def of_user(self, user: int) -> Command:
         """Return the same command for a user."""
         command = new_record(_LongerCommand, self)
         command.user = user
         command.stamp_ms = self.stamp_ms
         return command
 
-    def stamped(self, stamp_ms: int) -> "Command":
+    def stamped(self, stamp_ms: int) -> Command:
         """Return the same command with a reading of the wall clock."""
         command = new_record(_LongerCommand, self)
         command.user = self.user
@@ -174,14 +174,14 @@ class EntryCodec(Protocol):
         """Return the log time that a payload carries."""
         ...
 
-    def configurations(self, payloads: Sequence[bytes]) -> "list[tuple[int, Configuration]]":
+    def configurations(self, payloads: Sequence[bytes]) -> list[tuple[int, Configuration]]:
         """Return position and configuration of each CONFIG entry, with `index` still 0.
 
         This is on the path of every append: for a payload of another type, it looks at one byte.
         """
         ...
 
-    def encode_configuration(self, configuration: "Configuration") -> bytes:
+    def encode_configuration(self, configuration: Configuration) -> bytes:
         """Return the body of a CONFIG entry, which does not include `index`."""
         ...
 
@@ -338,7 +338,7 @@ class Released(_ReleasedFields):
         sizes: Sequence[int],
         configurations: Sequence[Configuration],
         user_changes: Sequence[tuple[int, bytes]] = (),
-    ) -> "Released":
+    ) -> Released:
         """Take the two fields, and the changes of users."""
         released = super().__new__(cls, sizes, configurations)
         released.user_changes = user_changes

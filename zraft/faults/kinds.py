@@ -253,7 +253,7 @@ def could_be_read(damaged: bytes, frame: bytes) -> bool:
     try:
         header, fields = decode_header(damaged)
         original, _ = decode_header(frame)
-    except (DecodeError, VersionError):
+    except DecodeError, VersionError:
         return False
     same = (header.cluster, header.src, header.dst, header.lane)
     if same != (original.cluster, original.src, original.dst, original.lane):

@@ -21,13 +21,13 @@ import stat
 import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.text import printable
 from zraft.inputs.units import format_size
 
-Source: TypeAlias = str | os.PathLike[str]
+type Source = str | os.PathLike[str]
 
 STDIN = "-"
 INPUT_COPY = "zraft-standard-input"
@@ -118,7 +118,7 @@ def read_lines(
     line_limit: int = LINE_LIMIT,
     error: type[ZraftError] = ControlError,
     keep_returns: bool = False,
-) -> Generator[str, None, None]:
+) -> Generator[str]:
     """Yield every line without its end, blank ones too, holding one at a time in memory.
 
     With `keep_returns`, a CR is data, unless the first line ends in the same way.

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeVar, cast
-
-T = TypeVar("T")
+from typing import cast
 
 Settings = dict[str, dict[str, int | bool | str]]
 """Values by section and key, as in `cluster.toml`."""
@@ -44,7 +42,7 @@ def with_absolute_paths(
     return result
 
 
-def joined_if_list(key: str, value: T) -> T | str:
+def joined_if_list[T](key: str, value: T) -> T | str:
     """Return the value of a dotted key. A list of names is a text, but TOML suggests an array."""
     is_names = isinstance(value, list) and all(isinstance(one, str) for one in value)
     if is_names and key in _SEPARATORS:
@@ -63,7 +61,7 @@ def key_format(section: str, name: str) -> int:
     return FORMATS.get(f"{section}.{name}", FORMATS.get(section, 1))
 
 
-def split_by_format(
+def split_by_format[T](
     settings: Mapping[str, Mapping[str, T]],
 ) -> tuple[dict[str, dict[str, T]], dict[str, dict[str, T]]]:
     """Return the settings that 0.4.3 knows, and the newer ones; both without empty sections."""

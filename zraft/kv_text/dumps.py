@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
@@ -21,7 +21,6 @@ from zraft.protocol.entries import MAX_U64
 SCHEMA = "zraft.kv.export/1"
 FORMATS = ("zraft", "etcdctl", "consul")
 
-Shape = TypeVar("Shape")
 Encoding = Literal["utf8", "base64", "hex"]
 
 _ETCD_NAMES = {"header", "kvs", "count", "more"}
@@ -213,7 +212,7 @@ class Dump:
             key = self._bytes(entry.key, "utf8", "key")
             yield Record(key, self._bytes(entry.value or "", "base64", "value"))
 
-    def _typed(self, value: object, shape: type[Shape]) -> Shape:
+    def _typed[Shape](self, value: object, shape: type[Shape]) -> Shape:
         try:
             return msgspec.convert(value, shape, strict=False)
         except (msgspec.ValidationError, UnicodeError) as error:
@@ -223,7 +222,7 @@ class Dump:
     def _number(self, value: object) -> int:
         try:
             return msgspec.convert(value, int, strict=False)
-        except (msgspec.ValidationError, UnicodeError):
+        except msgspec.ValidationError, UnicodeError:
             raise self._stream.error(f'"{excerpt(str(value))}" is not a number') from None
 
     def _bytes(self, text: str, encoding: str, what: str) -> bytes:

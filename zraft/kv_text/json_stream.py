@@ -74,7 +74,7 @@ class JsonStream:
                 if not self._extend(2 * size):  # doubling keeps the time linear
                     is_cut = is_open or not self._window[error.pos :].strip()
                     raise self._cut_off() if is_cut else self._invalid(error) from None
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 raise self.error("a number is too long, or the nesting too deep") from None
             else:
                 if end + _LOOKAHEAD <= len(self._window) or not self._extend(size + _LOOKAHEAD):

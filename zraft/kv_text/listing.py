@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from zraft.client.engine.reasons import (
     Reason,
@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from zraft.client.sync.kv import KvClient
     from zraft.client.values.key_ranges import KeyRange
 
-
-Result = TypeVar("Result")
 
 ATTEMPTS = 5
 HELD_PAGES = 8
@@ -78,7 +76,7 @@ class Listing:
             error.what = f"the output is incomplete after {self.count:,} keys: {error.what}"
             raise
 
-    def retrying(self, read: Callable[[], Result]) -> Result:
+    def retrying[Result](self, read: Callable[[], Result]) -> Result:
         """Call `read`, which prints nothing, again if its revision is compacted meanwhile."""
         for _ in range(ATTEMPTS - 1):
             try:

@@ -21,7 +21,7 @@ def read_progress(environ: Mapping[str, str]) -> LabProgress:
     """Return what was recorded; nothing if there is no such file, or if it is not readable."""
     try:
         return msgspec.json.decode(_path(environ).read_bytes(), type=LabProgress)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return LabProgress()
 
 

@@ -82,7 +82,7 @@ def apply_safely(
         call = with_full_stack if stack is None else stack.with_full_stack
         outcome = call(_run, machine.apply, ctx, command, on_error)
         return outcome if outcome[0] else _truncated(outcome)
-    except (MemoryError, StateFilesError):
+    except MemoryError, StateFilesError:
         raise
     except BaseException as error:  # a machine's defect is a replicated result
         if not guarded and (isinstance(error, RecursionError) or not isinstance(error, Exception)):
@@ -98,7 +98,7 @@ def apply_steps_safely(
         return _checked_result((yield from steps))
     except CommandError as refusal:
         return _refused(refusal)
-    except (MemoryError, RecursionError):
+    except MemoryError, RecursionError:
         raise
     except Exception as error:  # noqa: BLE001  # a defect is a replicated result
         return _failed(ctx, error, on_error)
@@ -267,7 +267,7 @@ def _overrides_only_restore(kind: type) -> bool:
 def _as_machine_error(method: str) -> Iterator[None]:
     try:
         yield
-    except (ZraftError, MemoryError):
+    except ZraftError, MemoryError:
         raise
     except (Exception, SystemExit) as error:
         raise MachineError(

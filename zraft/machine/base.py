@@ -19,20 +19,19 @@ from collections.abc import Generator, Iterable
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from random import Random
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
 
 if TYPE_CHECKING:
     from uuid import UUID
 
-T = TypeVar("T")
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
-Steps = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 """Long work that yields at least once a millisecond, and returns its result at the end."""
 
 
-def run_steps(steps: Steps[T]) -> T:
+def run_steps[T](steps: Steps[T]) -> T:
     """Run all steps without pausing, and return their result."""
     try:
         while True:

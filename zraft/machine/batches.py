@@ -7,17 +7,15 @@ give the same results, digests and snapshots, because nodes split their logs int
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from zraft.machine.base import Ctx, Steps
 
-Write = TypeVar("Write")
-
-Plan = tuple[list[Write], list[bytes]]
+type Plan[Write] = tuple[list[Write], list[bytes]]
 """Writes that cannot fail, one for each command, and the result that each will have."""
 
 
-class AppliesBatches(Protocol[Write]):
+class AppliesBatches[Write](Protocol):
     """A machine that applies simple commands together, and long ones in steps."""
 
     def may_take_long(self, command: bytes, /) -> bool:

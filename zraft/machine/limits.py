@@ -7,12 +7,9 @@ import sys
 from collections.abc import Callable
 from functools import cache, cached_property
 from types import FrameType
-from typing import TypeVar
 
 from zraft import clock
 from zraft.machine.interruptions import QueryTimeout, interrupter
-
-T = TypeVar("T")
 
 OWN_FRAMES = 20
 """Added to the stack limit for zraft's frames between `with_full_stack` and the user's method."""
@@ -30,7 +27,7 @@ TICK_S = 0.01  # of processor time
 _MAX_LIMIT = 2**31 - 1
 
 
-def with_full_stack(function: Callable[..., T], *arguments: object) -> T:
+def with_full_stack[T](function: Callable[..., T], *arguments: object) -> T:
     """Call a function with the whole recursion limit, however deep the caller is.
 
     A node reaches a command by several paths: when it commits, when it replays, in a recovery. If
@@ -56,7 +53,7 @@ class BatchStack:
         """The stack for those of the batch that begin deeper, in a durable machine's runner."""
         return BatchStack()
 
-    def with_full_stack(self, function: Callable[..., T], *arguments: object) -> T:
+    def with_full_stack[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Do what the function of that name does. Each call must come by the same path."""
         limit = sys.getrecursionlimit()
         try:
@@ -69,7 +66,7 @@ class BatchStack:
             sys.setrecursionlimit(limit)
 
 
-def with_ample_stack(function: Callable[..., T], *arguments: object) -> T:
+def with_ample_stack[T](function: Callable[..., T], *arguments: object) -> T:
     """Call a query with the whole recursion limit or more. This saves measuring the depth."""
     limit = sys.getrecursionlimit()
     try:
@@ -128,7 +125,7 @@ class QueryTimer:
         signal.signal(signal.SIGVTALRM, self._interrupt)
         self._limit_s = limit_s
 
-    def run(self, function: Callable[..., T], *arguments: object) -> T:
+    def run[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Call a function; QueryTimeout if it exceeds the limit."""
         if not self._limit_s:
             return function(*arguments)

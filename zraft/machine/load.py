@@ -215,7 +215,7 @@ def make_machine(found: type, name: str) -> StateMachine:
 def _place_of(kind: type) -> tuple[str, int]:
     try:
         return inspect.getfile(kind), inspect.getsourcelines(kind)[1]
-    except (OSError, TypeError):  # it has no source
+    except OSError, TypeError:  # it has no source
         return kind.__module__, 0
 
 

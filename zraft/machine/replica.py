@@ -33,7 +33,7 @@ from zraft.machine.apply import (
     query_store_safely,
 )
 from zraft.machine.base import Ctx, StateMachine, Steps, stamp_of
-from zraft.machine.batches import AppliesBatches, Plan, Write
+from zraft.machine.batches import AppliesBatches, Plan
 from zraft.machine.hashing import MASK, MULTIPLIER
 from zraft.machine.holds import Rollout
 from zraft.machine.kv.commands import CALL_HEAD, encode_time_query
@@ -201,7 +201,7 @@ class Replica(ReplicaState):
             del batch[batcher.count_bounded(bodies) :]
         return self._apply_commands(index, batch, clock_ns, ends_ns)
 
-    def _start_long(
+    def _start_long[Write](
         self, index: int, entries: list[Entry], batcher: AppliesBatches[Write]
     ) -> BatchOutcome | None:
         """Do what `start` does, if the first command may take long."""
@@ -340,7 +340,7 @@ class Replica(ReplicaState):
         last = new_record(Outcome, (_COMMAND, batch_term, code, result, ran_at))
         return new_record(BatchOutcome, (first_index, results, last))
 
-    def _apply_planned(
+    def _apply_planned[Write](
         self,
         first_index: int,
         batch: list[Entry],
@@ -379,7 +379,7 @@ class Replica(ReplicaState):
         last = Outcome(_COMMAND, ctx.term, known.code, known.result, known.index)
         return BatchOutcome(first_index, results, last)
 
-    def _apply_in_steps(
+    def _apply_in_steps[Write](
         self, index: int, entry: Entry, batcher: AppliesBatches[Write]
     ) -> Steps[BatchOutcome]:
         """Apply a command of the store that may take long, as a batch of one."""

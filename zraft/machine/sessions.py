@@ -29,7 +29,7 @@ from collections.abc import Collection, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import accumulate, count, groupby, islice, repeat, takewhile
 from operator import attrgetter, length_hint
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from zraft.core.records import new_record
 from zraft.errors import DecodeError
@@ -45,8 +45,6 @@ from zraft.machine.session_ops import (
 )
 from zraft.protocol.client import ANONYMOUS, Code
 from zraft.protocol.entries import Entry, naturals, pack, unpack
-
-T = TypeVar("T")
 
 RESULT_OVERHEAD_BYTES = 200  # roughly what a kept result costs besides its bytes
 CHUNK_BYTES = 64 << 10
@@ -390,9 +388,9 @@ class SessionGate:
         self.known: StoredResult | None = None
         """The outcome of the command that was not admitted, if any. It counts as applied."""
 
-    def admit(
+    def admit[T](
         self, first_index: int, entries: list[Entry], commands: list[T], results: list[bytes]
-    ) -> Generator[T, None, None]:
+    ) -> Generator[T]:
         """Yield commands until one must not run.
 
         The caller must run each one that it takes, and then close the generator.

@@ -8,14 +8,10 @@ dict.
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
-V = TypeVar("V")
-
 PARTS = 251  # a prime: a dict selects slots by the low bits, so they must not select the dict too
 
 
-class Table(Generic[V]):
+class Table[V]:
     """A mapping of bytes to anything. It has no order, so you cannot iterate over it."""
 
     __slots__ = ("_parts",)

@@ -49,7 +49,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import repeat
 from operator import attrgetter, contains
-from typing import TypeVar
 
 import zmq
 
@@ -108,8 +107,6 @@ _USERS, _FORBIDDEN = int(Flag.USERS), int(Flag.FORBIDDEN)
 _NEEDS_KEY = int(Flag.WAIT | Flag.FORBIDDEN)  # see `KeyedClient`
 _HOST, _READER, _USER = Role.HOST, Role.READER, Role.USER  # looking up a member of an enum is slow
 _body_of, _flags_of = attrgetter("body"), attrgetter("flags")
-
-_Item = TypeVar("_Item", Request, Reply)
 
 
 @dataclass(slots=True, eq=False)
@@ -551,7 +548,7 @@ class ClientSockets:
                 if len(parts) != 1:
                     raise DecodeError("a reply is one frame")
                 cluster, items = decode_replies(parts[0])
-            except (DecodeError, VersionError):
+            except DecodeError, VersionError:
                 self._garbage.count("forward", "decode")
                 continue
             if cluster == self._cluster:
@@ -600,7 +597,7 @@ def _within_role(request: Request, role: Role | None) -> Request:
     return request if flags == request.flags else request._replace(flags=flags)
 
 
-def _groups(items: list[_Item], limit_bytes: int) -> Iterator[list[_Item]]:
+def _groups[Item: (Request, Reply)](items: list[Item], limit_bytes: int) -> Iterator[list[Item]]:
     """Split a list into frames of at most `limit_bytes`; a larger item gets its own."""
     if sum(map(len, map(_body_of, items))) + len(items) * _OVERHEAD_BYTES <= limit_bytes:
         yield items

@@ -171,7 +171,7 @@ class Reply(NamedTuple):
         rest: tuple[bytes, ...] = self[len(self._fields) :]  # type: ignore[assignment]
         return rest[0] if rest else b""
 
-    def with_note(self, note: bytes) -> "Reply":
+    def with_note(self, note: bytes) -> Reply:
         """Return this refusal with details."""
         return new_record(Reply, (*self[: len(self._fields)], note))
 

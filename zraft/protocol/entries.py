@@ -9,7 +9,7 @@ The rules for arrays and for untrusted bytes are those of `zraft.protocol.wire`.
 
 from collections.abc import Callable, Sequence
 from operator import attrgetter, itemgetter
-from typing import Annotated, Any, NamedTuple, TypeVar, get_type_hints
+from typing import Annotated, Any, NamedTuple, get_type_hints
 
 import msgpack
 import msgspec
@@ -24,7 +24,6 @@ MAX_FRAME_BYTES = 4 << 20
 MAX_ENTRIES = 65536  # in one frame
 MAX_U64 = (1 << 64) - 1
 
-T = TypeVar("T")
 
 pack = msgspec.msgpack.Encoder().encode
 """Encode one MessagePack value, byte for byte as other MessagePack encoders do."""
@@ -61,7 +60,7 @@ def naturals(values: list[Any], what: str) -> list[int]:
     return values
 
 
-def read(decode: Callable[[bytes], T], data: bytes, what: str) -> T:
+def read[T](decode: Callable[[bytes], T], data: bytes, what: str) -> T:
     """Decode untrusted bytes with a typed decoder; DecodeError if they are malformed.
 
     msgspec allocates nothing for lengths that are only declared, skips unknown fields without
@@ -211,7 +210,7 @@ def decode_entry(payload: bytes) -> Entry:
     """Return the entry in `payload`; DecodeError when it is not one."""
     try:
         return _decode_entry(payload)
-    except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
+    except msgspec.MsgspecError, RecursionError:  # extra fields, or malformed
         return _decode_longer((payload,))[0]
 
 
@@ -238,7 +237,7 @@ def decode_each(payloads: Sequence[bytes]) -> list[Entry]:
     """Return the entry in each payload; DecodeError if one is not an entry."""
     try:
         return [*map(_decode_entry, payloads)]
-    except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
+    except msgspec.MsgspecError, RecursionError:  # extra fields, or malformed
         return _decode_longer(payloads)
 
 
@@ -252,7 +251,7 @@ def decode_entries(first_index: int, payloads: list[bytes], limit_term: int) -> 
     entries: Sequence[_EntryView | Entry]
     try:
         entries = [*map(_view_entry, payloads)]
-    except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
+    except msgspec.MsgspecError, RecursionError:  # extra fields, or malformed
         entries = [*map(decode_entry, payloads)]
     terms = [*map(_TERM, entries)]
     if terms != sorted(terms) or terms[0] == 0 or terms[-1] > limit_term:

@@ -186,7 +186,7 @@ class FaultRule(FaultSpec, frozen=True, kw_only=True):
         """Return whether it has ended by this time."""
         return self.end_ms is not None and self.end_ms <= host_ms
 
-    def is_same(self, other: "FaultRule") -> bool:
+    def is_same(self, other: FaultRule) -> bool:
         """Return whether two faults are the same except for their times."""
         return (self.id, self.fields()) == (other.id, other.fields())
 

@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from zraft.advice import Advisor, suggest
 from zraft.client.net import redirection
@@ -24,7 +24,6 @@ from zraft.topology.paths import DEFAULT_CLUSTER, cluster_dir, refuse_empty_choi
 
 MEMORY = ":memory:"
 
-Made = TypeVar("Made", bound=Connection)
 
 _clusters: dict[Path | str, SharedCluster] = {}
 
@@ -43,7 +42,7 @@ def connect(
     cluster: str | None = ...,
 ) -> Connection: ...
 @overload
-def connect(
+def connect[Made: Connection](
     database: str,
     timeout: float = ...,
     detect_types: int = ...,

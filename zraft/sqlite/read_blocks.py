@@ -11,7 +11,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from zraft import clock
 from zraft.client.net.threads import NO_PROCESS, Process
@@ -21,8 +21,6 @@ REUSE_MS = 100
 """For so long a check serves. Without a limit, a loop that polls would never see a change."""
 
 _THREADS_INHERIT = sys.flags.thread_inherit_context
-
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 def cached_reads() -> CachedReads:
@@ -61,7 +59,7 @@ class CachedReads:
             current_listener.set(block.outer)
         note_answer()
 
-    def __call__(self, function: Function) -> Function:
+    def __call__[Function: Callable[..., Any]](self, function: Function) -> Function:
         """Give each call of a function a block of its own."""
 
         def run(*arguments: object, **options: object) -> object:

@@ -97,7 +97,7 @@ class _Connect:
         try:
             file, is_read_only = parse_uri(arguments[0] if arguments else options.get("database"))
             found = _find(file) if file else None
-        except (TypeError, ValueError, OSError):
+        except TypeError, ValueError, OSError:
             found = None  # `sqlite3` has its own words for what is no path
         if found is None:
             return self._local(*arguments, **options)

@@ -275,6 +275,6 @@ def _decode_origin(chunk: bytes) -> BackupOrigin | None:
         return BackupOrigin(cluster, machine, directory)
     try:
         settings = msgspec.json.decode(fields[4], type=Settings)
-    except (IndexError, TypeError, ValueError, msgspec.MsgspecError):
+    except IndexError, TypeError, ValueError, msgspec.MsgspecError:
         raise DecodeError("its first section has no valid settings") from None
     return BackupOrigin(cluster, machine, directory, settings)

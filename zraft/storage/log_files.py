@@ -195,7 +195,7 @@ class WalFiles:
         with self._step("open", path):
             try:
                 fd = self._files.open(path, os.O_WRONLY)
-            except (FileNotFoundError, PermissionError):  # its name must go all the same
+            except FileNotFoundError, PermissionError:  # its name must go all the same
                 fd = None
         try:
             self.delete(path)

@@ -39,7 +39,7 @@ def read_tokens(directory: Path, *, files: Files = OS_FILES) -> TokenRecord | No
     """Return the record in a member's directory; None if it is missing or unreadable."""
     try:
         return msgspec.json.decode(files.read(directory / TOKEN_FILE), type=TokenRecord)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         return None
 
 

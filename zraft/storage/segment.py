@@ -25,7 +25,7 @@ end; a reader ignores extra fields.
 import re
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgpack
 import msgspec
@@ -54,7 +54,7 @@ SEAL_BYTES = batch_bytes(len(SEAL_BODY))
 _NAME = re.compile(r"(\d{8,})\.wal")
 _REMEDIES = ("keep a copy of the directory for a diagnosis", ASK_DOCTOR)
 
-PackedRecord: TypeAlias = Sequence[Any]
+type PackedRecord = Sequence[Any]
 """A record as MessagePack takes it; made by `pack_record`, read by `unpack_records`."""
 
 _encoder = msgspec.msgpack.Encoder()

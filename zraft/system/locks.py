@@ -44,7 +44,7 @@ def lock_holder(path: Path) -> int | None:
         return procfs.flock_holder(file)
     try:
         pid = int(_pid_file(path).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return pid if pid > 0 and processes.has_open(pid, file) else None
 

@@ -136,7 +136,7 @@ def has_sockets(pid: int, count: int) -> bool:
 
     try:
         return sum(one.fd > 2 for one in psutil.Process(pid).net_connections("all")) >= count
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return False
 
 
@@ -151,7 +151,7 @@ def open_pidfd(pid: int) -> int:
 
     try:
         process = psutil.Process(pid)
-    except (psutil.NoSuchProcess, ValueError):
+    except psutil.NoSuchProcess, ValueError:
         raise ProcessLookupError(f"there is no process {pid}") from None
     ours, theirs = socket.socketpair()
     with theirs:
@@ -207,7 +207,7 @@ def _is_alive(process: psutil.Process) -> bool:
         return process.is_running() and process.status() not in {"zombie", "dead"}
     except psutil.NoSuchProcess:
         return False
-    except (psutil.Error, OSError):  # a failed look proves nothing
+    except psutil.Error, OSError:  # a failed look proves nothing
         return True
 
 

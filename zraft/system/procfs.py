@@ -93,7 +93,7 @@ def _stat_fields(path: str) -> list[str]:
     """Return the fields after the name, which may contain anything; none without a process."""
     try:
         data = Path(path).read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
     return data.rpartition(b")")[2].decode().split()
 
@@ -102,7 +102,7 @@ def read_command(pid: int) -> list[str]:
     """Return the command line of a process; empty if there is none, or for a kernel thread."""
     try:
         data = Path(f"/proc/{pid}/cmdline").read_bytes()
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return []
     return [os.fsdecode(part) for part in data.split(b"\0")[:-1]]
 

@@ -9,9 +9,6 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from random import Random
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class RandomStream:
@@ -41,11 +38,11 @@ class RandomStream:
         """Return an exponentially distributed whole number with this mean."""
         return int(-math.log(1.0 - self.random()) * mean)
 
-    def pick(self, choices: Sequence[T]) -> T:
+    def pick[T](self, choices: Sequence[T]) -> T:
         """Return a uniformly chosen element."""
         return choices[int(self.random() * len(choices))]
 
-    def weighted(self, choices: Sequence[tuple[T, float]]) -> T:
+    def weighted[T](self, choices: Sequence[tuple[T, float]]) -> T:
         """Return an element, chosen by weight."""
         left = self.random() * sum(weight for _, weight in choices)
         for choice, weight in choices:
@@ -54,7 +51,7 @@ class RandomStream:
                 return choice
         return choices[-1][0]
 
-    def shuffled(self, values: Sequence[T]) -> list[T]:
+    def shuffled[T](self, values: Sequence[T]) -> list[T]:
         """Return the values in a random order."""
         result = list(values)
         for last in range(len(result) - 1, 0, -1):

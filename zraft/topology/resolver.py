@@ -57,7 +57,7 @@ class ThreadedResolver:
     def _look_up(self, name: str) -> None:
         try:
             found = self._getaddrinfo(name, None, type=socket.SOCK_STREAM)
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             found = []
         self._answers.put((name, [*dict.fromkeys(str(address[0]) for *_, address in found)]))
 

@@ -84,7 +84,7 @@ def make_router(
         listeners.add(router, address, share)
     try:
         _bind(router, address, now_ms)
-    except (SupervisorError, StorageError):
+    except SupervisorError, StorageError:
         if listeners is not None:
             listeners.remove(router)
         router.close(0)

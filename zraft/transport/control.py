@@ -16,7 +16,7 @@ import weakref
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache
 from pathlib import Path
-from typing import Generic, NamedTuple, Self, TypeVar
+from typing import NamedTuple, Self
 
 import msgspec
 import zmq
@@ -38,8 +38,6 @@ _encoder = msgspec.json.Encoder()
 LAST_ANSWER_MS = 500  # a process's exit may be seen before libzmq has read its last reply
 PROBE_AFTER_MS = 50  # over tcp: well above a normal reply time, well below a timeout
 HANDSHAKE_GREETINGS = 4  # a greeting takes two round trips, and the first reply over CURVE six
-
-R = TypeVar("R")
 
 
 @cache  # building a decoder takes milliseconds, and many processes never need it
@@ -73,7 +71,7 @@ def refuses(endpoint: str) -> bool:
         probe.setblocking(False)
         try:
             probe.connect(endpoint.removeprefix("ipc://"))
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             return True
         except OSError:  # a full backlog: the process exists but does not accept
             return False
@@ -145,7 +143,7 @@ class ControlSockets:
         dealer = self._connected.get(endpoint)
         return dealer is not None and bool(dealer.poll(max(0, timeout_ms), zmq.POLLOUT))
 
-    def _send(
+    def _send[R](
         self, frames: Mapping[str, bytes], decode: Callable[[str, bytes], R]
     ) -> PendingRequests[R]:
         """Send a frame to each endpoint. `decode` gets an endpoint and its reply."""
@@ -248,7 +246,7 @@ class ControlSockets:
             dealer.close(0)
 
 
-class PendingRequests(Generic[R]):
+class PendingRequests[R]:
     """Requests in flight to several endpoints. `finish` collects the replies."""
 
     def __init__(self, sockets: ControlSockets, decode: Callable[[str, bytes], R]) -> None:

@@ -15,7 +15,7 @@ Each iteration, the loop
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection
-from typing import ClassVar, Generic, NamedTuple, NotRequired, TypedDict, TypeVar, Unpack, cast
+from typing import ClassVar, NamedTuple, NotRequired, TypedDict, Unpack, cast
 
 import zmq
 
@@ -68,8 +68,6 @@ from zraft.transport.reports import (
 )
 from zraft.transport.tcp import PEER_DOMAIN, receive_with_descriptor
 
-M = TypeVar("M", bound=Message)
-
 
 class _Encoding(NamedTuple):
     kind: int
@@ -102,7 +100,7 @@ class SocketOwner(TypedDict):
     listeners: NotRequired[Listeners]
 
 
-class FrameSocket(ABC, Generic[M]):
+class FrameSocket[M: Message](ABC):
     """A receiving socket and the outgoing lanes to all peers, for messages of type `M`.
 
     `inbox` is the receiving socket. You may set `trace` at any time; None costs one test per frame.

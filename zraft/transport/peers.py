@@ -470,7 +470,7 @@ class PeerSockets(FrameSocket[Message]):
         """Handle a rejection received on a lane's DEALER; see `_read` for what it raises."""
         try:
             header, _ = decode_header(frame)
-        except (DecodeError, VersionError):
+        except DecodeError, VersionError:
             return
         is_ours = (header.cluster, header.src, header.dst) == (self._cluster, lane.peer, self._me)
         if is_ours and header.kind == KIND_REJECTED:

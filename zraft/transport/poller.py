@@ -25,7 +25,7 @@ from __future__ import annotations
 import select
 from collections.abc import Callable, Mapping
 from operator import attrgetter, methodcaller
-from typing import Any, Protocol, TypeAlias, cast
+from typing import Any, Protocol, cast
 
 import zmq
 import zmq.backend
@@ -41,7 +41,7 @@ class Pollable(Protocol):
     def close(self) -> None: ...
 
 
-Polled: TypeAlias = Mapping[Any, int]
+type Polled = Mapping[Any, int]
 """The result of a poll: pollable → events."""
 
 _EVENTS = int(zmq.EVENTS)  # plain numbers: every operation on a flag creates an object

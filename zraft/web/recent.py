@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from zraft import clock
 
 ASK_EVERY_MS = 1000
 
-T = TypeVar("T")
 
-
-class CachedCall(Generic[T]):
+class CachedCall[T]:
     """The cached result of `ask`.
 
     `ask` blocks, so it runs in a thread, and never concurrently: it may own sockets. Cancelling a

@@ -46,7 +46,7 @@ class EntryTexts:
     def _read(self, log: LogTail) -> Iterator[Text]:
         try:
             runs = log.read_new(MAX_ENTRIES_PER_READ)
-        except (ZraftError, OSError, ValueError, TypeError):
+        except ZraftError, OSError, ValueError, TypeError:
             # missing, damaged, or a newer format: the dashboard works without descriptions
             return
         rows = [

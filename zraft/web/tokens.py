@@ -52,7 +52,7 @@ class DashboardTokens(msgspec.Struct, frozen=True):
         try:
             connection.request("HEAD", "/events", headers={KEY_HEADER: self.look})
             return connection.getresponse().status == http.HTTPStatus.OK
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
         finally:
             connection.close()
@@ -74,7 +74,7 @@ def read_tokens(directory: Path) -> DashboardTokens | None:
     """Return what the last web process wrote; it may have ended."""
     try:
         return msgspec.json.decode(tokens_file(directory).read_bytes(), type=DashboardTokens)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return None
 
 

@@ -12,7 +12,6 @@ import textwrap
 from collections.abc import Iterable, Mapping, Sequence
 from operator import truediv
 from statistics import median
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -23,8 +22,6 @@ from scripts.benchmarks.compare.encrypted import OF_RELEASE, WAYS
 from scripts.benchmarks.compare.noise import spread
 from scripts.benchmarks.compare.rounds import Result, Samples
 from zraft.bench.plot import figure
-
-T = TypeVar("T")
 
 BASELINES = {"before": "before", "cost": "release", "nodes": "3"}
 """The contender that a part's others are compared with. The default is etcd, else the first."""
@@ -158,7 +155,7 @@ def _without_release(result: Result) -> Result:
         return result
     suffix = f", with {result.release}"  # in the rows and notes of failovers
 
-    def others(cells: Mapping[str, T]) -> dict[str, T]:
+    def others[T](cells: Mapping[str, T]) -> dict[str, T]:
         return {
             name: cell
             for name, cell in cells.items()

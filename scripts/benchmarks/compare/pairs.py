@@ -164,7 +164,7 @@ class EtcdPair:
         assert self._follower.is_running, self._follower.output()[-2_000:]
         try:
             revisions = {*map(revision, self._urls)}
-        except (OSError, Refused):
+        except OSError, Refused:
             return False
         if (received := self.received()) > self._received:
             self._received, self._keeps_log_until_ms = received, clock.now_ms() + ETCD_KEEPS_LOG_MS

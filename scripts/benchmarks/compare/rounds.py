@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -23,7 +23,6 @@ from scripts.benchmarks.place import Place, open_place
 from zraft.bench.generator import Load
 from zraft.bench.plot import figure
 
-T = TypeVar("T")
 Samples = dict[str, dict[str, list[Sample]]]
 """By load and contender, one for each round."""
 Timed = Callable[[str], AbstractContextManager[None]]
@@ -91,7 +90,7 @@ def reads(*outstanding: int) -> dict[str, Load]:
 Entrant = tuple[str, Contender, Mapping[str, Load | Task]]
 
 
-def in_turns(plan: Plan, contenders: Sequence[T]) -> Iterator[tuple[int, T]]:
+def in_turns[T](plan: Plan, contenders: Sequence[T]) -> Iterator[tuple[int, T]]:
     """Yield the number of the round, and whose turn it is."""
     for number in range(1, plan.rounds + 1):
         for contender in contenders if number % 2 else reversed(contenders):

@@ -51,7 +51,7 @@ class Servers(NamedTuple):
     def _leads(self, url: str) -> bool:
         try:
             found = self.call(url, "maintenance/status", {})
-        except (OSError, Refused):
+        except OSError, Refused:
             return False
         return bool(found.get("leader") == found["header"]["member_id"])
 

@@ -95,7 +95,7 @@ def _takes_writes(servers: Servers) -> bool:
         try:
             with contextlib.closing(Etcd(int(url.rpartition(":")[2]))) as member:
                 terms.append(member.call("kv/put", {"key": "aw=="})["header"]["raft_term"])
-        except (OSError, Refused):
+        except OSError, Refused:
             url, terms = next(urls), []
             clock.pause(RETRY_MS)
         if len(terms) >= WRITES and terms[-WRITES] == terms[-1]:

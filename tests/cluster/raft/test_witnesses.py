@@ -42,7 +42,7 @@ def test_a_client_never_reads_from_a_leader_that_missed_its_successor():
                 with zraft.Client(name, environ=environ) as writer:
                     try:
                         return writer.kv.put("k", "new", at=other, timeout=1)
-                    except (Unavailable, zraft.errors.OutcomeUnknown):
+                    except Unavailable, zraft.errors.OutcomeUnknown:
                         return None
 
             wait_until("a write at the next leader", write, timeout_ms=20_000)

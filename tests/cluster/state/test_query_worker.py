@@ -274,7 +274,8 @@ def test_a_cache_that_commands_clear_is_never_stale(site):
 def test_a_query_gets_no_more_memory_than_the_node_has_room_for(site):
     pid = site.worker_pid()
     used_bytes = max(limit.used_bytes for limit in memory_limits(site.node_pid))
-    resource.prlimit(site.node_pid, resource.RLIMIT_DATA, (used_bytes + (200 << 20), -1))
+    limits = used_bytes + (200 << 20), resource.RLIM_INFINITY
+    resource.prlimit(site.node_pid, resource.RLIMIT_DATA, limits)
     with pytest.raises(zraft.InvalidCommand, match=r"a query may use 1?\d\d MiB of memory"):
         site.sales.fetch_all()
     assert (site.sales.sell(), site.worker_pid()) == (1, pid)

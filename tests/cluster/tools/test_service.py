@@ -43,13 +43,13 @@ class Callers:
         """Return the status and the body; a broken connection counts as UNKNOWN."""
         try:
             reader, writer = await asyncio.open_unix_connection(self.path)
-        except (ConnectionError, FileNotFoundError):
+        except ConnectionError, FileNotFoundError:
             return NOT_APPLIED, None
         try:
             writer.write(f"{method} {url} HTTP/1.1\r\nHost: shop\r\n\r\n".encode())
             head = await reader.readuntil(b"\r\n\r\n")
             body = await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0]))
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             return UNKNOWN, None
         finally:
             writer.close()

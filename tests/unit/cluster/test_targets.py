@@ -128,6 +128,6 @@ def test_any_text_gives_names_or_a_named_error(word: str, seed: int) -> None:
     """No text raises anything but our errors, and names are of the cluster."""
     try:
         found = meant(word, seed=seed)
-    except (ControlError, Unavailable):
+    except ControlError, Unavailable:
         return
     assert set(found) <= {node.name for node in NODES}

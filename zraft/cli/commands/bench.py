@@ -155,7 +155,7 @@ def _delete_keys(run: CommandContext, prefix: str) -> None:
             delete.then.delete_prefix(prefix)
             while client.kv.transact(delete.txn).more:
                 pass
-    except (NotRunning, Unavailable, OutcomeUnknown):
+    except NotRunning, Unavailable, OutcomeUnknown:
         run.out.message(f"the cluster does not answer, so keys below {prefix} may be left")
 
 

@@ -87,7 +87,7 @@ def _keep_alive(run: CommandContext, renew_once: Callable[[], None], ttl_ms: int
         clock.pause(pause_ms if is_reachable else min(pause_ms, 100))
         try:
             renew_once()
-        except (Unavailable, OutcomeUnknown, Busy):
+        except Unavailable, OutcomeUnknown, Busy:
             if is_reachable:
                 run.out.message("the cluster does not answer; still trying to renew the lease")
             is_reachable = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Sequence
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from zraft.advice import suggest
 from zraft.cli.options import CommandContext
@@ -22,8 +22,6 @@ from zraft.protocol.client import Consistency, Flag
 from zraft.protocol.entries import pack
 from zraft.topology.keys import Role, user_in, user_role
 
-T = TypeVar("T")
-
 UserName = Annotated[str, argument("USER", "The name of the user.")]
 RoleName = Annotated[str, argument("ROLE", "The name of the role.")]
 
@@ -34,7 +32,7 @@ def change(run: CommandContext, verb: str, request: messages.Change, done: str) 
     run.out.result(document_of(f"zraft.{verb}/1"), lambda: run.out.line(done))
 
 
-def ask(run: CommandContext, query: messages.Query, kind: type[T]) -> T:
+def ask[T](run: CommandContext, query: messages.Query, kind: type[T]) -> T:
     """Return the answer to a query."""
     return messages.decode_answer(_call(run, query, Consistency.LINEARIZABLE), kind)
 

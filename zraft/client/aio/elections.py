@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 from zraft.client.aio.jobs import AsyncLeaderJob
 from zraft.client.aio.locks import AsyncLock
@@ -17,8 +16,6 @@ from zraft.client.recipes.wait_queue import Participant
 from zraft.errors import ControlError, LockLost
 
 PROBE_TIMEOUT_S = 1.0
-
-Result = TypeVar("Result")
 
 
 class AsyncElection(AsyncLock):
@@ -34,7 +31,7 @@ class AsyncElection(AsyncLock):
     kind = "election"
     _job: AsyncLeaderJob | None = None
 
-    async def run(self, work: Callable[[AsyncElection], Awaitable[Result]]) -> Result:
+    async def run[Result](self, work: Callable[[AsyncElection], Awaitable[Result]]) -> Result:
         """Wait until this client leads, then run `work`; return what it returns, and resign.
 
             async def migrate(leader):

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from zraft.client.aio.queues import AsyncQueue
     from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
     from zraft.client.cache import Cache
-    from zraft.client.values.job_info import QueueCounts, Value
-    from zraft.machine.objects.classes import AsyncProxy, Object
+    from zraft.client.values.job_info import QueueCounts
+    from zraft.machine.objects.classes import AsyncProxy, Replicated
 
 
 class AsyncFactories(AsyncBaseClient):
@@ -164,7 +164,7 @@ class AsyncFactories(AsyncBaseClient):
         return Cache(keys, revision, items, self, asked_ms=asked_ms)
 
     @overload
-    def queue(self, name: str, *, type: type[Value]) -> AsyncQueue[Value]: ...
+    def queue[Value](self, name: str, *, type: type[Value]) -> AsyncQueue[Value]: ...
 
     @overload
     def queue(self, name: str, *, type: Any = Any) -> AsyncQueue[Any]: ...
@@ -382,7 +382,9 @@ class AsyncFactories(AsyncBaseClient):
             keep_waiting=keep_waiting,
         )
 
-    def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> AsyncProxy[Object]:
+    def proxy[Object: Replicated](
+        self, kind: type[Object], **options: Unpack[ProxyOptions]
+    ) -> AsyncProxy[Object]:
         """Return an object with the commands and queries of a class that the cluster replicates.
 
             inventory = client.proxy(Inventory)
@@ -414,7 +416,9 @@ class AsyncFactories(AsyncBaseClient):
         """
         return self._own_session.proxy(kind, **options)
 
-    def watch(self, kind: type[Object], **options: Unpack[WatchOptions]) -> type[Object]:
+    def watch[Object: Replicated](
+        self, kind: type[Object], **options: Unpack[WatchOptions]
+    ) -> type[Object]:
         """Return the queries of a replicated class. Each yields its value, and again on a change.
 
             async for count in client.watch(Inventory).count("pear"):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from zraft import clock
 from zraft.client.aio.kv import AsyncKvClient, first_page
@@ -22,8 +22,6 @@ from zraft.machine.kv.results import KeyValue
 
 MIN_WAIT_MS = 1_500  # least time for a wait's requests: enough to fail over from a silent node
 MIN_REQUEST_MS = 500  # for a request near the deadline, or after it
-
-Result = TypeVar("Result")
 
 
 async def read_all(
@@ -95,7 +93,7 @@ class AsyncWait:
         left_ms = self._limit_ms - clock.now_ms()
         return min(self._client.timeout, max(left_ms, MIN_REQUEST_MS) / 1000)
 
-    async def repeat(self, attempt: Callable[[], Awaitable[Result | Blocked]]) -> Result:
+    async def repeat[Result](self, attempt: Callable[[], Awaitable[Result | Blocked]]) -> Result:
         """Repeat an attempt until it has a result.
 
         Raises:

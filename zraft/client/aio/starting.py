@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any
 
 from zraft import clock
 from zraft.advice import suggest
@@ -17,12 +17,10 @@ from zraft.client.net import alarms
 from zraft.client.values.arguments import rest_of, to_timeout_ms
 from zraft.errors import Unavailable
 
-Item = TypeVar("Item")
-
 pending_starts: ContextVar[set[asyncio.Task[Any]] | None] = ContextVar("zraft_starts", default=None)
 
 
-def started(items: AsyncIterator[Item]) -> AsyncIterator[Item]:
+def started[Item](items: AsyncIterator[Item]) -> AsyncIterator[Item]:
     """Fetch the first item now, and return all. Outside an event loop, it has to wait for one."""
 
     async def fetch() -> list[Item]:

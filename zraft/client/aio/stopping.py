@@ -5,17 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from zraft.errors import LockLost
 
 if TYPE_CHECKING:
     from zraft.client.aio.requests import AsyncBaseClient
 
-Function = TypeVar("Function")
 
-
-def stoppable(watch: Function) -> Function:
+def stoppable[Function](watch: Function) -> Function:
     """Mark a function whose blocking twin returns a watch that any thread may `close`."""
     return watch
 

@@ -125,7 +125,7 @@ async def follow_query(
             )
         except InvalidCommand as refusal:
             raise _explained(refusal) from None
-        except (Unavailable, Busy):
+        except Unavailable, Busy:
             if not keep_waiting or client.is_closed:
                 raise
             if clock.now_ms() >= ends_ms:

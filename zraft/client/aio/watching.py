@@ -74,7 +74,7 @@ async def _follow(
             )
             async for answer in answers:
                 yield position.take(store_result(decode_changes_result, answer))
-        except (Unavailable, Busy):
+        except Unavailable, Busy:
             if not keep_waiting:
                 raise
             yield None

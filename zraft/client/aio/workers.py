@@ -149,7 +149,7 @@ class AsyncQueueWorker:
 
 
 @types.coroutine
-def _run_in(context: Context, work: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+def _run_in(context: Context, work: Coroutine[Any, Any, None]) -> Generator[Any, Any]:
     """Await a coroutine in another context, but in this task, whose own cannot be replaced."""
     resume: Callable[[Any], Any] = work.send
     sent = None

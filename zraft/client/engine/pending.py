@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -17,10 +17,8 @@ from zraft.protocol.request_ids import NO_WRITE_ID, WriteId, display_id
 from zraft.protocol.voters import Voters
 from zraft.transport.traffic import Traffic
 
-Item = TypeVar("Item")
 
-
-class Inbox(list[Item]):
+class Inbox[Item](list[Item]):
     """What a blocking call waits for. After adding to it, call `wake` if that is set."""
 
     wake: Callable[[], object] | None = None

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeAlias
 
 from zraft.client.engine.confirmer_choice import ConfirmerChoice
 from zraft.client.engine.nodes import SILENCE_MS, NodeTable
@@ -28,7 +27,7 @@ CONFIRM_TIMEOUT_MS = 10  # for the confirming voters, from when the leader has a
 _OK, _QUESTION = int(Code.OK), int(Consistency.QUESTION)
 _CLIENT_CONFIRMED = int(Flag.CLIENT_CONFIRMED)
 
-Verdict: TypeAlias = tuple[Pending, Reply | None, str]
+type Verdict = tuple[Pending, Reply | None, str]
 """A read, its confirmed reply or None if it must be repeated, and the node that it was sent to."""
 
 

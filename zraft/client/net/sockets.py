@@ -22,7 +22,6 @@ import warnings
 import weakref
 from collections.abc import Callable
 from functools import partial
-from typing import TypeAlias
 
 import zmq
 
@@ -54,7 +53,7 @@ _PROBLEMS: dict[int, str] = {
     zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL: "closed the connection during the handshake",
 }
 
-Connection: TypeAlias = DealerConnection | PlainConnection
+type Connection = DealerConnection | PlainConnection
 
 
 class Sockets:
@@ -159,7 +158,7 @@ class Sockets:
     def _on_frame(self, connection: Connection, frame: bytes) -> None:
         try:
             cluster, replies = decode_replies(frame)
-        except (DecodeError, VersionError):
+        except DecodeError, VersionError:
             self.core.counters["frames_bad"] += 1
             return
         now_ms = clock.now_ms()
@@ -277,7 +276,7 @@ class Sockets:
         table[key] = connection
         try:
             connection.connect()
-        except (OSError, zmq.ZMQError):
+        except OSError, zmq.ZMQError:
             self._close(connection)
             raise
         self._watch(connection)

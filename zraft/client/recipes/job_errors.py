@@ -35,7 +35,7 @@ def decode_error(data: bytes | None) -> JobError:
     """Return a stored error; an empty one if there is none, or if another program wrote the key."""
     try:
         return msgspec.msgpack.decode(data or b"", type=JobError)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return JobError()
 
 

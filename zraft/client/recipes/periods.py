@@ -144,7 +144,7 @@ def _zone(tz: str | tzinfo | None) -> tzinfo:
         raise TypeError(f"tz is the name of a time zone or a ZoneInfo, not {type(tz).__name__}")
     try:
         return ZoneInfo(tz)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise ControlError(
             f"there is no time zone {tz!r} on this host",
             try_=('a name such as "Europe/Berlin"', "pip install tzdata    # if it has none"),

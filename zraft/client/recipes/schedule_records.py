@@ -60,7 +60,7 @@ def decode_record(data: bytes) -> ScheduleRecord | None:
     served_ms = int(found[1])
     try:
         details = msgspec.json.decode(found[2], type=_Details)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return ScheduleRecord(served_ms, None, served_ms, None)
     return ScheduleRecord(served_ms, details.periods, details.last_ms, details.next_ms)
 

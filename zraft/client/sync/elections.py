@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Callable
 from functools import partial
-from typing import TypeVar
 
 from zraft.client.sync.jobs import LeaderJob
 from zraft.client.sync.locks import Lock
@@ -18,8 +17,6 @@ from zraft.client.recipes.wait_queue import Participant
 from zraft.errors import ControlError, LockLost
 
 PROBE_TIMEOUT_S = 1.0
-
-Result = TypeVar("Result")
 
 
 class Election(Lock):
@@ -35,7 +32,7 @@ class Election(Lock):
     kind = "election"
     _job: LeaderJob | None = None
 
-    def run(self, work: Callable[[Election], Result]) -> Result:
+    def run[Result](self, work: Callable[[Election], Result]) -> Result:
         """Wait until this client leads, then run `work`; return what it returns, and resign.
 
             def migrate(leader):

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from zraft.client.sync.queues import Queue
     from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
     from zraft.client.cache import Cache
-    from zraft.client.values.job_info import QueueCounts, Value
-    from zraft.machine.objects.classes import Proxy, Object
+    from zraft.client.values.job_info import QueueCounts
+    from zraft.machine.objects.classes import Proxy, Replicated
 
 
 class Factories(BaseClient):
@@ -165,7 +165,7 @@ class Factories(BaseClient):
         return Cache(keys, revision, items, self, asked_ms=asked_ms)
 
     @overload
-    def queue(self, name: str, *, type: type[Value]) -> Queue[Value]: ...
+    def queue[Value](self, name: str, *, type: type[Value]) -> Queue[Value]: ...
 
     @overload
     def queue(self, name: str, *, type: Any = Any) -> Queue[Any]: ...
@@ -383,7 +383,9 @@ class Factories(BaseClient):
             keep_waiting=keep_waiting,
         )
 
-    def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> Proxy[Object]:
+    def proxy[Object: Replicated](
+        self, kind: type[Object], **options: Unpack[ProxyOptions]
+    ) -> Proxy[Object]:
         """Return an object with the commands and queries of a class that the cluster replicates.
 
             inventory = client.proxy(Inventory)
@@ -415,7 +417,9 @@ class Factories(BaseClient):
         """
         return self._own_session.proxy(kind, **options)
 
-    def watch(self, kind: type[Object], **options: Unpack[WatchOptions]) -> type[Object]:
+    def watch[Object: Replicated](
+        self, kind: type[Object], **options: Unpack[WatchOptions]
+    ) -> type[Object]:
         """Return the queries of a replicated class. Each yields its value, and again on a change.
 
             for count in client.watch(Inventory).count("pear"):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from zraft import clock
 from zraft.client.sync.kv import KvClient, first_page
@@ -23,8 +23,6 @@ from zraft.machine.kv.results import KeyValue
 
 MIN_WAIT_MS = 1_500  # least time for a wait's requests: enough to fail over from a silent node
 MIN_REQUEST_MS = 500  # for a request near the deadline, or after it
-
-Result = TypeVar("Result")
 
 
 def read_all(
@@ -96,7 +94,7 @@ class Wait:
         left_ms = self._limit_ms - clock.now_ms()
         return min(self._client.timeout, max(left_ms, MIN_REQUEST_MS) / 1000)
 
-    def repeat(self, attempt: Callable[[], Result | Blocked]) -> Result:
+    def repeat[Result](self, attempt: Callable[[], Result | Blocked]) -> Result:
         """Repeat an attempt until it has a result.
 
         Raises:

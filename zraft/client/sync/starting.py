@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain, islice
-from typing import TypeVar
-
-Item = TypeVar("Item")
 
 
-def started(items: Iterator[Item]) -> Iterator[Item]:
+def started[Item](items: Iterator[Item]) -> Iterator[Item]:
     """Fetch the first item now, and return a generator of all."""
     return (item for item in chain([*islice(items, 1)], items))

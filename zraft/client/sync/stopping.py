@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import wraps
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from zraft.client.engine.timers import NEVER_MS
 from zraft.errors import ZraftError
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from zraft.client.engine.pending import Inbox
     from zraft.client.net.driver import Caller, Driver
 
-Item = TypeVar("Item")
-Arguments = ParamSpec("Arguments")
 
 _advancing: ContextVar[_Watch[Any] | None] = ContextVar("zraft_watch", default=None)
 
@@ -29,10 +27,10 @@ class _Stopped(BaseException):
     """Unwinds the generators of a watch that was closed."""
 
 
-class _Watch(Generator[Item, None, None]):
+class _Watch[Item](Generator[Item]):
     """A generator whose `close` also ends a `next` that is waiting."""
 
-    def __init__(self, items: Generator[Item, None, None]) -> None:
+    def __init__(self, items: Generator[Item]) -> None:
         self.is_closed = False
         self.waiting: tuple[Driver, Inbox[Any]] | None = None
         self._items = items
@@ -43,7 +41,7 @@ class _Watch(Generator[Item, None, None]):
             _advancing.set(_current() or self)  # a recipe's watch is made of watches of keys
             if not self.is_closed:
                 return next(self._items)
-        except (_Stopped, ZraftError):
+        except _Stopped, ZraftError:
             if not self.is_closed:
                 raise
         finally:
@@ -67,14 +65,14 @@ class _Watch(Generator[Item, None, None]):
                 self._items.close()
 
 
-def stoppable(
+def stoppable[**Arguments, Item](
     watch: Callable[Arguments, Iterator[Item]],
-) -> Callable[Arguments, Generator[Item, None, None]]:
+) -> Callable[Arguments, Generator[Item]]:
     """Make a function that returns a generator return a watch that any thread may `close`."""
 
     @wraps(watch)
-    def begin(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Generator[Item, None, None]:
-        return _Watch(cast("Generator[Item, None, None]", watch(*args, **kwargs)))
+    def begin(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Generator[Item]:
+        return _Watch(cast("Generator[Item]", watch(*args, **kwargs)))
 
     return begin
 
@@ -124,7 +122,7 @@ class Stop:
     def cut_short(self, wait: Callable[[], None]) -> None:
         """Call a function that waits for a change, and leave it at the stop."""
 
-        def steps() -> Generator[None, None, None]:
+        def steps() -> Generator[None]:
             wait()
             yield
 

@@ -64,7 +64,7 @@ def _shown(job: JobInfo[Any]) -> tuple[object, str]:
         return None, f"cannot be shown; in base64: {base64.b64encode(job.data).decode()}"
     try:
         return msgspec.json.decode(msgspec.json.encode(value)), readable_repr(value)
-    except (TypeError, msgspec.MsgspecError):  # such as a key that is None
+    except TypeError, msgspec.MsgspecError:  # such as a key that is None
         return None, readable_repr(value)
 
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Literal
 
 import msgspec
-from annotationlib import Format
 
 from zraft.client.values.arguments import as_integer
 from zraft.client.values.job_options import to_duration_ms

@@ -5,16 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, get_args
+from typing import Any, Literal, cast, get_args
 
 from zraft.client.values.job_values import decode_job
-
-if TYPE_CHECKING:  # with the default, a plain `Queue` stays a complete annotation
-    import typing_extensions
-
-    Value = typing_extensions.TypeVar("Value", default=Any)
-else:
-    Value = TypeVar("Value")
 
 JobState = Literal["running", "waiting", "delayed", "dead"]
 STATES: tuple[JobState, ...] = get_args(JobState)
@@ -64,7 +57,7 @@ class QueueCounts:
 
 
 @dataclass(frozen=True)
-class JobInfo(Generic[Value]):
+class JobInfo[Value = Any]:
     """A job as it was when `queue.jobs` or `queue.job` read it."""
 
     id: str

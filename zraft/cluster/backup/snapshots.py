@@ -61,7 +61,7 @@ def take_snapshots(
 
     try:
         return take()
-    except (NotRunning, Unavailable):
+    except NotRunning, Unavailable:
         if deadline.over or not _wait_for_restarts(cluster, names, deadline):
             raise
     return take()  # only once more: it may be the snapshot that ends a node

@@ -270,7 +270,7 @@ def file_stamps(paths: Iterable[str]) -> list[tuple[int, ...]]:
     for path in filter(None, paths):
         try:
             found = os.stat(path)
-        except (OSError, ValueError):  # ValueError: a path with NUL
+        except OSError, ValueError:  # ValueError: a path with NUL
             stamps.append(())
         else:
             stamps.append((found.st_dev, found.st_ino, found.st_size, found.st_ctime_ns))

@@ -13,7 +13,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -30,9 +30,6 @@ class Job(msgspec.Struct, kw_only=True):
 
     parent: int = 0
     reply_fd: int = 0
-
-
-J = TypeVar("J", bound=Job)
 
 
 class Child:
@@ -84,7 +81,7 @@ class Child:
         self._files.close()
 
 
-def serve(kind: type[J], work: Callable[[J], object]) -> None:
+def serve[J: Job](kind: type[J], work: Callable[[J], object]) -> None:
     """In the child: do the job, write the reply, and exit."""
     job = msgspec.json.decode(sys.argv[1], type=kind)
     if not end_with_parent(job.parent):

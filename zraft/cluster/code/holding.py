@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 
@@ -33,7 +33,6 @@ from zraft.transport.deadlines import Deadline
 
 UNDO_MS = 5_000  # to release the hold of a deploy that has failed
 
-T = TypeVar("T")
 EventKind = Literal[
     "checked", "trying", "tried", "waiting", "held", "repairing", "repaired", "released", "warning"
 ]
@@ -202,7 +201,7 @@ class HoldingOperation:
             return NotYet(f"{reply.message}: {reply.why}" if reply.why else reply.message)
         raise error_of(reply)
 
-    def _watch(
+    def _watch[T](
         self, until: Callable[[Statuses], T | NotYet], deadline: Deadline, failure: str
     ) -> T:
         began_ms = deadline.elapsed_ms

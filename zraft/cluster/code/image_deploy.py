@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -56,7 +55,6 @@ QUICK_TRIAL_MS = 60_000  # a longer one is not repeated while the commands wait
 RELEASE_MS = 5_000  # for the leader to end a hold by itself
 POLL_MS = 200  # while the platform works
 
-T = TypeVar("T")
 
 _STILL_HELD = (
     "commands may still be held, because a node may have restarted with other code",
@@ -334,7 +332,7 @@ class ImageDeploy(HoldingOperation):
 
     # After the restarts
 
-    def _follow(self, until: Callable[[Statuses], T | NotYet], deadline: Deadline) -> T:
+    def _follow[T](self, until: Callable[[Statuses], T | NotYet], deadline: Deadline) -> T:
         """Wait like `_watch`, while hosts vanish, join, and come back at other addresses."""
 
         def waiting(wait: NotYet) -> None:

@@ -5,14 +5,12 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from functools import wraps
-from typing import Any, TypeVar
+from typing import Any
 
 from zraft.errors import ZraftError
 
-Handle = TypeVar("Handle", bound=type)
 
-
-def advising(handle: Handle) -> Handle:
+def advising[Handle: type](handle: Handle) -> Handle:
     """Decorate a class with an `advisor`: it completes the errors of all public methods."""
     for name, method in inspect.getmembers(handle, inspect.isfunction):
         is_static = isinstance(inspect.getattr_static(handle, name), staticmethod)

@@ -11,7 +11,7 @@ import contextlib
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple, Self, TypeVar
+from typing import NamedTuple, Self
 
 from zraft import clock
 from zraft.advice import Advisor, Text, suggest
@@ -84,8 +84,6 @@ TABLE_TIMEOUT_MS = 2_000
 ASK_MS = 500  # how long one poll waits for a node's status
 POLL_MS = 20  # the interval between polls
 
-T = TypeVar("T")
-
 
 class NotYet(NamedTuple):
     """The result of a `ClusterView.watch` predicate that does not hold yet, with the reason."""
@@ -95,7 +93,7 @@ class NotYet(NamedTuple):
     try_: tuple[Text, ...] = ()  # if it will not hold without help
 
 
-def with_leader(
+def with_leader[T](
     until: Callable[[NodeStatus, Statuses], T | NotYet],
 ) -> Callable[[Statuses], T | NotYet]:
     """Make a predicate for `ClusterView.watch` that also waits for a leader, and passes it on."""
@@ -389,7 +387,7 @@ class ClusterView:
             if name not in rows or not may_recover(rows[name], deadline.left_ms)
         }
 
-    def watch(
+    def watch[T](
         self,
         until: Callable[[Statuses], T | NotYet],
         deadline: Deadline,

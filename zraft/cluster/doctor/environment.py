@@ -276,7 +276,7 @@ def check_clusters(environ: Mapping[str, str]) -> list[Check]:
             link = cluster_dir(name, environ)
             cluster = read_cluster_file(link)
             recorded_config(cluster)
-        except (NotRunning, ControlError):  # a crash report, lost+found, a file of the user's
+        except NotRunning, ControlError:  # a crash report, lost+found, a file of the user's
             continue
         except ZraftError as error:
             says = f"{error.what}: {error.why}" if error.why else error.what

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 from msgspec import Struct
 
@@ -104,9 +104,6 @@ class Wal(Inspection, tag=SCHEMA, kw_only=True):
     entries: list[WalEntry]
 
 
-Part = TypeVar("Part", bound=Inspection)
-
-
 class NodeDisk:
     """A member's directory as of one moment, and the process that uses it."""
 
@@ -186,7 +183,7 @@ class NodeDisk:
             status="committed" if is_committed else "uncommitted" if self._commit else "durable",
         )
 
-    def _part(self, kind: Callable[..., Part], **fields: object) -> Part:
+    def _part[Part: Inspection](self, kind: Callable[..., Part], **fields: object) -> Part:
         return kind(
             ok=self._log.damage is None,
             cluster=self._cluster,

@@ -7,7 +7,7 @@ import secrets
 from collections import deque
 from collections.abc import Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import zmq
 
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
 ATTEMPT_MS = 1_000
 RETRY_MS = 50
 TIMEOUT_MS = 15_000
-
-Result = TypeVar("Result")
 
 
 def find_lease(cluster: Cluster, target: object, *, is_prefix: bool) -> tuple[bytes, int]:
@@ -99,7 +97,7 @@ def _id_of(target: object) -> int:
     return lease % (1 << 64)
 
 
-def _run(work: Coroutine[Any, Any, Result]) -> Result:
+def _run[Result](work: Coroutine[Any, Any, Result]) -> Result:
     """Run a coroutine that never suspends, and return its result."""
     try:
         work.send(None)

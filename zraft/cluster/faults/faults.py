@@ -24,7 +24,7 @@ import os
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
 import msgspec
 
@@ -83,7 +83,6 @@ AskOwners = Callable[
 
 
 Views = list[FaultView]
-Request = TypeVar("Request", PutFault, RotFile, ShortenLog)
 
 
 class NodeOptions(TypedDict, total=False):
@@ -533,7 +532,7 @@ def _listed(words: str | Sequence[str]) -> list[str]:
     return [words] if isinstance(words, str) else [*words]
 
 
-def _valid(request: Request) -> Request:
+def _valid[Request: (PutFault, RotFile, ShortenLog)](request: Request) -> Request:
     """Return the request if its fields have their types and values; ControlError otherwise."""
     try:
         return msgspec.convert(msgspec.to_builtins(request), type(request))

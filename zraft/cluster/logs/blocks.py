@@ -71,7 +71,7 @@ class Block:
         try:
             if self.stream.name != STDERR:
                 return _decode_heads(self.data)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             pass  # a torn line
         return [_head_of(line.fields) for line in self.lines]
 

@@ -120,7 +120,7 @@ class LineReader:
             seq, mono_ns = fields["seq"], fields["mono_ns"]
             if type(seq) is not int or type(mono_ns) is not int:
                 return self._wrap(raw, written_ns)
-        except (msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError:
             return self._wrap(raw, written_ns)
         ts = str(fields.get("ts", ""))
         if self.clock.wall_ahead_ns:
@@ -176,7 +176,7 @@ def _since_boot_ns(ts: str, boot: str) -> int:
     """
     try:
         since = datetime.fromisoformat(ts) - datetime.fromisoformat(boot)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return 0
     return since // timedelta(microseconds=1) * 1000 - BOOT_SLACK_NS
 

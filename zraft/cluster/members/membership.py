@@ -16,7 +16,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 
@@ -59,7 +59,6 @@ REFUSED_MS = 1_000  # a refusal must persist this long: the leader's view may be
 MemberAction = Literal["add", "remove", "replace", "promote", "demote"]
 MemberRole = Literal["voter", "learner", "joining", "gone"]
 Progress = Callable[["MemberEvent"], None]
-T = TypeVar("T")
 
 
 class MemberEvent(msgspec.Struct, frozen=True, kw_only=True):
@@ -236,7 +235,7 @@ class MembershipOperation:
             note.write(old)
             try:
                 spec = self._start_successor(self._addition(name, member_id, learner), old)
-            except (ControlError, Conflict, Unavailable):  # refused: nothing was begun
+            except ControlError, Conflict, Unavailable:  # refused: nothing was begun
                 note.remove()
                 raise
             lost = _ids_of(self._leader, name)
@@ -447,7 +446,7 @@ class MembershipOperation:
 
     # --------------------------------------------------------------------------------- internal
 
-    def _watch_leader(
+    def _watch_leader[T](
         self,
         until: Callable[[NodeStatus, Statuses], T | NotYet],
         failure: str,
@@ -520,7 +519,7 @@ class MembershipOperation:
         """Have the node's host drop it. An unreachable host keeps the node's directory."""
         try:
             self._data = self._ask(request).data
-        except (Unavailable, OutcomeUnknown):
+        except Unavailable, OutcomeUnknown:
             if self._owner is None:
                 raise
             self._message = f"{self._owner.name} does not answer, and may still hold its directory"

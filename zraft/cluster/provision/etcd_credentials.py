@@ -66,7 +66,7 @@ def read_chain(source: Source) -> list[Certificate]:
         is_der = data.startswith((b"\x30\x81", b"\x30\x82"))  # a sequence, and its length
         chain = [parse_der(data)] if is_der else parse_pem(data)
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=chain[0].der)
-    except (ValueError, ssl.SSLError):
+    except ValueError, ssl.SSLError:
         why = "it must be an X.509 certificate in PEM or DER form"
         if b"PRIVATE KEY-----" in data:
             why = "it holds a private key"

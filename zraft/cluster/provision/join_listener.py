@@ -93,7 +93,7 @@ class JoinListener:
                 keys=keys,
                 listeners=self._listeners,
             )
-        except (SupervisorError, StorageError):
+        except SupervisorError, StorageError:
             self._zap.close()
             self._context.term()
             raise

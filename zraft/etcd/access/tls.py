@@ -51,7 +51,7 @@ class _Session(ssl.SSLObject):
         handshake.steps += 1
         try:
             super().do_handshake()
-        except (ssl.SSLWantReadError, ssl.SSLSyscallError):
+        except ssl.SSLWantReadError, ssl.SSLSyscallError:
             raise
         except ssl.SSLError as error:
             self._failure = error

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from enum import IntEnum
 from types import SimpleNamespace
-from typing import Any, TypeAlias
+from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-Message: TypeAlias = Any
+type Message = Any
 """A protobuf message. The classes are made at import, so type checkers do not know their fields."""
 
 SortOrder = IntEnum("SortOrder", "NONE ASCEND DESCEND", start=0)

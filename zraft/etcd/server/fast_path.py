@@ -78,7 +78,7 @@ class FastPath:
                 connection.charge_to(gateway.budget)
             request = method.request_type.FromString(body[PREFIX_BYTES:])
             plan = method.plan(request)
-        except (RpcError, DecodeError, ZraftError):
+        except RpcError, DecodeError, ZraftError:
             return None
         call = _FastPathCall(gateway.budget, self._timeout_ms)
         if plan is None or not call.reserve_if_ample(CALL_BYTES + COPIES * size_bytes):

@@ -104,7 +104,7 @@ class LockQueue:
                     raise RpcError(*if_lost)
                 if has_waited:
                     await self.require_rights(call, name, key)
-            except (RpcError, asyncio.CancelledError):
+            except RpcError, asyncio.CancelledError:
                 withdrawal = asyncio.create_task(self._withdraw(name, entry, has_waited=has_waited))
                 self._withdrawals.add(withdrawal)
                 withdrawal.add_done_callback(self._withdrawals.discard)

@@ -7,7 +7,6 @@ import base64
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from zraft.etcd.rpc.call import Call
 from zraft.etcd.rpc.errors import Code, RpcError
@@ -22,8 +21,6 @@ from zraft.topology.passwords import hash_password, is_hash
 
 NO_PERMISSION = Code.INVALID_ARGUMENT, "etcdserver: permission not given"
 NO_HASH = Code.INVALID_ARGUMENT, "zraft: hashedPassword must be a hash of bcrypt, in base64"
-
-T = TypeVar("T")
 
 
 def _grant(request: Message) -> messages.GrantRights:
@@ -126,7 +123,7 @@ class AuthService:
         await self._backend.change_users(call, change)
         return self._stamp(pb.AuthEnableResponse())  # each change is answered by a header alone
 
-    async def _ask(self, call: Call, query: messages.Query, kind: type[T]) -> T:
+    async def _ask[T](self, call: Call, query: messages.Query, kind: type[T]) -> T:
         await self._backend.require_level(call, WITH_USERS)
         users = self._backend.users
         return await users.ask(query, kind, LINEARIZABLE, user=call.user, timeout_s=call.timeout_s)

@@ -18,7 +18,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from math import inf
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
@@ -64,8 +64,6 @@ class Revisioned(Protocol):
         """The store's revision when it made the result."""
         ...
 
-
-Result = TypeVar("Result", bound=Revisioned)
 
 _CURRENT_REVISION = encode_watch(Watch(b"\0", None, 0))
 WRITE, LINEARIZABLE, STALE = Consistency.WRITE, Consistency.LINEARIZABLE, Consistency.STALE
@@ -166,7 +164,7 @@ class Backend:
             return usual_ms
         return min(usual_ms + more_ms, MAX_WRITE_MS)
 
-    async def write(
+    async def write[Result: Revisioned](
         self,
         call: Call,
         command: bytes,
@@ -196,7 +194,7 @@ class Backend:
         session = self.users.session_of(user)
         return partial(self._client.call, session=session) if session else self._client.once().call
 
-    async def read(
+    async def read[Result: Revisioned](
         self,
         call: Call,
         query: bytes,
@@ -278,7 +276,7 @@ class Backend:
                 found = await self._query(query, decode, STALE, call.timeout_s)
                 self._applied = found.revision
 
-    async def read_local(
+    async def read_local[Result: Revisioned](
         self, call: Call, query: bytes, decode: Callable[[bytes], Result]
     ) -> Result:
         """Answer a query from what the node has applied, however old that is."""
@@ -310,7 +308,7 @@ class Backend:
         finally:
             await answers.aclose()  # type: ignore[attr-defined]  # it is a generator
 
-    async def _query(
+    async def _query[Result: Revisioned](
         self,
         query: bytes,
         decode: Callable[[bytes], Result],
@@ -324,7 +322,7 @@ class Backend:
         except ZraftError as error:
             raise translate(error) from error
 
-    def take(
+    def take[Result: Revisioned](
         self,
         answer: CallResult | Reply,
         decode: Callable[[bytes], Result],

@@ -7,7 +7,7 @@ later version has made longer, goes to the store's own decoders.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
@@ -15,8 +15,6 @@ from zraft.core.records import new_record
 from zraft.machine.kv import results
 from zraft.machine.kv.commands import RANGE, SET, TXN, Relation, Set, Target
 from zraft.machine.kv.results import ChangesResult, Event, KeyValue, TxnResult
-
-Result = TypeVar("Result")
 
 _MOD_REVISION, _EQUAL = int(Target.MOD_REVISION), int(Relation.EQUAL)
 _pack = msgspec.msgpack.Encoder().encode
@@ -29,7 +27,7 @@ def encode_guarded_put(put: Set, mod_revision: int, *, else_get: bool) -> bytes:
     return _pack((TXN, ((_MOD_REVISION, _EQUAL, key, mod_revision),), ((SET, *put),), otherwise))
 
 
-def _typed(
+def _typed[Result](
     fields: Any, make: Callable[..., Result], general: Callable[[bytes], Result]
 ) -> Callable[[bytes], Result]:
     decode_fields = msgspec.msgpack.Decoder(fields).decode

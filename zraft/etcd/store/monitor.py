@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import NamedTuple, NoReturn, TypeVar
+from typing import NamedTuple, NoReturn
 
 import msgspec
 import zmq
@@ -18,7 +18,6 @@ POLL_MS = 250
 REPLY_TIMEOUT_S = 5
 LEADERLESS_MS = 1_000  # longer than an election, which calls should simply wait out
 
-Reply = TypeVar("Reply")
 
 _decode = msgspec.json.Decoder(NodeReply).decode
 
@@ -132,7 +131,7 @@ class NodeMonitor:
         elif clock.now_ms() - self._leaderless_since_ms >= LEADERLESS_MS:
             self.leader_lost.set()
 
-    async def expect(self, request: NodeRequest, kind: type[Reply]) -> Reply:
+    async def expect[Reply](self, request: NodeRequest, kind: type[Reply]) -> Reply:
         """Return a reply of the given kind; RpcError for any other, or for none."""
         reply = await self.ask(request)
         if not isinstance(reply, kind):

@@ -15,7 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
@@ -37,8 +37,6 @@ from zraft.protocol.node import NodeStatus
 
 RETRY_S = 0.05
 LAGGING_MS = 5_000  # after a read index came too late, calls do not wait for one unless they must
-
-T = TypeVar("T")
 
 
 @lru_cache(maxsize=4096)  # each operation on a Flag is slow
@@ -220,7 +218,7 @@ class Users:
             self._sessions[user] = ClientSession(is_managed=True)
         return self._sessions.get(user)
 
-    async def ask(
+    async def ask[T](
         self,
         query: messages.Query,
         kind: type[T],

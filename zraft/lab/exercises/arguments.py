@@ -5,8 +5,6 @@ The tasks in `texts/` describe each field. Learners' files depend on them, so no
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 import msgspec
 
 
@@ -86,7 +84,7 @@ class State(msgspec.Struct, tag=True):
     commit_index: int
 
 
-Argument: TypeAlias = Voter | VoteRequest | Follower | AppendRequest | Leader | Read | Reply | State
+type Argument = Voter | VoteRequest | Follower | AppendRequest | Leader | Read | Reply | State
 
 RESULTS: dict[str, object] = {"bool": bool, "int": int, "log": list[Entry] | None}
 """The types that a function can be asked to return, by name."""

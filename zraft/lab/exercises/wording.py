@@ -5,14 +5,11 @@ from __future__ import annotations
 import re
 from functools import cache
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
 from zraft.testing.explore.counterexample import Move
 from zraft.testing.log_lines import name_of
-
-T = TypeVar("T")
 
 TEXTS = Path(__file__).parent / "texts"
 
@@ -45,7 +42,7 @@ class Harm(Text, frozen=True):
     lost: str = ""  # the entry that the picture marks: `2/1`, or only its index
 
 
-def load_texts(name: str, kind: type[T]) -> T:
+def load_texts[T](name: str, kind: type[T]) -> T:
     """Return the content of a file in `texts/`."""
     return msgspec.toml.decode((TEXTS / f"{name}.toml").read_bytes(), type=kind)
 

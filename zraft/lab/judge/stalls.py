@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator
-from typing import TypeVar
 
 from zraft.lab.judge.cluster import Cluster
 from zraft.lab.judge.dialect import Append, AppendReply, VoteReply, VoteRequest
@@ -16,8 +15,6 @@ from zraft.lab.judge.elections import is_for_clients
 from zraft.lab.judge.entries import prev_of
 from zraft.lab.judge.faults import Fault, fault
 from zraft.lab.judge.record import Message
-
-T = TypeVar("T")
 
 REPEATS = 3  # fewer may be a race with a timer
 
@@ -231,7 +228,7 @@ class Stall:
                 yield fault("requests.unsent", request, last, node=last.sender)
 
 
-def _of(kind: type[T], messages: list[Message]) -> list[tuple[Message, T]]:
+def _of[T](kind: type[T], messages: list[Message]) -> list[tuple[Message, T]]:
     return [(one, one.raft) for one in messages if isinstance(one.raft, kind)]
 
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import islice
 from operator import call, length_hint
-from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Any, NoReturn
 from weakref import ref
 
 from zraft.errors import StateFilesError
@@ -24,9 +24,9 @@ from zraft.machine.database.rules import MIGRATION, OWN, QUERY, Rules
 from zraft.machine.inner_iterations import inner_iterations
 from zraft.machine.interruptions import interrupter
 
-Parameters: TypeAlias = Sequence[Any] | Mapping[str, Any]
-Row: TypeAlias = Any  # a tuple or a `sqlite3.Row`
-RowFactory: TypeAlias = type[sqlite3.Row] | None
+type Parameters = Sequence[Any] | Mapping[str, Any]
+type Row = Any  # a tuple or a `sqlite3.Row`
+type RowFactory = type[sqlite3.Row] | None
 
 ROLLED_BACK = "went on after an error that had rolled its transaction back"
 

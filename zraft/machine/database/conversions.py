@@ -26,7 +26,7 @@ def last_conversion(scripts: Mapping[int, str], version: int) -> int:
         is_due = number > version
         try:
             found = [*map(effects.converts, statements_of(scripts[number], number, NEWEST.number))]
-        except (CommandError, LookupError, ValueError):  # if it cannot be read, to wait is safe
+        except CommandError, LookupError, ValueError:  # if it cannot be read, to wait is safe
             found = [True]
         if is_due and any(found):
             last = number

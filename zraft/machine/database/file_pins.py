@@ -8,7 +8,6 @@ active afterwards.
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 
@@ -24,8 +23,8 @@ MAX_CHANGED_BYTES = 32 << 20
 MAX_WAL_BYTES = 256 << 20
 SYNC_BYTES = 4 << 20
 
-RunQuery: TypeAlias = Callable[[Ctx, bytes], bytes]
-Attempt: TypeAlias = Callable[[RunQuery, Ctx, bytes], bytes]
+type RunQuery = Callable[[Ctx, bytes], bytes]
+type Attempt = Callable[[RunQuery, Ctx, bytes], bytes]
 """Runs a query in the node, or gives up with `CommandError(LONG_QUERY)`."""
 
 

@@ -108,7 +108,7 @@ class DurableRunner:
             try:
                 self._open(directories.prepare(name))
                 self._check_last_note()
-            except (UnusableStateError, OSError):
+            except UnusableStateError, OSError:
                 self.close()
                 raise
 

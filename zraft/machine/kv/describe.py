@@ -42,7 +42,7 @@ def entry_text(payload: bytes) -> str:
         if entry.type != EntryType.COMMAND:
             return ""
         command = decode_command(entry.body)
-    except (DecodeError, CommandError):
+    except DecodeError, CommandError:
         return ""
     if private := _PRIVATE.match(getattr(command, "key", b"")):
         return private[1].decode()

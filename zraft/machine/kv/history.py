@@ -26,7 +26,7 @@ from collections import deque
 from collections.abc import Iterator
 from itertools import accumulate, pairwise
 from operator import itemgetter
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from zraft.machine.base import CommandError, Steps, run_steps
 from zraft.machine.kv import refusals
@@ -34,8 +34,6 @@ from zraft.machine.kv.items import Item, Stored, to_item
 from zraft.machine.kv.pins import Pins
 from zraft.machine.levels import LEAP
 from zraft.machine.table import Table
-
-T = TypeVar("T")
 
 Change = tuple[bytes, Stored | None]
 """A key and the item that the change replaced; None if there was none, or it is compacted."""
@@ -294,7 +292,7 @@ class History:
         self.begin(revision + 1, log_time_ms)
         self._drop(self._count_old(revision, log_time_ms))
 
-    def record(self, work: Steps[T], changes: int, revision: int, log_time_ms: int) -> Steps[T]:
+    def record[T](self, work: Steps[T], changes: int, revision: int, log_time_ms: int) -> Steps[T]:
         """Run the work that follows `revision`; if it makes many `changes`, in a bulk block.
 
         The retention applies only when the next block is full. Until then, watchers can read the

@@ -308,7 +308,7 @@ def encode_result(fields: tuple[object, ...]) -> bytes:
 def _result(data: bytes, count: int) -> list[Any]:
     try:
         fields = msgpack.unpackb(data, max_str_len=0, max_map_len=0, max_ext_len=0)
-    except (ValueError, TypeError, msgpack.exceptions.UnpackException, RecursionError):
+    except ValueError, TypeError, msgpack.exceptions.UnpackException, RecursionError:
         raise DecodeError("an answer is not a result of the key-value store") from None
     if type(fields) is not list or len(fields) < count:
         raise DecodeError("a result of the key-value store is too short")

@@ -73,7 +73,7 @@ def decode_addressed(body: bytes) -> Addressed:
         _, name, call, key, token = split_addressed(body)
         fence = Fence(key, token) if key or token else NO_FENCE
         addressed: Addressed = new_record(Addressed, (name.decode(), call, fence))
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         raise CommandError(NOT_A_CALL) from None
     return addressed
 

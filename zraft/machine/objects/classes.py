@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from annotationlib import Format
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, nullcontext, suppress
 from copy import deepcopy
@@ -11,19 +12,13 @@ from typing import (
     TYPE_CHECKING,
     Any,
     Concatenate,
-    Generic,
     NamedTuple,
-    ParamSpec,
     Self,
-    TypeAlias,
-    TypeVar,
     cast,
     get_origin,
     get_type_hints,
     overload,
 )
-
-from annotationlib import Format
 
 from zraft import clock
 from zraft.errors import ConfigError
@@ -35,13 +30,9 @@ from zraft.machine.objects.fields import VIEWS, declared_in_class
 from zraft.machine.objects.hints import evaluate_class, evaluate_function
 from zraft.machine.objects.values import Codec, advice_for
 
-P = ParamSpec("P")
-R = TypeVar("R")
-Object = TypeVar("Object", bound="Replicated")
-
-Proxy: TypeAlias = Object
+type Proxy[Object: Replicated] = Object
 """To a type checker, a blocking proxy is an instance of the class."""
-AsyncProxy: TypeAlias = type[Object]
+type AsyncProxy[Object: Replicated] = type[Object]
 """`AsyncProxy[Shop]` is the type of a proxy for asyncio, whose methods you await.
 
 To a type checker, it is the class itself: see `Method.__get__`.
@@ -137,7 +128,7 @@ class Signature(NamedTuple):
     equal_result: EqualCodec
 
 
-class Method(Generic[P, R]):
+class Method[**P, R]:
     """One version of a command or a query."""
 
     def __init__(self, function: Callable[..., R], marker: Marker) -> None:
@@ -302,9 +293,11 @@ class Marker:
         self.name = name
 
     @overload
-    def __call__(self, function: Callable[Concatenate[Any, Ctx, P], R], /) -> Method[P, R]: ...
+    def __call__[R, **P](
+        self, function: Callable[Concatenate[Any, Ctx, P], R], /
+    ) -> Method[P, R]: ...
     @overload
-    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
+    def __call__[R, **P](self, function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
     @overload
     def __call__(self, /, *, version: int = 1, name: str = "") -> Marker: ...
     def __call__(self, function: Any = None, /, *, version: int = 1, name: str = "") -> Any:
@@ -334,12 +327,12 @@ if TYPE_CHECKING:
     # To a type checker, `client.watch(kind)` is the class too, since a descriptor has no third
     # type. So what a query returns through the class can be awaited, and also iterated.
 
-    class QueryCall(Coroutine[Any, Any, R], Iterator[R], AsyncIterator[R]):
+    class QueryCall[R](Coroutine[Any, Any, R], Iterator[R], AsyncIterator[R]):
         """A call of a query through a proxy for asyncio, or through a watcher."""
 
         async def aclose(self) -> None: ...
 
-    class QueryMethod(Method[P, R]):
+    class QueryMethod[**P, R](Method[P, R]):
         """How a type checker sees a query."""
 
         @overload
@@ -352,11 +345,13 @@ if TYPE_CHECKING:
         """How a type checker sees `@query`."""
 
         @overload
-        def __call__(
+        def __call__[R, **P](
             self, function: Callable[Concatenate[Any, Ctx, P], R], /
         ) -> QueryMethod[P, R]: ...
         @overload
-        def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> QueryMethod[P, R]: ...
+        def __call__[R, **P](
+            self, function: Callable[Concatenate[Any, P], R], /
+        ) -> QueryMethod[P, R]: ...
         @overload
         def __call__(self, /, *, version: int = 1, name: str = "") -> QueryMarker: ...
         def __call__(self, function: Any = None, /, *, version: int = 1, name: str = "") -> Any: ...
@@ -396,7 +391,7 @@ state. It sees every command that was acknowledged before the call, unless the c
 A query may take `ctx: zraft.Ctx` first, and the options `version=` and `name=`, like a `command`.
 """
 
-AnyMethod: TypeAlias = Method[..., Any]
+type AnyMethod = Method[..., Any]
 
 
 @cache

@@ -110,7 +110,7 @@ def _is_builtin(kind: type, method: str) -> bool:
 def _text(error: Any) -> str:
     try:
         return str(error._zraft_own.__str__(error))
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except AttributeError, LookupError, TypeError, ValueError:
         return Exception.__str__(error)
 
 

@@ -252,7 +252,7 @@ def _declared_in_init(kind: type) -> dict[str, Any]:
     for base in reversed(kind.__mro__[:-1]):
         try:
             source = inspect.getsource(vars(base)["__init__"])
-        except (KeyError, OSError):
+        except KeyError, OSError:
             continue  # a field that needed it will be refused for having no type
         written = {}
         for node in ast.walk(ast.parse(f"class Indented:\n{source}")):

@@ -251,7 +251,7 @@ class ObjectMachine:
         instance._zraft_call = state
         try:
             value = method.bind(instance, state.ctx)(**arguments)
-        except (CallAborted, QueryTimeout):
+        except CallAborted, QueryTimeout:
             raise
         except BaseException as error:  # it is the result of the call
             if method.writes and self._rules.stops_node(error):

@@ -123,7 +123,7 @@ class ObjectTable:
         try:
             _, encoded_name, call, fence_key, fence_token = split_addressed(command)
             name = encoded_name.decode()
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             return False, NOT_A_CALL.encode()
         if name not in self._digests:
             return False, no_class(name, self._digests).encode()

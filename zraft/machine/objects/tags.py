@@ -69,7 +69,7 @@ def untag_moment(kind: type[datetime | time], content: object) -> datetime | tim
     if isinstance(written, str):
         try:
             zone = ZoneInfo(written)
-        except (KeyError, OSError):
+        except KeyError, OSError:
             raise ValueError(f"this host does not know the time zone {written}") from None
     elif written is not None:
         offset, name = written[0] * _MICROSECOND, written[1]

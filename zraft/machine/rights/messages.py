@@ -3,7 +3,7 @@
 Each request is an array that begins with its type. None of these types is one of the store's.
 """
 
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 
@@ -17,7 +17,6 @@ ROOT = "root"
 """The role of admins, which need not be added, and the user that `EnableAuth` needs."""
 SECRET_BYTES = 32
 
-T = TypeVar("T")
 _Hash = Annotated[bytes, msgspec.Meta(max_length=128)]
 
 
@@ -183,7 +182,7 @@ def decode_query(body: bytes) -> Query:
         raise CommandError(refusals.MALFORMED) from None
 
 
-def decode_answer(body: bytes, kind: type[T]) -> T:
+def decode_answer[T](body: bytes, kind: type[T]) -> T:
     """Decode the answer to a query, or a chunk of a snapshot; DecodeError."""
     try:
         return msgspec.msgpack.decode(body, type=kind)

@@ -44,7 +44,7 @@ def interval(start: bytes, end: bytes | None) -> tuple[bytes, bytes]:
 class KeySet:
     """A union of ranges and of other sets. It shares those: thousands of users may have a role."""
 
-    def __init__(self, ranges: Iterable[KeyRange], others: Iterable["KeySet"] = ()) -> None:
+    def __init__(self, ranges: Iterable[KeyRange], others: Iterable[KeySet] = ()) -> None:
         edges: list[bytes] = []  # starts and ends in turn, ascending
         for start, end in sorted(interval(*one) for one in ranges):
             if edges and start <= edges[-1]:
@@ -86,7 +86,7 @@ class Rights:
     """All that some rights and roles permit."""
 
     def __init__(
-        self, rights: Sequence[Right], roles: Sequence["Rights"] = (), *, is_admin: bool = False
+        self, rights: Sequence[Right], roles: Sequence[Rights] = (), *, is_admin: bool = False
     ) -> None:
         if is_admin:
             rights = [Right(*ALL_KEYS, Mode.READWRITE)]

@@ -167,7 +167,7 @@ class NodeFaults:
     def _is_healed(self, fault_id: str) -> bool:
         try:
             record = msgspec.json.decode(Path(self._record).read_bytes(), type=_Record)
-        except (OSError, msgspec.MsgspecError):
+        except OSError, msgspec.MsgspecError:
             return False  # no supervisor has started this process
         return fault_id in record.healed
 

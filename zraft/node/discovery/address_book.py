@@ -155,7 +155,7 @@ class AddressBook:
         self._reloaded_ms = now_ms
         try:
             cluster = read_cluster_file(self._directory)
-        except (NotRunning, StorageError):
+        except NotRunning, StorageError:
             return
         self.cluster = cluster
         self.where.set_local(local_members(cluster))

@@ -68,7 +68,7 @@ class Gossip:
         """
         try:
             address = str(NodeAddress.parse(here.address.decode()))
-        except (ControlError, UnicodeDecodeError):
+        except ControlError, UnicodeDecodeError:
             raise DecodeError("a Here without an address") from None
         self._where.move(here.src, address)
         if here.members:

@@ -20,7 +20,7 @@ from functools import partial
 from itertools import chain, islice, repeat
 from operator import is_
 from types import CellType, FunctionType, MappingProxyType, ModuleType, SimpleNamespace
-from typing import Any, TypeAlias
+from typing import Any
 
 from zraft.machine.own_modules import own_modules
 
@@ -33,7 +33,7 @@ _IMMUTABLE = (str, bytes, int, float, type(None))
 _SELF_CACHING = (Enum, EnumMeta, logging.Filterer)  # also if a class of the user's extends them
 _BOOKKEEPING = ("__", "_zraft")  # Python and zraft add such attributes on first use
 
-_Reader: TypeAlias = Callable[[list[Any]], tuple[Iterable[int], Iterable[object]]]
+type _Reader = Callable[[list[Any]], tuple[Iterable[int], Iterable[object]]]
 """Returns the sizes and the direct contents of objects of one kind. It runs none of their code."""
 
 

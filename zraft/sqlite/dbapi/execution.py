@@ -49,7 +49,7 @@ class Execution:
         try:
             for _ in cursor.execute(self._statement.sql):
                 pass
-        except (apsw.SQLError, apsw.AuthError, apsw.BindingsError):
+        except apsw.SQLError, apsw.AuthError, apsw.BindingsError:
             # These roll nothing back. If the transaction is gone, the statement before ended it.
             self._handle.transactions.settle()
             raise

@@ -1,9 +1,6 @@
 """The one way back into a connection that is in a call: from code that the program has given it."""
 
 from collections.abc import Callable
-from typing import TypeVar
-
-Result = TypeVar("Result")
 
 
 class ReentryGuard:
@@ -22,7 +19,7 @@ class ReentryGuard:
         self.groups: set[object] = set()
         """The aggregates that have not ended. After an error, APSW drops them without a call."""
 
-    def run(self, function: Callable[..., Result], *arguments: object) -> Result:
+    def run[Result](self, function: Callable[..., Result], *arguments: object) -> Result:
         """Call a function with the door open."""
         was_open = self.is_open
         try:

@@ -113,7 +113,7 @@ class WriteLock:
         except (PermissionDenied, Unsupported) as error:  # the second: a key with the role reader
             self.note_released()
             raise errors.read_only(error) from error
-        except (Unavailable, Busy, Full):  # the put has certainly had no effect
+        except Unavailable, Busy, Full:  # the put has certainly had no effect
             self.note_released()
             raise
         except InvalidCommand:  # the lease has ended, which its renewal has not noticed yet

@@ -23,7 +23,7 @@ import re
 import struct
 import zlib
 from enum import IntEnum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgpack
 
@@ -45,7 +45,7 @@ _END = struct.Struct("<QI")
 RECORD_BYTES = _RECORD.size
 END_BYTES = RECORD_BYTES + _END.size
 
-Chunk: TypeAlias = tuple[str, bytes]
+type Chunk = tuple[str, bytes]
 """The name of a section, and one chunk of it."""
 
 

@@ -19,7 +19,7 @@ import contextlib
 import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from zraft.core.model import EntryId, SnapshotMeta
 from zraft.errors import CorruptLogError, DecodeError, StorageError, VersionError
@@ -51,7 +51,7 @@ from zraft.storage.snapshots.reader import (
 WRITING_NAME = f"writing{SUFFIX_TEMPORARY}"
 INCOMING_NAME = f"incoming{SUFFIX_TEMPORARY}"
 
-Publish: TypeAlias = Callable[[GrowingFile, SnapshotMeta], None]
+type Publish = Callable[[GrowingFile, SnapshotMeta], None]
 """Renames a complete file to its final name and makes it the newest snapshot."""
 
 

@@ -169,7 +169,7 @@ def _format_of(head: list[tuple[int, str]]) -> Format:
         raise LineError(number, "this object spans several lines", why, "convert it: jq -c . FILE")
     try:
         fields = msgspec.json.decode(first, type=_FormatFields)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return "zraft"  # its reader reports the error
     if fields.op is None and fields.f is not None:
         return "jepsen-json"

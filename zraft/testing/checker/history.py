@@ -24,7 +24,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from types import TracebackType
-from typing import Annotated, Any, BinaryIO, Literal, TypeVar, get_args
+from typing import Annotated, Any, BinaryIO, Literal, get_args
 
 import msgspec
 
@@ -44,7 +44,6 @@ Number = Annotated[int, msgspec.Meta(ge=-MAX_NUMBER, le=MAX_NUMBER)]
 """A time or a revision. The checkers use larger numbers for "never"."""
 
 MAX_HISTORY_BYTES = 256 << 20
-T = TypeVar("T")
 _RAW_BYTE = re.compile("[\udc80-\udcff]")
 
 EXAMPLE = '{"process":1,"op":"put","key":"k","value":"v","invoke":1,"return":2,"status":"ok"}'
@@ -245,7 +244,7 @@ def _drain_lines(pieces: deque[bytes]) -> Iterator[str]:
         yield last
 
 
-def decode_lines(lines: Iterable[tuple[int, str]], decode: Callable[[bytes], T]) -> Iterator[T]:
+def decode_lines[T](lines: Iterable[tuple[int, str]], decode: Callable[[bytes], T]) -> Iterator[T]:
     """Decode numbered JSON lines, skipping blank ones. LineError names a bad line."""
     for number, text in lines:
         if text.strip():
@@ -255,7 +254,7 @@ def decode_lines(lines: Iterable[tuple[int, str]], decode: Callable[[bytes], T])
                 raise LineError(number, error.what, error.why or "", error.try_) from None
 
 
-def read_decoded(path: Path, decode: Callable[[bytes], T]) -> list[T]:
+def read_decoded[T](path: Path, decode: Callable[[bytes], T]) -> list[T]:
     """Decode all lines of a file that a run recorded, without a size limit.
 
     Raises:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from enum import IntEnum
 from functools import cache
-from typing import TypeAlias
 
 
 class Kind(IntEnum):
@@ -29,7 +28,7 @@ class Kind(IntEnum):
     BUSY = 16  # the member handles the move's input together with its next one
 
 
-Budget: TypeAlias = tuple[int, ...]
+type Budget = tuple[int, ...]
 """A count for each `Kind`."""
 
 

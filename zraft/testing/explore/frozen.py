@@ -18,13 +18,13 @@ from functools import cache
 from itertools import chain
 from operator import attrgetter
 from random import Random
-from typing import Any, TypeAlias
+from typing import Any
 
 from zraft.core.messages import AppendEntries
 from zraft.core.model import Entries
 from zraft.protocol.entries import EntryCodec
 
-Frozen: TypeAlias = tuple[Any, ...]
+type Frozen = tuple[Any, ...]
 
 SHARED = (int, float, str, bytes, frozenset, type(None), Enum, EntryCodec, Random, tuple)
 """Values that are not copied. A search's `Random` has no state, and a tuple with a mutable part

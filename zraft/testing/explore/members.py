@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Sequence
 from enum import IntEnum
 from random import Random
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from zraft.core import invariants
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
@@ -29,10 +29,8 @@ from zraft.testing.rafttest.sending import CheckedSenders
 from zraft.testing.rafttest.strict_cluster import take_reads
 from zraft.testing.rafttest.views import View, view_of
 
-T = TypeVar("T", bound=Hashable)
 
-
-class Table(Generic[T]):
+class Table[T: Hashable]:
     """Gives each distinct value a number, counted from 0."""
 
     def __init__(self) -> None:

@@ -13,7 +13,7 @@ single messages, while the usual ones take only a few moves.
 from __future__ import annotations
 
 import re
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from zraft._pickling import PicklableError
 from zraft.core.model import MemberId
@@ -26,13 +26,13 @@ from zraft.testing.rafttest.playing import FAILURES, describe
 MAX_HOPS = 100
 MAX_MESSAGES = 100  # in one hop
 
-World: TypeAlias = tuple[int, ...]
+type World = tuple[int, ...]
 """The number of the history, and then the state of each member: its id is its position."""
 
-Trail: TypeAlias = "tuple[Trail, int, Ending, tuple[int, ...]] | None"
+type Trail = "tuple[Trail, int, Ending, tuple[int, ...]] | None"
 """The steps of a move, as a linked list: the steps before; the input, its ending, what it sent."""
 
-Result: TypeAlias = tuple[World, tuple[Kind, ...], Trail]
+type Result = tuple[World, tuple[Kind, ...], Trail]
 """One way in which a move can end, and what it spends beside its input."""
 
 _FLUSH, _CRASH, _BUSY = Ending
@@ -187,6 +187,6 @@ class Moves:
         return tuple(now)
 
 
-_Branch: TypeAlias = (
+type _Branch = (
     "tuple[list[int], tuple[int, ...], tuple[int, ...], int, int, int, tuple[Kind, ...], Trail]"
 )

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from zraft.testing.explore.budget import Budget, Kind, covers, spend
 from zraft.testing.explore.inputs import elections
@@ -17,10 +17,10 @@ from zraft.testing.explore.members import Input, Members
 from zraft.testing.explore.moves import Moves, Options, Result, Trail, Violation, World, part_in
 from zraft.testing.explore.profiles import Profile
 
-Way: TypeAlias = tuple[Budget, int]
+type Way = tuple[Budget, int]
 """How a world was reached: the budget that is left, and the messages that were sent, as bits."""
 
-Level: TypeAlias = dict[World, list[Way]]
+type Level = dict[World, list[Way]]
 
 
 class Finding(NamedTuple):

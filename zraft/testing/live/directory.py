@@ -7,7 +7,6 @@ import shutil
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -19,8 +18,6 @@ from zraft.inputs.text import printable
 
 TRACEBACK = b"Traceback (most recent call last)"
 DOCUMENT_BYTES = 16 << 20
-
-T = TypeVar("T")
 
 
 def make_directory(root: Path, title: str, seed: int | None = None) -> Path:
@@ -91,7 +88,7 @@ def gateway_bugs(directory: Path) -> list[str]:
     ]
 
 
-def read_document(path: Path, kind: type[T], what: str) -> T:
+def read_document[T](path: Path, kind: type[T], what: str) -> T:
     """Read a JSON file of a run directory.
 
     Raises:

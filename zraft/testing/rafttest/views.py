@@ -6,7 +6,7 @@ A bare core's snapshot holds every entry that it covers, so a view has the whole
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from zraft.core.model import Configuration, HardState, MemberId
 from zraft.core.state import RaftState
@@ -18,7 +18,7 @@ from zraft.testing.rafttest.safety import all_entries
 
 _CODEC = EntryCodec()
 
-Log: TypeAlias = tuple[tuple[int, bytes], ...]
+type Log = tuple[tuple[int, bytes], ...]
 """Term and payload of each entry; position 0 is index 1."""
 
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from math import isnan, nan
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeAliasType
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -23,7 +23,6 @@ from pydantic import (
     computed_field,
     model_validator,
 )
-from typing_extensions import TypeAliasType
 
 from zraft.client.values.job_values import check_job_type, decode_job, encode_job, fingerprint
 from zraft.errors import DecodeError

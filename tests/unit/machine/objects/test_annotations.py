@@ -147,14 +147,14 @@ def test_the_class_of_a_value_may_hide_types_too(base, decorate, kind):
 def test_a_type_may_be_defined_later_where_python_allows_that():
     def define():
         class Store(zraft.Replicated):
-            items: list[Later]  # noqa: F821
+            items: list[Later]
 
             @zraft.command
-            def add(self, new: Later) -> None: ...  # noqa: F821
+            def add(self, new: Later) -> None: ...
 
             def list(self): ...
 
-        Later = int  # noqa: N806, F841
+        Later = int  # noqa: N806
         return Store
 
     expected = {"field items": "list[int]", "command add": "version 1[none, int]"}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Annotated, NamedTuple, TypeVar, cast
+from typing import Annotated, NamedTuple, cast
 
 from zraft.advice import suggest
 from zraft.cli.commands.fault.effects import expected_effects
@@ -36,7 +36,6 @@ app = noun(
 SILENT_HOSTS = "the supervisors there do not answer"
 
 _RATE = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(%?)")
-Choice = TypeVar("Choice", bound=str)
 For = Annotated[
     str | None, option("TIME", "Heal the fault after this time, e.g. 10s.", names="--for")
 ]
@@ -142,7 +141,9 @@ def parse_ms(text: str, flag: str) -> int:
     return int(text) if text.isdecimal() and len(text) < 10 else parse_duration_ms(text, flag)
 
 
-def parse_choice(text: str, flag: str, choices: Sequence[Choice], noun: str = "") -> Choice:
+def parse_choice[Choice: str](
+    text: str, flag: str, choices: Sequence[Choice], noun: str = ""
+) -> Choice:
     """Return the choice that `text` names; ControlError if there is none."""
     if text not in choices:
         what = f'{flag}: no {noun} "{text}"' if noun else f'{flag}: no "{text}"'

@@ -177,7 +177,7 @@ def local_time(ts: str) -> str:
     """Return the local time of day of a timestamp, in milliseconds."""
     try:
         moment = datetime.fromisoformat(ts).astimezone()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return f"{ts[:12]:<12}"
     return f"{moment:%H:%M:%S}.{moment.microsecond // 1000:03d}"
 
@@ -186,7 +186,7 @@ def local_day(line: Line) -> date | None:
     """Return the local date of a line, if it has a valid one."""
     try:
         return datetime.fromisoformat(str(line.fields.get("ts"))).astimezone().date()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

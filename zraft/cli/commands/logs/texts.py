@@ -46,7 +46,7 @@ def event_and_text(fields: Fields) -> tuple[str, str]:
             text = _message(fields)
         elif remark := _remark(fields):
             text += f" ({remark})"
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         pass  # a line without the usual fields keeps its own sentence
     if fields.get("skipped"):
         text += f" (and {fields['skipped']} like it)"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 _SQLITE_ROOT = "sqlite/"  # as in `zraft.sqlite.store.layout`, whose import needs APSW
 TIMEOUT_MS = 30_000  # a query may compute for 10 s, and may wait for others first
 
-Expected = TypeVar("Expected")
 
 _decode_answer = msgspec.msgpack.Decoder(shell.ShellAnswer).decode
 
@@ -69,7 +68,9 @@ class RemoteClass:
             )
             raise
 
-    def ask(self, request: shell.ShellRequest | shell.Sql, expected: type[Expected]) -> Expected:
+    def ask[Expected](
+        self, request: shell.ShellRequest | shell.Sql, expected: type[Expected]
+    ) -> Expected:
         """Return a node's answer; raise ControlError if the user has to correct the request."""
         try:
             answer = _decode_answer(self.query(shell.encode_request(request)))

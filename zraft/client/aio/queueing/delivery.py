@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from datetime import datetime
 from functools import cached_property
-from typing import Any, Generic, cast
+from typing import Any, cast
 
 from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
 from zraft.client.recipes.job_keys import QueueKeys, claim_of, due_ms_of, origin_of
-from zraft.client.values.job_info import Value, as_datetime
+from zraft.client.values.job_info import as_datetime
 from zraft.client.values.job_values import decode_job
 from zraft.client.values.transactions import Branch
 from zraft.errors import ControlError, LockLost
@@ -17,7 +17,7 @@ from zraft.inputs.text import printable
 from zraft.machine.kv.results import KeyValue
 
 
-class AsyncDelivery(Generic[Value]):
+class AsyncDelivery[Value = Any]:
     """A job that one worker has claimed. Like a lock, it can be the `fence` of a proxy.
 
     async with queue.consume() as job:

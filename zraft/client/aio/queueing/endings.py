@@ -132,7 +132,7 @@ class AsyncEndings:
                 result = await self._client.once().kv.transact(t.txn)
             except OutcomeUnknown as unknown:
                 result = await self._persist(delivery, True, t.txn, unknown)
-        except (OutcomeUnknown, SessionExpired):
+        except OutcomeUnknown, SessionExpired:
             raise
         except ZraftError:
             return None
@@ -284,7 +284,7 @@ class AsyncEndings:
             return (await send(txn)).succeeded
         try:
             return (await send(txn._replace(then=[*txn.then, *errors]))).succeeded
-        except (Full, TooLargeError):
+        except Full, TooLargeError:
             kept, is_denied = [one for one in errors if isinstance(one, Delete)], False
         except InvalidCommand as refusal:
             kept, is_denied = [], isinstance(refusal, PermissionDenied)

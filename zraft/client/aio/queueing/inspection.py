@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from zraft.client.aio.kv import SCAN_ATTEMPTS, first_page
 from zraft.client.aio.queueing.cluster_time import known_time
@@ -46,10 +46,8 @@ MAX_OWN_IDS = 5_000  # only a scan finds the `id=` of a job
 MAX_PRIORITIES = 100  # each one costs `heads` a read
 _END = b"\xff"  # after all slots
 
-Result = TypeVar("Result")
 
-
-async def _at_one_revision(
+async def _at_one_revision[Result](
     client: AsyncBaseClient,
     key: bytes,
     timeout: float | None,
@@ -143,7 +141,7 @@ class AsyncInspector:
         self._kind = kind
         self._options: dict[str, Any] = {"revision": revision, "timeout": timeout}
 
-    async def pinned(self, read: Callable[[AsyncInspector], Awaitable[Result]]) -> Result:
+    async def pinned[Result](self, read: Callable[[AsyncInspector], Awaitable[Result]]) -> Result:
         """Make all reads of `read` see one revision, so that no job is missed or seen twice."""
         client, timeout = self._client, self._timeout
         at = partial(AsyncInspector, client, self._name, timeout, self._kind)

@@ -6,11 +6,11 @@ from __future__ import annotations
 import threading
 from datetime import datetime
 from functools import cached_property
-from typing import Any, Generic, cast
+from typing import Any, cast
 
 from zraft.client.sync.leases import WHY_LOST, KeyLease
 from zraft.client.recipes.job_keys import QueueKeys, claim_of, due_ms_of, origin_of
-from zraft.client.values.job_info import Value, as_datetime
+from zraft.client.values.job_info import as_datetime
 from zraft.client.values.job_values import decode_job
 from zraft.client.values.transactions import Branch
 from zraft.errors import ControlError, LockLost
@@ -18,7 +18,7 @@ from zraft.inputs.text import printable
 from zraft.machine.kv.results import KeyValue
 
 
-class Delivery(Generic[Value]):
+class Delivery[Value = Any]:
     """A job that one worker has claimed. Like a lock, it can be the `fence` of a proxy.
 
     with queue.consume() as job:

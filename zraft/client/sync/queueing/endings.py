@@ -133,7 +133,7 @@ class Endings:
                 result = self._client.once().kv.transact(t.txn)
             except OutcomeUnknown as unknown:
                 result = self._persist(delivery, True, t.txn, unknown)
-        except (OutcomeUnknown, SessionExpired):
+        except OutcomeUnknown, SessionExpired:
             raise
         except ZraftError:
             return None
@@ -285,7 +285,7 @@ class Endings:
             return (send(txn)).succeeded
         try:
             return (send(txn._replace(then=[*txn.then, *errors]))).succeeded
-        except (Full, TooLargeError):
+        except Full, TooLargeError:
             kept, is_denied = [one for one in errors if isinstance(one, Delete)], False
         except InvalidCommand as refusal:
             kept, is_denied = [], isinstance(refusal, PermissionDenied)

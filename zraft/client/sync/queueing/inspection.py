@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from zraft.client.sync.kv import SCAN_ATTEMPTS, first_page
 from zraft.client.sync.queueing.cluster_time import known_time
@@ -47,10 +47,8 @@ MAX_OWN_IDS = 5_000  # only a scan finds the `id=` of a job
 MAX_PRIORITIES = 100  # each one costs `heads` a read
 _END = b"\xff"  # after all slots
 
-Result = TypeVar("Result")
 
-
-def _at_one_revision(
+def _at_one_revision[Result](
     client: BaseClient,
     key: bytes,
     timeout: float | None,
@@ -144,7 +142,7 @@ class Inspector:
         self._kind = kind
         self._options: dict[str, Any] = {"revision": revision, "timeout": timeout}
 
-    def pinned(self, read: Callable[[Inspector], Result]) -> Result:
+    def pinned[Result](self, read: Callable[[Inspector], Result]) -> Result:
         """Make all reads of `read` see one revision, so that no job is missed or seen twice."""
         client, timeout = self._client, self._timeout
         at = partial(Inspector, client, self._name, timeout, self._kind)

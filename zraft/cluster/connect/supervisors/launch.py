@@ -337,7 +337,7 @@ def _read_line(ready: object, deadline_ms: int) -> bytes | None:
 def _decode(line: bytes) -> _ReadyLine | None:
     try:
         return msgspec.json.decode(line, type=_ReadyLine)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return None
 
 

@@ -10,7 +10,7 @@ alone.
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -20,8 +20,6 @@ from zraft.protocol.supervisor import LastExit
 from zraft.system import processes
 from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.topology.holders import NODE_PROGRAM, find_holders
-
-T = TypeVar("T")
 
 
 class Owner(NamedTuple):
@@ -188,9 +186,9 @@ def last_exit_of(directory: Path, pid: int) -> LastExit:
     return noted if noted is not None and noted.pid == pid else LastExit(pid=pid)
 
 
-def read_json(path: Path, shape: type[T]) -> T | None:
+def read_json[T](path: Path, shape: type[T]) -> T | None:
     """Return what a process has noted in a file; None if that is missing or damaged."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=shape)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         return None  # fall back on the lock and the command line

@@ -46,7 +46,7 @@ def variables_to_keep(directory: Path, pid: int, environ: Mapping[str, str]) -> 
         if recorded_config(read_cluster_file(directory)).machine == Machine():
             return {}
         theirs = psutil.Process(pid).environ()
-    except (ZraftError, psutil.Error):
+    except ZraftError, psutil.Error:
         return {}
     lacking = sorted(theirs.keys() - environ.keys())
     return {name: theirs[name] for name in lacking if not is_of_installation(name)}

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Generic, Literal, NamedTuple, TypeVar, cast
+from typing import Literal, NamedTuple, cast
 
 import msgspec
 
@@ -11,10 +11,9 @@ from zraft.protocol.node import DIVERGENCE_CAUSES
 
 Severity = Literal["critical", "warning", "note"]
 State = Literal["stopped", "no_quorum", "degraded", "ok"]
-AdviceT = TypeVar("AdviceT", bound=Text)
 
 
-class Problem(msgspec.Struct, Generic[AdviceT], frozen=True, kw_only=True):
+class Problem[AdviceT: Text](msgspec.Struct, frozen=True, kw_only=True):
     """Something that is wrong with a cluster; or, as a note, that an operator has chosen or begun.
 
     `code` is stable, and `zraft explain CODE` describes it. The `subject` is `cluster`, nodes such
@@ -28,7 +27,7 @@ class Problem(msgspec.Struct, Generic[AdviceT], frozen=True, kw_only=True):
     text: str
     advice: AdviceT
 
-    def rendered(self, advisor: Advisor) -> "Problem[str]":
+    def rendered(self, advisor: Advisor) -> Problem[str]:
         """Return it with advice that can be pasted into a shell."""
         advice = advisor.render(self.advice)
         return cast("Problem[str]", msgspec.structs.replace(self, advice=advice))

@@ -22,7 +22,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from zraft.core.quorum import reached_by_quorum
 from zraft.core.raft import Raft
@@ -46,7 +45,7 @@ class ReadBatch:
     index: int = 0  # once it is confirmed
 
 
-LeaderCommit: TypeAlias = tuple[int, int, int]
+type LeaderCommit = tuple[int, int, int]
 """A commit index, with the time and term in which a leader sent it."""
 
 

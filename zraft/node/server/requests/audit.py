@@ -131,7 +131,7 @@ class RefusalAudit:
             if request.flags & Flag.WAIT and is_watched_query(request):
                 body = decode_watched_query(body).query
             decoded, needs = self._replica.guard.decode(body, is_command=is_write)
-        except (CommandError, DecodeError):
+        except CommandError, DecodeError:
             decoded, needs = None, Needs()
         if decoded is None:
             return "command" if is_write else "query", needs

@@ -192,6 +192,6 @@ def _queried_class(request: Request) -> str | None:
     try:
         if request.flags & Flag.QUERY:
             query = decode_watched_query(query).query
-    except (CommandError, DecodeError):
+    except CommandError, DecodeError:
         return None
     return class_in(query)

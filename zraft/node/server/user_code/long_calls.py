@@ -12,7 +12,6 @@ commit.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from zraft.core.raft import Raft
 from zraft.machine.inner_iterations import inner_iterations
@@ -20,8 +19,6 @@ from zraft.machine.limits import query_timer
 from zraft.machine.replica import Replica
 from zraft.node.server.iteration import inner_iteration_ms
 from zraft.node.server.user_code.ports import InnerIterationPort
-
-T = TypeVar("T")
 
 ELECTION_ITERATION_MS = 2
 """The interval during an election, each of whose messages waits for an iteration."""
@@ -55,7 +52,7 @@ class LongCalls:
         """During an inner iteration, for how long the call has run."""
         return (self.clock_ns() - self._began_ns) // 1_000_000
 
-    def call(self, function: Callable[..., T], *arguments: object, is_entry: bool = False) -> T:
+    def call[T](self, function: Callable[..., T], *arguments: object, is_entry: bool = False) -> T:
         """Call a function whose offers run inner iterations; raise what one of those has raised.
 
         The core and the router must be between two of their steps, as they are in `Server.flush`.

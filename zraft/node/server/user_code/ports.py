@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class WorkerPort(Protocol):
     """The process that runs long queries. No method waits."""
 
-    attempt: "Attempt"
+    attempt: Attempt
     """Runs a query in the node, and interrupts it if it is a long one."""
 
     @property
@@ -33,7 +33,7 @@ class WorkerPort(Protocol):
         """Go missing if a job might see other variables of the user's modules than the node has."""
         ...
 
-    def begin(self, job: "Job") -> None:
+    def begin(self, job: Job) -> None:
         """Start a job. It gets one answer, even if the worker dies, unless it is cancelled."""
         ...
 
@@ -41,7 +41,7 @@ class WorkerPort(Protocol):
         """Give up the job, if it has no answer yet."""
         ...
 
-    def receive(self) -> "Answer | None":
+    def receive(self) -> Answer | None:
         """Return the job's answer if it has come. Call this in each full iteration."""
         ...
 
@@ -65,7 +65,7 @@ class UserCodePorts(NamedTuple):
     """Without it, a long call blocks the node."""
     worker: WorkerPort | None = None
     """Without it, no query is interrupted."""
-    scanner: "Scanner | None" = None
+    scanner: Scanner | None = None
     """Checks the copy of a database. Without it, that takes one long step."""
     spare_bytes: Callable[[], int] = lambda: sys.maxsize
     """Returns the free space beyond the disk's reserve."""

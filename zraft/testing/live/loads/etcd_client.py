@@ -11,7 +11,6 @@ import asyncio
 import base64
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import closing
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
@@ -25,8 +24,6 @@ from zraft.testing.live.loads.etcd_connections import (
     Json,
     JsonConnection,
 )
-
-Kind = TypeVar("Kind", bound=Connection)
 
 TIMEOUT_FACTOR = 1.5  # of the timeout that the gateway is told, so that its own verdict can arrive
 
@@ -117,7 +114,7 @@ class EtcdClient:
         connection = self._idle[node, kind] = await self._connect(node, kind)
         return connection
 
-    async def _connect(self, node: str, kind: type[Kind]) -> Kind:
+    async def _connect[Kind: Connection](self, node: str, kind: type[Kind]) -> Kind:
         url = urlsplit(self._urls[node])
         try:
             async with asyncio.timeout(self._timeout_ms / 1000):

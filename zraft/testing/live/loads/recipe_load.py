@@ -138,7 +138,7 @@ class QueueUser(_User):
                     until_ns=await self._client.hold(self._draws, lambda: job.left),
                     status="unknown",
                 )
-        except (TimedOut, LockLost):
+        except TimedOut, LockLost:
             status = "fail"
         except RequestError as error:
             status = outcome_of(error)

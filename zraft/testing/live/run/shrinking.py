@@ -51,7 +51,7 @@ class Shrinking:
                 self._search()
         except _OutOfRuns:
             self._shrunk.ended = "budget"
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             self._shrunk.ended = "interrupted"
         except ZraftError as error:  # the result so far has cost many runs
             self._tell(f"shrinking cannot go on: {printable(error.what)}")

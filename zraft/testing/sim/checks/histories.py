@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 from zraft.core.messages import Message
 from zraft.core.model import MemberId
@@ -40,7 +40,7 @@ class _Entry(NamedTuple):
     payload: bytes
 
 
-_Log: TypeAlias = list[_Entry]
+type _Log = list[_Entry]
 """From index 1 on, with what snapshots have replaced. Never changed in place."""
 
 

@@ -43,7 +43,7 @@ class LockRequest(NamedTuple):
     flags: Flag = Flag.NONE
 
 
-Process = Generator[LockRequest | None, bytes, None]
+Process = Generator[LockRequest | None, bytes]
 """Yields a request and gets its answer, or yields None to pause."""
 
 

@@ -46,7 +46,7 @@ SHORT_MS = (100, 900)
 TTL_MS = (3_000, 12_000)
 ATTEMPT_US = 10_000_000  # the client's longest wait for an attempt, and some backoff
 
-Process = Generator[int | None, Any, None]
+Process = Generator[int | None, Any]
 """Yields the id of its request and gets the outcome, or yields None to pause."""
 
 

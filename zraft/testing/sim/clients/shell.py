@@ -19,7 +19,6 @@ from zraft.testing.sim.env.backlog import Backlog
 from zraft.testing.sim.env.network import CLUSTER
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.env.scheduler import Arguments
     from zraft.testing.sim.scene import Scene
 
 CONNECT_US = 300
@@ -89,7 +88,7 @@ class ClientShell(ABC):
     def _on_received(self, key: MemberId, replies: list[Reply]) -> None:
         self._checks.on_replies(key, replies)
 
-    def _puts_off(self, begin: Callable[[*Arguments], None], *args: *Arguments) -> bool:
+    def _puts_off[*Arguments](self, begin: Callable[[*Arguments], None], *args: *Arguments) -> bool:
         """During an idle stretch, schedule `begin(*args)` after it, and return True."""
         if self._scheduler.now_us >= self.idle_until_us:
             return False

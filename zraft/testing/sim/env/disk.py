@@ -18,7 +18,7 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from zraft.core.model import Random
 from zraft.faults.power import SECTOR_BYTES, surviving_changes, surviving_share
@@ -97,7 +97,7 @@ class _Directory:
             node.lose(random)
 
 
-_Node: TypeAlias = "_File | _Directory"
+type _Node = "_File | _Directory"
 
 
 def _update(old: dict[str, _Node], names: dict[str, _Node | None]) -> None:

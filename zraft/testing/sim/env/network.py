@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
 from zraft.core.model import MemberId
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from zraft.testing.sim.env.origins import Origin
     from zraft.testing.sim.scene import Scene
 
-FrameInFlight: TypeAlias = "tuple[Link, Any, Message, int, Origin | None, int]"
+type FrameInFlight = "tuple[Link, Any, Message, int, Origin | None, int]"
 """A frame's link, payload and message, its sender's incarnation, its origin, and when it left."""
 
 _BULK, _PEER = Lane.BULK, Lane.PEER

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import Any, TypeVarTuple
-
-Arguments = TypeVarTuple("Arguments")
+from typing import Any
 
 
 class Scheduler:
@@ -27,13 +25,15 @@ class Scheduler:
         self._heap: list[tuple[int, int, Callable[..., object], tuple[Any, ...]]] = []
         self._planned = 0
 
-    def at(self, when_us: int, handler: Callable[[*Arguments], object], *args: *Arguments) -> None:
+    def at[*Arguments](
+        self, when_us: int, handler: Callable[[*Arguments], object], *args: *Arguments
+    ) -> None:
         """Call `handler(*args)` at `when_us`, or next if that time has passed."""
         self._planned += 1
         when_us = when_us if when_us > self.now_us else self.now_us  # faster than max()
         heappush(self._heap, (when_us, self._planned, handler, args))
 
-    def after(
+    def after[*Arguments](
         self, delay_us: int, handler: Callable[[*Arguments], object], *args: *Arguments
     ) -> None:
         """Call `handler(*args)` in `delay_us`."""

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeAlias
 
 from zraft.core.model import (
     Configuration,
@@ -36,7 +35,7 @@ from zraft.testing.sim.trace import Violation
 CLUSTER_ID = 0x5A52414654  # any number: all frames and files of a world carry it
 
 
-Change: TypeAlias = tuple[HardState | None, Entries | None] | SnapshotMeta | EntryId
+type Change = tuple[HardState | None, Entries | None] | SnapshotMeta | EntryId
 """One part of a batch: a save, an installed snapshot, or a compaction point."""
 
 

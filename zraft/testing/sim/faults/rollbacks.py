@@ -124,7 +124,7 @@ class Rollbacks:
         node.crash(power=False, how=how)
         try:
             node.outdated = shadow_of(node.member_id, image, node.shadow.committed_terms)
-        except (CorruptLogError, ForeignDataError):
+        except CorruptLogError, ForeignDataError:
             self._scene.note(f"refused {node.member_id}  # by its own files")
             return
         trial = self._trials[node.member_id] = _Trial(node, node.disk, scheduler.now_us, {})
