@@ -231,6 +231,9 @@ def core() -> Iterable[Path]:
     files = json.loads(run(sys.executable, "-c", USE_IT))
     paths = sorted({Path(file) for file in files if file})
     imported = [path for path in paths if path.is_relative_to(ROOT / "zraft")]
+    for path in imported:
+        if re.search(r"(?m)^lazy (import|from) ", path.read_text()):
+            fail(f"{path} has a lazy import", "Pyodide has Python 3.14", "import in the function")
     return [*imported, *sorted(LESSONS.iterdir()), *sorted(TEXTS.iterdir())]
 
 

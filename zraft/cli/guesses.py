@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+lazy from difflib import SequenceMatcher
 
 from zraft.errors import did_you_mean
 
@@ -133,8 +134,6 @@ def by_spelling(noun: Sequence[str], word: str, verbs: Sequence[str]) -> str | N
 
 
 def _is_typo(word: str, verb: str) -> bool:
-    from difflib import SequenceMatcher
-
     if verb.startswith(word) or len(word) == len(verb) == 3:
         return True
     return SequenceMatcher(None, word, verb).ratio() >= MIN_TYPO_LIKENESS

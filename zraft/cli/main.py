@@ -16,9 +16,22 @@ from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any
+lazy import importlib
+lazy import shutil
+lazy import textwrap
+
+lazy import typer
+lazy from typer.main import get_command
 
 from zraft._version import __version__
 from zraft.system.import_guard import guard
+lazy from zraft.cli.commands.cluster.status import short_status
+lazy from zraft.cli.errors import SystemFailure, render_bug, render_error
+lazy from zraft.cli.held_warnings import why_with_warnings
+lazy from zraft.cli.options import SETTINGS, ZraftGroup
+lazy from zraft.cli.output import Output, displayed
+lazy from zraft.errors import ControlError, ZraftError
+lazy from zraft.system import needs_wsl
 
 INTRODUCTION = f"""\
 zraft {__version__}: Raft with real processes. Start a cluster, kill its leader, read the logs.
@@ -205,9 +218,6 @@ def _prepare_streams() -> None:
 
 def _refused(error: OSError, arguments: Sequence[str]) -> int:
     """Report an error of the operating system, which is not a bug in zraft."""
-    from zraft.cli.errors import SystemFailure, render_error
-    from zraft.cli.held_warnings import why_with_warnings
-
     what = f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror or error)
     failure = SystemFailure(what, why=why_with_warnings("the operating system refused it", error))
     return render_error(failure, _error_output(arguments))
@@ -215,19 +225,10 @@ def _refused(error: OSError, arguments: Sequence[str]) -> int:
 
 def _point_to_wsl(error: Exception, arguments: Sequence[str]) -> int:
     """Report that a command needs something that Python lacks on Windows."""
-    from zraft.cli.errors import render_error
-    from zraft.system import needs_wsl
-
     return render_error(needs_wsl(str(error)), _error_output(arguments))
 
 
 def _run(arguments: list[str]) -> int:
-    import typer
-
-    from zraft.cli.errors import render_error
-    from zraft.cli.held_warnings import why_with_warnings
-    from zraft.errors import ControlError, ZraftError
-
     program = make_program()
     try:
         # not `program.main`: it ends with 1 when the reader closes the pipe
@@ -253,7 +254,6 @@ def _run(arguments: list[str]) -> int:
 
 def make_program() -> Any:
     """Return the whole command tree. It imports the module of a noun on first use."""
-    from zraft.cli.options import SETTINGS, ZraftGroup
 
     class Program(ZraftGroup):
         """All nouns."""
@@ -283,10 +283,6 @@ def load_command(name: str) -> Any:
     """Return the command of a noun; None if there is no such noun."""
     if name not in NOUNS and name not in VERBS:
         return None
-    import importlib
-
-    from typer.main import get_command
-
     paths = MODULES.get(name, (name,))
     modules = [importlib.import_module(f"zraft.cli.commands.{path}") for path in paths]
     return get_command(modules[0].app)
@@ -294,8 +290,6 @@ def load_command(name: str) -> Any:
 
 def _error_output(arguments: Sequence[str]) -> Any:
     """Return the output for an error, even if the flags themselves are wrong."""
-    from zraft.cli.output import Output
-
     arguments = [word.replace("JSON", "json") for word in _own(arguments)]
     form = "json" if "--json" in arguments or _has_json_form(arguments) else "table"
     return Output(
@@ -326,9 +320,6 @@ def _welcome() -> int:
     name = environ.get("ZRAFT_CLUSTER") or "default"
     is_selected = environ.get("ZRAFT_CLUSTER") or not environ.get("ZRAFT_ACCESS_FILE")
     if is_selected and (_state_root() / name / "cluster.toml").exists():
-        from zraft.cli.commands.cluster.status import short_status
-        from zraft.cli.output import displayed
-
         sys.stdout.write(displayed(short_status(name, environ), keeps_lines=True))
     lines = [INTRODUCTION]
     for title, commands in GROUPS.items():
@@ -341,9 +332,6 @@ def _welcome() -> int:
 def _write_help(text: str) -> None:
     """Write the program's help. On a terminal, a long line continues under its last column."""
     if sys.stdout.isatty():
-        import shutil
-        import textwrap
-
         width = shutil.get_terminal_size().columns
         for line in text.splitlines():
             indent = len(line) - len(line.rpartition("  ")[2])
@@ -369,8 +357,6 @@ def _report_bug(
     """Report a bug in zraft and where its report is. The interpreter exits with 1 after this."""
     if issubclass(kind, KeyboardInterrupt):
         return
-    from zraft.cli.errors import render_bug
-
     arguments = sys.argv[1:]
     if {"-d", "--debug"}.intersection(_own(arguments)):
         sys.__excepthook__(kind, error, trace)

@@ -39,6 +39,8 @@ from zraft.topology.paths import (
     refuse_empty_choice,
     selected_cluster,
 )
+lazy from zraft.cluster.connect.named_file import refresh
+lazy from zraft.topology.paths import read_cluster
 
 SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
@@ -152,11 +154,7 @@ class CommandContext(typer.Context):
 
     def cluster_file(self) -> ClusterFile:
         """Return the cluster's description; raise NotRunning if there is no such cluster."""
-        from zraft.topology.paths import read_cluster
-
         if self.cluster == ACCESS_FILE_CLUSTER:
-            from zraft.cluster.connect.named_file import refresh
-
             refresh(self.environ)
         return read_cluster(self.directory)
 

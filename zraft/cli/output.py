@@ -22,6 +22,8 @@ from functools import cached_property
 from itertools import islice
 from typing import Any, Literal, TextIO
 
+lazy from rich.cells import cell_len
+
 from zraft import clock
 from zraft.advice import Advisor, Text
 from zraft.cli.held_warnings import HeldWarnings
@@ -339,8 +341,6 @@ def text_width(text: str) -> int:
     """Return how many columns of a terminal a text takes."""
     if text.isascii():
         return len(text)
-    from rich.cells import cell_len
-
     return cell_len(text)
 
 

@@ -12,6 +12,7 @@ from zraft.cli.options import CommandContext
 from zraft.cli.parameters import argument, option
 from zraft.cluster.connect.targets import ResolvedTargets as ResolvedTargets  # noqa: PLC0414
 from zraft.cluster.connect.targets import select
+lazy from zraft.cluster.control import Cluster
 
 Targets = Annotated[
     list[str],
@@ -29,6 +30,4 @@ def resolve_targets(
     run: CommandContext, targets: Sequence[str], expect_term: int | None, seed: int | None
 ) -> ResolvedTargets:
     """Ask all nodes and resolve the targets."""
-    from zraft.cluster.control import Cluster
-
     return select(Cluster.open(run.cluster, run.environ), targets, expect_term, seed)

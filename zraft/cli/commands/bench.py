@@ -7,7 +7,7 @@ import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, cast
+from typing import Annotated, cast
 
 import msgspec
 
@@ -23,10 +23,13 @@ from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, check_runs, connected
 from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
 from zraft.system.interrupts import exit_on_signals
 from zraft.transport.deadlines import IdleTimeout
-
-if TYPE_CHECKING:
-    from zraft.bench.generator import Histogram, Load, Tally
-    from zraft.client.values.arguments import ReadConsistency
+lazy from zraft.bench.failover import time_failover
+lazy from zraft.bench.generator import Histogram, Load, Tally, generate, succeeded, total
+lazy from zraft.bench.generators import start_generators
+lazy from zraft.client.values.arguments import ReadConsistency
+lazy from zraft.cluster.connect.supervisors.record import recorded_config
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.config import BUILT_IN_MACHINE
 
 CONSISTENCIES = ("linearizable", "lease", "stale")
 PERCENTILES = {"p50": 50, "p90": 90, "p95": 95, "p99": 99, "p99.9": 99.9, "max": 100}
@@ -84,9 +87,6 @@ def run(
     It writes keys of its own below zraft-bench/, and deletes them at the end. Like any writes,
     these push older revisions out of the store's history. Exit 8: not every request succeeded.
     """
-    from zraft.bench.generator import Load, total
-    from zraft.bench.generators import start_generators
-
     if consistency not in CONSISTENCIES:
         raise usage_error(f'--consistency: no kind "{consistency}"', CONSISTENCIES, consistency)
     duration_ms = parse_duration_ms(duration, "--duration")
@@ -122,10 +122,6 @@ def run(
 @contextmanager
 def _own_keys(run: CommandContext, load: Load) -> Iterator[None]:
     """Try one request of each kind, and write the keys that will be read; delete all at the end."""
-    from zraft.bench.generator import generate, succeeded
-    from zraft.cluster.connect.supervisors.record import recorded_config
-    from zraft.config import BUILT_IN_MACHINE
-
     machine = recorded_config(run.cluster_file()).machine.name
     if machine != BUILT_IN_MACHINE:
         raise ControlError(
@@ -275,10 +271,6 @@ def failover(
     Each round waits until all nodes have caught up, sends SIGKILL to the leader, and starts it
     again, also if you press Ctrl-C. It changes no data, and works with any state machine.
     """
-    from zraft.bench.failover import time_failover
-    from zraft.bench.generator import Histogram
-    from zraft.cluster.control import Cluster
-
     _check_picture(picture)
     check_runs(run, run.cluster_file())
     cluster, timeout_ms = Cluster.open(run.cluster, run.environ), run.timeout_ms(ROUND_TIMEOUT_MS)

@@ -24,6 +24,13 @@ from zraft.cli.output import MODES, document_of
 from zraft.cli.parameters import argument
 from zraft.errors import ZraftError
 from zraft.topology.paths import cluster_dir, read_cluster_file, state_root
+lazy from zraft.cli.main import make_program
+lazy from zraft.cluster.connect.targets import WORDS
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.events.catalog import EVENTS
+lazy from zraft.faults.crashpoints import POINTS
+lazy from zraft.lab.exercises.catalog import EXERCISES
+lazy from zraft.lab.lesson import load, names
 
 app = noun(
     "completion",
@@ -134,8 +141,6 @@ def words(
     ),
 ) -> None:
     """Print the words that may come next, one per line. The completion scripts call this."""
-    from zraft.cli.main import make_program
-
     given = typed or [""]
     found = list(suggest(make_program(), given, run.environ))
     document = document_of(
@@ -246,8 +251,6 @@ def _values(
 
 
 def _targets(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
-    from zraft.cluster.connect.targets import WORDS
-
     with contextlib.suppress(ZraftError):
         file = read_cluster_file(cluster_dir(cluster or "default", environ))
         yield from (Completion(name, "a node") for name in file.names)
@@ -263,34 +266,24 @@ def _clusters(environ: Mapping[str, str]) -> Iterator[Completion]:
 
 
 def _faults(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
-    from zraft.cluster.control import Cluster
-
     with contextlib.suppress(ZraftError):
         for fault in Cluster.open(cluster or "default", environ).faults.list():
             yield Completion(fault.id, fault.kind)
 
 
 def _events(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
-    from zraft.events.catalog import EVENTS
-
     yield from (Completion(name, event.meaning) for name, event in EVENTS.items())
 
 
 def _exercises(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
-    from zraft.lab.exercises.catalog import EXERCISES
-
     yield from (Completion(name, one.function) for name, one in EXERCISES.items())
 
 
 def _lessons(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
-    from zraft.lab.lesson import load, names
-
     yield from (Completion(name, load(name).title) for name in names())
 
 
 def _points(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
-    from zraft.faults.crashpoints import POINTS
-
     yield from (Completion(name, text) for name, text in POINTS.items())
 
 

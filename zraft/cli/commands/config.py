@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import msgspec
 import tomli_w
@@ -19,11 +19,31 @@ from zraft.inputs.settings import Settings
 from zraft.inputs.text import escape_controls_in_json
 from zraft.protocol.results import Result
 from zraft.system.files import fsync
-
-if TYPE_CHECKING:
-    from zraft.cluster.checks.settings import Sections
-    from zraft.cluster.settings_resolver import OtherMachine, Resolved
-    from zraft.config import Config
+lazy from zraft.cli.errors import usage_error
+lazy from zraft.cli.shared.values import write_bytes
+lazy from zraft.cluster.checks.settings import Sections, by_key
+lazy from zraft.cluster.connect.supervisors.record import find_cluster, recorded_config
+lazy from zraft.cluster.settings_resolver import (
+    Given,
+    OtherMachine,
+    Resolved,
+    check_new_code,
+    find_machine,
+    resolve_settings,
+)
+lazy from zraft.config import (
+    DEFAULT_FILE,
+    READY_MADE,
+    RECORDED,
+    Config,
+    check_owner,
+    given_keys,
+    load_config,
+    ready_made_file,
+    to_jsonable,
+)
+lazy from zraft.machine.object_settings import found_here
+lazy from zraft.storage.private import sync_names
 
 app = noun(
     "config",
@@ -34,8 +54,6 @@ app = noun(
 
 def _settings_path(text: str) -> Path:
     """Return a path that stands for ready-made settings only if `text` is their bare name."""
-    from zraft.config import READY_MADE
-
     path = Path(text)  # this drops the "./" of "./wan"
     is_mistakable = str(path) in READY_MADE and text not in READY_MADE
     return path.absolute() if is_mistakable else path
@@ -70,14 +88,6 @@ def cluster_settings(
         ConfigError: impossible settings, or a state machine that cannot be loaded.
         ControlError: the cluster has another state machine.
     """
-    from zraft.cluster.settings_resolver import (
-        Given,
-        OtherMachine,
-        check_new_code,
-        resolve_settings,
-    )
-    from zraft.config import given_keys
-
     flags: dict[str, object] = {} if machine is None else {"machine.name": machine}
     if faults is not None:
         flags["testing.faults"] = "allowed" if faults else "refused"
@@ -113,8 +123,6 @@ def temporary_settings(
     Raises:
         ConfigError: impossible settings, or a state machine that cannot be loaded.
     """
-    from zraft.cluster.settings_resolver import Given, resolve_settings
-
     flags = {**overrides, "testing.faults": "allowed"}
     resolved = resolve_settings(Given(file or {}, variables, flags, objects=objects))
     _warn(run, resolved)
@@ -123,8 +131,6 @@ def temporary_settings(
 
 def _recorded(run: CommandContext) -> Config | None:
     """Return the settings of the cluster; None if there is no such cluster yet."""
-    from zraft.cluster.connect.supervisors.record import find_cluster, recorded_config
-
     cluster = find_cluster(run.directory)
     return None if cluster is None else recorded_config(cluster)
 
@@ -155,8 +161,6 @@ def effective_settings(run: CommandContext, file: Path | None) -> EffectiveSetti
     If settings were given here (a file, the environment), these are what `up` would use now;
     without any, a cluster that exists keeps those that it has recorded.
     """
-    from zraft.config import RECORDED, given_keys, load_config, to_jsonable
-
     base = None
     with contextlib.suppress(ConfigError):  # settings that cannot be used are still shown, below
         base = _recorded(run)
@@ -198,8 +202,6 @@ def show(
     Flags override the environment, and that overrides ./zraft.toml, or else the settings that the
     cluster has recorded. Other keys have their defaults.
     """
-    from zraft.cluster.checks.settings import by_key
-
     result = effective_settings(run, file)
 
     def human() -> None:
@@ -244,10 +246,6 @@ def init(
     All keys of the default file are commented out, so that you keep getting the defaults of newer
     versions for what you do not change.
     """
-    from zraft.cli.errors import usage_error
-    from zraft.config import DEFAULT_FILE, READY_MADE, ready_made_file
-    from zraft.storage.private import sync_names
-
     if source not in READY_MADE:
         raise usage_error(f'--from: no settings "{source}"', READY_MADE, source)
     path = file or Path(DEFAULT_FILE)
@@ -296,11 +294,6 @@ def validate(
     ),
 ) -> None:
     """Check a settings file without the environment. Exit 78 if it is invalid."""
-    from zraft.cluster.checks.settings import by_key
-    from zraft.cluster.settings_resolver import Resolved, find_machine
-    from zraft.config import DEFAULT_FILE, check_owner, load_config, to_jsonable
-    from zraft.machine.object_settings import found_here
-
     path = file or Path(DEFAULT_FILE)
     if file is None and path.exists():
         check_owner(path)
@@ -321,8 +314,6 @@ def validate(
 
 def _print_toml(run: CommandContext, text: str) -> None:
     """Print UTF-8 in any locale. What could control a terminal gets JSON's escapes, as in TOML."""
-    from zraft.cli.shared.values import write_bytes
-
     write_bytes(run.out, escape_controls_in_json(text).encode())
 
 

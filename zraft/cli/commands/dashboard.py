@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -25,9 +25,22 @@ from zraft.cli.stdout import STDOUT_PATHS, make_file_private
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.text import install_hint, printable
 from zraft.web.tokens import Permission, wait_for_tokens
-
-if TYPE_CHECKING:
-    from zraft.recordings.building import PageRecording
+lazy from zraft.cli.commands.sim.explore import play_file
+lazy from zraft.cluster.connect.ports import HIGHEST_PORT, can_bind
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.recordings.building import (
+    LOGS,
+    PageRecording,
+    of_check,
+    of_logs,
+    of_script,
+    of_seed,
+)
+lazy from zraft.testing.rafttest.recorder import ScriptRecorder
+lazy from zraft.testing.sim.recorder import Recorder
+lazy from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port
+lazy from zraft.topology.paths import LOOPBACK
+lazy from zraft.web.export import one_file
 
 START_TIMEOUT_MS = 15_000
 
@@ -53,10 +66,6 @@ def dashboard_address(run: CommandContext, http: str | None) -> str | None:
         ControlError: `--http off` was given.
         ConfigError: the `web` extra is not installed.
     """
-    from zraft.cluster.connect.ports import HIGHEST_PORT, can_bind
-    from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port
-    from zraft.topology.paths import LOOPBACK
-
     if find_spec("uvicorn") is None:
         raise ConfigError("this zraft was installed without its web part", try_=install_hint("web"))
     if http == "off":
@@ -90,8 +99,6 @@ def open_(
 
     Any user of this machine who has the link can use the page's controls.
     """
-    from zraft.cluster.control import Cluster
-
     cluster = Cluster.open(run.cluster, run.environ)
     if not any(row.pid for row in cluster.table().values()):
         raise NotRunning(
@@ -176,8 +183,6 @@ def _write_page(
     run: CommandContext, file: str, recording: PageRecording, *, is_private: bool
 ) -> None:
     """Write the recording as one HTML file, and print a summary."""
-    from zraft.web.export import one_file
-
     page = one_file(recording).encode()
     if _is_stdout(file):
         if is_private:
@@ -246,9 +251,6 @@ def _record_seed(
     broken: str | None,
     last_ms: int | None,
 ) -> PageRecording:
-    from zraft.recordings.building import of_seed
-    from zraft.testing.sim.recorder import Recorder
-
     recorder = Recorder()
     outcome = simulate(run, seed, Scenario(time, nodes, broken), steps=1, listener=recorder)
     return of_seed(outcome, recorder, last_ms)
@@ -260,10 +262,6 @@ def _is_script(from_: str) -> bool:
 
 
 def _record_script(file: str, broken: str | None, since: str | None) -> PageRecording:
-    from zraft.cli.commands.sim.explore import play_file
-    from zraft.recordings.building import of_script
-    from zraft.testing.rafttest.recorder import ScriptRecorder
-
     if since is not None:
         raise ControlError("--since is not for an interaction file", why="its steps take no time")
     recorder = ScriptRecorder()
@@ -274,8 +272,6 @@ def _record_script(file: str, broken: str | None, since: str | None) -> PageReco
 
 
 def _record_logs(run: CommandContext, from_: str | None, last_ms: int | None) -> PageRecording:
-    from zraft.recordings.building import LOGS, of_check, of_logs
-
     if from_ is None:
         run.cluster_file()  # raises if there is no such cluster
         return of_logs(run.directory, last_ms)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec import UNSET, UnsetType
 
@@ -17,9 +16,27 @@ from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import printable
 from zraft.protocol.results import Result
-
-if TYPE_CHECKING:
-    from zraft.cluster.provision.hosts_file import HostsFile
+lazy from zraft.cli.shared.hosts import hosts_path
+lazy from zraft.cli.stdout import make_file_private
+lazy from zraft.cluster.connect.ports import LAST_FIRST_PORT, parse_host, parse_http
+lazy from zraft.cluster.connect.view import ClusterView
+lazy from zraft.cluster.logs.service import ServiceLog
+lazy from zraft.cluster.provision import container
+lazy from zraft.cluster.provision.forming import HostSpec, run_host
+lazy from zraft.cluster.provision.hosts_file import (
+    HostsFile,
+    new_entries,
+    packing_warnings,
+    read_hosts_file,
+    render_hosts_file,
+    write_keys,
+)
+lazy from zraft.cluster.provision.locate import search
+lazy from zraft.cluster.provision.rekey import rekey as change_key
+lazy from zraft.cluster.provision.renew import host_code
+lazy from zraft.cluster.provision.service import install as install_unit
+lazy from zraft.cluster.provision.service import reload as reload_service
+lazy from zraft.cluster.provision.service import unit_for
 
 REKEY_TIMEOUT_MS = 60_000
 
@@ -45,9 +62,6 @@ def install(
     only_print: bool = switch("Show the systemd unit and change nothing.", names="--print"),
 ) -> None:
     """Have systemd start this machine's nodes at boot. It runs as you and needs no root."""
-    from zraft.cluster.provision.service import install as install_unit
-    from zraft.cluster.provision.service import unit_for
-
     run.cluster_file()  # refuses a cluster that is not there
     unit = unit_for(run.cluster, Path(sys.argv[0]).absolute(), run.environ)
     done = [] if only_print else install_unit(unit)
@@ -92,15 +106,8 @@ def run_(
     zraft cluster down --here. As the first process of a container, it stops them before it exits.
     The main events go to stderr, as JSON lines.
     """
-    from zraft.cluster.provision import container
-
     if container.is_pid_1():
         container.exit_on_stop_signals()
-
-    from zraft.cli.shared.hosts import hosts_path
-    from zraft.cluster.connect.ports import parse_host, parse_http
-    from zraft.cluster.logs.service import ServiceLog
-    from zraft.cluster.provision.forming import HostSpec, run_host
 
     with closing(ServiceLog(run.directory, quiet=run.out.quiet)) as log:
         try:
@@ -139,8 +146,6 @@ def reload(run: CommandContext) -> None:
 
     This is the ExecReload= of the unit: run systemctl reload zraft. The nodes keep running.
     """
-    from zraft.cluster.provision.service import reload as reload_service
-
     result = Reloaded(reload_service(run.environ))
     run.out.result(result, lambda: None)  # the service's log has only JSON lines
 
@@ -161,10 +166,6 @@ def find_(
     It works on a host, and with an access file. A host that is found passes on the addresses that
     it knows; the members that are still missing are named.
     """
-    from zraft.cluster.connect.ports import parse_host
-    from zraft.cluster.connect.view import ClusterView
-    from zraft.cluster.provision.locate import search
-
     places = [parse_host(address, "zraft host find", ours=False) for address in addresses]
     cluster = ClusterView.open(run.cluster, run.environ)
     with run.out.working("searching"):
@@ -209,9 +210,6 @@ def code(run: CommandContext) -> None:
 
     The code holds this host's address and public key. It is no secret, and grants nothing.
     """
-    from zraft.cluster.connect.view import ClusterView
-    from zraft.cluster.provision.renew import host_code
-
     text = str(host_code(ClusterView.open(run.cluster, run.environ)))
     result = Code(run.cluster, text)
 
@@ -254,10 +252,6 @@ def keys(
     Give the whole file to each of them: zraft host run --hosts FILE. Then bootstrap the cluster
     with zraft cluster up on the first one. With --into, that host does so by itself, for a day.
     """
-    from zraft.cli.stdout import make_file_private
-    from zraft.cluster.connect.ports import LAST_FIRST_PORT
-    from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
-
     if add is not None and into is not None:
         raise ControlError(
             "--add and --into exclude each other",
@@ -279,8 +273,6 @@ def _public(file: HostsFile) -> list[dict[str, str]]:
 
 
 def _write_keys(run: CommandContext, file: HostsFile, directory: Path) -> int:
-    from zraft.cluster.provision.hosts_file import packing_warnings, write_keys
-
     file = write_keys(file, run.cluster, directory)
     warnings = packing_warnings(directory)
     path = str(directory.absolute())
@@ -303,7 +295,6 @@ def rekey(run: CommandContext) -> None:
     Its nodes restart once. It refuses if too few of the other hosts are up. If it is interrupted,
     run the same command again to resume.
     """
-    from zraft.cluster.provision.rekey import rekey as change_key
 
     def warn(text: str) -> None:
         run.out.message(f"warning: {printable(text)}")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+lazy from msgspec.structs import replace
+
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import CommandContext, command, noun
@@ -13,6 +15,12 @@ from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.protocol.results import Result
 from zraft.topology.keys import Role, user_role
+lazy from zraft.cli.shared.users import ask, named_roles
+lazy from zraft.cluster.connect.credentials import render_access_file
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.provision import etcd_keys
+lazy from zraft.cluster.provision.keyring import MAX_LABEL, add_key, list_keys, revoke_keys
+lazy from zraft.machine.rights.messages import GetUser, UserInfo
 
 app = noun(
     "key",
@@ -67,12 +75,6 @@ def add(
 
     Move the file to the other machine and install it there: zraft cluster use prod.zraft.
     """
-    from msgspec.structs import replace
-
-    from zraft.cluster.connect.credentials import render_access_file
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.keyring import MAX_LABEL, add_key
-
     role = role.strip().lower()
     if role not in ROLES:
         raise usage_error(f'--role: no role "{printable(role)}"', ROLES, role)
@@ -112,9 +114,6 @@ def add(
 
 
 def _id_of(run: CommandContext, user: str) -> int:
-    from zraft.cli.shared.users import ask
-    from zraft.machine.rights.messages import GetUser, UserInfo
-
     return ask(run, GetUser(user), UserInfo).user.id
 
 
@@ -122,9 +121,6 @@ def _add_for_etcd(
     run: CommandContext, label: str, role: Role, certificate: Path | None, common_name: str | None
 ) -> int:
     """Authorize the credential that the flags ask for; without either, a new password."""
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.provision import etcd_keys
-
     cluster, timeout_ms = Cluster.open(run.cluster, run.environ), run.timeout_ms(TIMEOUT_MS)
     if certificate is not None:
         new = etcd_keys.for_certificate(cluster.file, label, role, certificate)
@@ -150,10 +146,6 @@ def _add_for_etcd(
 @command(app, "key list", examples=["zraft key list", "zraft key list --json"])
 def list_(run: CommandContext) -> None:
     """List the keys that have access: hosts, machines, invitations."""
-    from zraft.cli.shared.users import named_roles
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.keyring import list_keys
-
     cluster = Cluster.open(run.cluster, run.environ)
     result = list_keys(cluster, run.timeout_ms(TIMEOUT_MS))
 
@@ -180,10 +172,6 @@ def revoke(
     which: str = argument("LABEL", "The label, or the first digits of a key."),
 ) -> None:
     """Refuse a key from now on, on all nodes. It can't be undone, but you can add a new one."""
-    from zraft.cli.shared.users import named_roles
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.keyring import revoke_keys
-
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working("revoking"):
         gone = revoke_keys(cluster, which, run.timeout_ms(TIMEOUT_MS))

@@ -16,6 +16,7 @@ from zraft.machine.kv.commands import prefix_end
 from zraft.machine.rights import messages
 from zraft.machine.rights.needs import OBJECT_PREFIX
 from zraft.machine.rights.ranges import KeyRange, Mode, Right
+lazy from zraft.client.recipes.wait_queue import KINDS, recipe_prefix
 
 MODES = {mode.name.lower(): mode for mode in Mode}
 
@@ -88,8 +89,6 @@ def revoke(run: CommandContext, role: RoleName, scope: Scope) -> None:
 
 def _ranges(scope: Scope) -> list[KeyRange]:
     """Return the ranges that the flags name."""
-    from zraft.client.recipes.wait_queue import KINDS, recipe_prefix
-
     keys, prefixes, between, names, classes = scope
     starts = [*map(to_bytes, prefixes or ())]
     starts += [recipe_prefix(kind, one).removesuffix(b"/") for one in names or () for kind in KINDS]

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -21,11 +20,18 @@ from zraft.cli.parameters import argument, option
 from zraft.cluster.connect.targets import select
 from zraft.errors import EXIT_DATA, Unavailable
 from zraft.protocol.results import Result
-
-if TYPE_CHECKING:
-    from zraft.cluster.backup.snapshot_files import SnapshotListing
-    from zraft.cluster.backup.snapshots import SectionSize
-    from zraft.cluster.doctor.entries import NamedConfiguration
+lazy from zraft.cluster.backup.snapshot_files import SnapshotListing
+lazy from zraft.cluster.backup.snapshots import (
+    TAKE_TIMEOUT_MS,
+    SectionSize,
+    snapshots_of,
+    take_snapshots,
+    verify_snapshot,
+)
+lazy from zraft.cluster.connect.view import ClusterView
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.doctor.entries import NamedConfiguration
+lazy from zraft.transport.deadlines import Deadline
 
 app = noun(
     "snapshot",
@@ -101,10 +107,6 @@ def take(
     ),
 ) -> None:
     """Take a snapshot now and wait until its file is complete."""
-    from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
-    from zraft.cluster.control import Cluster
-    from zraft.transport.deadlines import Deadline
-
     deadline = Deadline(run.timeout_ms(TAKE_TIMEOUT_MS))
     cluster = Cluster.open(run.cluster, run.environ)
     if not (names := select(cluster, [target]).names):
@@ -129,9 +131,6 @@ def list_(
     ),
 ) -> int:
     """List the snapshots on the disks of all nodes. Exit 65 if one is damaged."""
-    from zraft.cluster.backup.snapshots import snapshots_of
-    from zraft.cluster.connect.view import ClusterView
-
     cluster = ClusterView.open(run.cluster, run.environ)
     for name in nodes or ():
         cluster.file.member_id(name)  # refuses an unknown one
@@ -167,10 +166,6 @@ def show(
 
 def show_snapshot(run: CommandContext, node: str, index: int | None = None) -> int:
     """Run `snapshot show`, which `node inspect NAME snapshot` uses, too."""
-    from zraft.cluster.backup.snapshots import verify_snapshot
-    from zraft.cluster.connect.view import ClusterView
-    from zraft.cluster.doctor.entries import NamedConfiguration
-
     snapshot = verify_snapshot(ClusterView.open(run.cluster, run.environ), node, index)
     shown = Shown(
         cluster=run.cluster,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from typing import Any
+lazy from getpass import getpass
 
 from zraft.advice import suggest
 from zraft.cli.options import CommandContext, command, noun
@@ -14,6 +15,8 @@ from zraft.cli.shared.users import RoleName, UserName, ask, change, print_rights
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.machine.rights import messages
+lazy from zraft.inputs.files import STDIN, read_text
+lazy from zraft.topology.passwords import COUNTED_BYTES, hash_password
 
 MAX_INPUT_BYTES = 4096
 
@@ -47,8 +50,6 @@ def passwd(run: CommandContext, user: UserName) -> None:
 
 
 def _new_hash(run: CommandContext) -> bytes:
-    from zraft.topology.passwords import COUNTED_BYTES, hash_password
-
     password = _read_password(run).encode(errors="surrogateescape")
     if not password or b"\n" in password:
         raise ControlError("a password is one line that is not empty; nothing changed")
@@ -63,10 +64,6 @@ def _new_hash(run: CommandContext) -> bytes:
 
 
 def _read_password(run: CommandContext) -> str:
-    from getpass import getpass
-
-    from zraft.inputs.files import STDIN, read_text
-
     if sys.stdin is None or not sys.stdin.isatty():
         text = read_text(STDIN, what="the password", limit_bytes=MAX_INPUT_BYTES, keep_bytes=True)
         return text.rstrip("\n")

@@ -6,22 +6,20 @@ import platform
 from typing import Any
 
 import typer
+lazy import msgpack
+lazy import zmq
 
 from zraft._version import __version__
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import document_of
+lazy from zraft.protocol.client import PROTOCOL_VERSION
+lazy from zraft.protocol.node import CONTROL_VERSION
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
 
 def version_document() -> dict[str, Any]:
     """Return the versions of zraft and of what it uses."""
-    import msgpack
-    import zmq
-
-    from zraft.protocol.client import PROTOCOL_VERSION
-    from zraft.protocol.node import CONTROL_VERSION
-
     return document_of(
         "zraft.version/1",
         zraft=__version__,

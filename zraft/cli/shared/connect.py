@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zraft.advice import Advice, suggest
 from zraft.cli.options import CommandContext
@@ -21,11 +20,17 @@ from zraft.errors import (
 )
 from zraft.kv_text.values import format_lease
 from zraft.topology.copies import isolate_copy, why_stopped
-
-if TYPE_CHECKING:
-    from zraft.client.sync.client import Client
-    from zraft.client.sync.kv import KvClient
-    from zraft.topology.paths import ClusterFile
+lazy from zraft.cli.shared.status import observe
+lazy from zraft.client.engine.reasons import Reason, reason_of
+lazy from zraft.client.sync.client import Client
+lazy from zraft.client.sync.kv import KvClient
+lazy from zraft.client.values.arguments import DEFAULT_TIMEOUT_S
+lazy from zraft.cluster.connect.targets import select
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.faults.descriptions import one_line
+lazy from zraft.cluster.health.quorum import count_text
+lazy from zraft.topology.paths import ClusterFile
+lazy from zraft.transport.deadlines import IdleTimeout
 
 DEFAULT_TIMEOUT_MS = 5_000
 
@@ -70,8 +75,6 @@ def needing_lease(lease: int) -> Iterator[None]:
 
 def is_missing_lease(error: InvalidCommand) -> bool:
     """Return whether the store refused a write because it does not have the lease."""
-    from zraft.client.engine.reasons import Reason, reason_of
-
     return reason_of(error) is Reason.LEASE_NOT_FOUND
 
 
@@ -118,13 +121,7 @@ def connected(
     if must_run:
         check_runs(run, file)
     if not file.members:  # it runs elsewhere: check whether its nodes have moved
-        from zraft.cluster.control import Cluster
-
         Cluster.open(run.cluster, run.environ)
-    from zraft.client.sync.client import Client
-    from zraft.client.values.arguments import DEFAULT_TIMEOUT_S
-    from zraft.transport.deadlines import IdleTimeout
-
     target = None if at is None else _resolve_at(run, at, file)
     timeout_ms = run.timeout_ms(default_ms or IdleTimeout(DEFAULT_TIMEOUT_MS))
     timeout_s = DEFAULT_TIMEOUT_S if isinstance(timeout_ms, IdleTimeout) else timeout_ms / 1000
@@ -156,9 +153,6 @@ def _resolve_at(run: CommandContext, at: str, file: ClusterFile) -> str:
     """Return the one node that `--at` names, by name or by role."""
     if at in file.names:
         return at
-    from zraft.cluster.connect.targets import select
-    from zraft.cluster.control import Cluster
-
     found = select(Cluster.open(run.cluster, run.environ), [at], seed=None).names
     if len(found) != 1:
         raise ControlError(f'--at: "{at}" matches {plural(len(found), "node")}, not one')
@@ -168,11 +162,6 @@ def _resolve_at(run: CommandContext, at: str, file: ClusterFile) -> str:
 
 def explain(run: CommandContext, error: Unavailable | OutcomeUnknown) -> None:
     """Add the cluster's current status to an error; a stopped cluster becomes NotRunning."""
-    from zraft.cli.shared.status import observe
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.faults.descriptions import one_line
-    from zraft.cluster.health.quorum import count_text
-
     try:
         status = observe(Cluster.open(run.cluster, run.environ), timeout_ms=300)
     except ControlError:  # a client key is not allowed to request the status

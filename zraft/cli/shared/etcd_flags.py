@@ -11,6 +11,7 @@ from zraft.cli.parameters import option, switch
 from zraft.errors import ControlError
 from zraft.inputs.settings import TLS_FILES
 from zraft.inputs.text import printable
+lazy from zraft.cluster.checks.gateways import DEFAULT_LISTEN
 
 Etcd = Annotated[
     str | None,
@@ -44,8 +45,6 @@ class EtcdFlags(NamedTuple):
         Settings without `etcd.listen` keep the recorded address, TLS files and `etcd.insecure`:
         only `--etcd off` closes the ports. A flag for TLS ends `etcd.insecure`.
         """
-        from zraft.cluster.checks.gateways import DEFAULT_LISTEN
-
         if self.listen is not None and self.listen.strip().lower() == "off":
             return dict.fromkeys(("listen", *TLS_FILES), "")
         if not given.get("listen"):

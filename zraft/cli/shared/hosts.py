@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zraft.cli.options import CommandContext
 from zraft.cluster.health.voters import may_fail
 from zraft.errors import ControlError
-
-if TYPE_CHECKING:
-    from zraft.cluster.provision.hosts_file import HostsFile
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.health.quorum import failed_voters
+lazy from zraft.cluster.provision.first_start import admit_clients, admit_hosts
+lazy from zraft.cluster.provision.hosts_file import HostsFile
 
 HOSTS_VARIABLE = "ZRAFT_HOSTS"
 AUTHORIZE_TIMEOUT_MS = 30_000
@@ -31,10 +31,6 @@ def check_absent(absent: Sequence[str] | None, path: Path | None) -> None:
 
 def wait_for_hosts(run: CommandContext, hosts: HostsFile, absent: Sequence[str]) -> list[str]:
     """Authorize all hosts of the file and wait until they vote; return the lines to print."""
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.health.quorum import failed_voters
-    from zraft.cluster.provision.first_start import admit_clients, admit_hosts
-
     cluster = Cluster.open(run.cluster, run.environ)
     timeout_ms = run.timeout_ms(AUTHORIZE_TIMEOUT_MS)
     admit_hosts(cluster, hosts, timeout_ms, run.out.warning)

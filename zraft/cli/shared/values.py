@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zraft.advice import suggest
 from zraft.cli.durations import format_ms
@@ -18,11 +18,10 @@ from zraft.kv_text.values import (
     key_fields,
     lease_id,
 )
-
-if TYPE_CHECKING:
-    from zraft.cli.output import Output
-    from zraft.machine.kv.results import KeyValue
-    from zraft.protocol.client import Answer
+lazy from zraft.cli.output import Output
+lazy from zraft.inputs.files import STDIN, read_bytes, read_text
+lazy from zraft.machine.kv.results import KeyValue
+lazy from zraft.protocol.client import Answer
 
 ENCODINGS = ("utf8", "base64", "hex", "raw")
 MAX_VALUE_BYTES = 1600 << 10  # the largest request
@@ -51,8 +50,6 @@ def parse_value(argument: str, encoding: str | None) -> bytes:
 
 
 def _read_value(encoding: str | None) -> bytes:
-    from zraft.inputs.files import STDIN, read_bytes, read_text
-
     if encoding in {"hex", "base64"}:
         return read_text(STDIN, what="the encoded value", limit_bytes=MAX_ENCODED_BYTES).encode()
     return read_bytes(STDIN, what="the value", limit_bytes=MAX_VALUE_BYTES, error=TooLargeError)

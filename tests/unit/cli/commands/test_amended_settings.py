@@ -102,7 +102,7 @@ def test_config_show_predicts_the_amended_settings(dirs, monkeypatch, capsys):
 
 def skip_the_restarts(monkeypatch):
     result = RestartResult.of([], None, 0, rolling=True)
-    monkeypatch.setattr("zraft.cluster.restart.rolling.check_not_stopped", lambda _: None)
+    monkeypatch.setattr("zraft.cli.commands.cluster.restart.check_not_stopped", lambda _: None)
     monkeypatch.setattr("zraft.cli.commands.cluster.restart._rolling", lambda *_: result)
 
 
@@ -166,7 +166,7 @@ def test_a_host_keeps_its_port_at_a_new_address(dirs):
 
 @pytest.mark.needs("linux")
 def test_a_loopback_cluster_gets_the_usual_ports_with_its_first_address(dirs, monkeypatch):
-    monkeypatch.setattr("zraft.cluster.connect.ports.can_bind", lambda *_: True)
+    monkeypatch.setattr("zraft.cli.commands.dashboard.can_bind", lambda *_: True)
     tcp = msgspec.structs.replace(read_cluster_file(dirs.directory), transport="tcp")
     cluster = creation.with_keys(dirs, tcp)
     assert creation.with_keys(dirs, cluster, own_address(2)).base_port == FIRST_PORT

@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from zraft.advice import Text, suggest
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, plural
 from zraft.cluster.backup.results import VerifyResult
 from zraft.inputs.files import typed_path
-
-if TYPE_CHECKING:
-    from zraft.cluster.backup.etcd_backups import EtcdBackup
-    from zraft.cluster.backup.sqlite.importing import Imported
-    from zraft.cluster.checks.settings import Difference, Sections
-    from zraft.cluster.provision.hosts_file import HostsFile
-    from zraft.topology.addresses import KnownKey
-    from zraft.topology.paths import ClusterFile
+lazy from zraft.cluster.backup.etcd_backups import EtcdBackup, first_names
+lazy from zraft.cluster.backup.sqlite.importing import Imported
+lazy from zraft.cluster.checks.settings import Difference, Sections, differences, value_text
+lazy from zraft.cluster.provision.hosts_file import HostsFile
+lazy from zraft.cluster.provision.keyring import has_key_table
+lazy from zraft.topology.addresses import KnownKey
+lazy from zraft.topology.paths import ClusterFile
 
 COMPARED = {
     "state": "matches the loaded state",
@@ -48,8 +46,6 @@ def _backup_rows(found: VerifyResult) -> list[tuple[str, str]]:
 
 
 def _settings_text(settings: Sections | None) -> str:
-    from zraft.cluster.checks.settings import differences, value_text
-
     if settings is None:
         return "not recorded"
     others = {section: values for section, values in settings.items() if section != "machine"}
@@ -79,8 +75,6 @@ def print_revived_keys(
     Credentials of the etcd API are among them: their rows look like those of access files.
     `roles` says how to show each role.
     """
-    from zraft.cluster.provision.keyring import has_key_table
-
     out = run.out
     if not keys:
         return
@@ -131,8 +125,6 @@ def etcd_contents(backup: EtcdBackup) -> str:
 
 def etcd_left_out(backup: EtcdBackup) -> str:
     """Return what a restore does not take."""
-    from zraft.cluster.backup.etcd_backups import first_names
-
     snapshot = backup.snapshot
     history = f"the history ({plural(snapshot.old_changes, 'change')})"
     if backup.has_users:

@@ -6,7 +6,7 @@ import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from zraft import clock
 from zraft.advice import suggest
@@ -20,10 +20,18 @@ from zraft.cli.shared.before import Before, parse_time
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.text import is_url
 from zraft.inputs.units import format_ms, rounded_size
-
-if TYPE_CHECKING:
-    from zraft.cluster.backup.continuous.chains import ListResult
-    from zraft.cluster.backup.continuous.follow import FollowEvent
+lazy from zraft.client.sync.client import Client
+lazy from zraft.cluster.backup.continuous import fetch as fetching
+lazy from zraft.cluster.backup.continuous import follow as following
+lazy from zraft.cluster.backup.continuous.chains import ListResult, list_chains
+lazy from zraft.cluster.backup.continuous.changes import ChainEnded
+lazy from zraft.cluster.backup.continuous.destinations import open_destination
+lazy from zraft.cluster.backup.continuous.follow import (
+    ChainBegan,
+    ChainDeleted,
+    FollowEvent,
+    Recovered,
+)
 
 Dest = Annotated[str, argument("DEST", "An existing folder, or s3://BUCKET/PREFIX.")]
 LOG_EVERY_MS = 10_000
@@ -48,12 +56,8 @@ def follow(
     It exits if the first full backup fails. Later it reports errors, and tries again. SIGTERM or
     Ctrl-C ends it after a last round. S3 takes its key, region and endpoint from AWS_* variables.
     """
-    from zraft.client.sync.client import Client
-    from zraft.cluster.backup.continuous import follow as operation
-    from zraft.cluster.backup.continuous.destinations import open_destination
-
     timeout_s = run.timeout_ms(REQUEST_TIMEOUT_MS) / 1000
-    spec = operation.FollowSpec(
+    spec = following.FollowSpec(
         cluster=run.cluster,
         environ=run.environ,
         connect=lambda: Client(run.cluster, environ=run.environ, timeout=timeout_s),
@@ -64,7 +68,7 @@ def follow(
         destination=open_destination(dest),
     )
     with _stop_requests() as should_stop:
-        result = operation.follow(
+        result = following.follow(
             spec, TransferReporter(run.out), lambda event: _print_event(event, run.out), should_stop
         )
     text = f"{result.destination} has revision {result.revision}, of {result.time}"
@@ -85,9 +89,6 @@ def list_(
     max_age: str | None = option("TIME", "Exit 8 unless a whole chain is so fresh."),
 ) -> int:
     """List the chains that `backup follow` has stored. It needs no cluster."""
-    from zraft.cluster.backup.continuous.chains import list_chains
-    from zraft.cluster.backup.continuous.destinations import open_destination
-
     max_age_ms = None if max_age is None else _interval_ms(max_age, "--max-age")
     result = list_chains(open_destination(dest), max_age_ms)
     run.out.result(result, lambda: _print_chains(result, run.out))
@@ -115,20 +116,17 @@ def fetch(
 
     It needs no cluster. If a file is missing or damaged, it exits with 65, and writes nothing.
     """
-    from zraft.cluster.backup.continuous import fetch as operation
-    from zraft.cluster.backup.continuous.destinations import open_destination
-
     if path == "-" or is_url(path):
         raise ControlError(
             f'FILE must be a local file, not "{path}"', try_=suggest("backup fetch --help")
         )
-    spec = operation.FetchSpec(
+    spec = fetching.FetchSpec(
         path=Path(path).absolute(),
         before_us=None if before is None else parse_time("--before", before),
         chain=chain,
         destination=open_destination(dest),
     )
-    result = operation.fetch(spec, TransferReporter(run.out))
+    result = fetching.fetch(spec, TransferReporter(run.out))
 
     def human() -> None:
         run.out.line(
@@ -196,9 +194,6 @@ class TransferReporter:
 
 def _print_event(event: FollowEvent, out: Output) -> None:
     """Write a line of a follower's log."""
-    from zraft.cluster.backup.continuous.changes import ChainEnded
-    from zraft.cluster.backup.continuous.follow import ChainBegan, ChainDeleted, Recovered
-
     match event:
         case ChainBegan(file, size_bytes):
             size = rounded_size(size_bytes)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import Annotated, NamedTuple
 
 from zraft.advice import joined, suggest
 from zraft.cli.commands.backup.contents import (
@@ -27,11 +27,21 @@ from zraft.cluster.backup.results import RestoreResult
 from zraft.cluster.backup.revisions import revision_warnings
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import shown_path, typed_path
-
-if TYPE_CHECKING:
-    from zraft.cluster.backup.restore import RestorePlan
-    from zraft.cluster.backup.sources import Source
-    from zraft.cluster.provision.hosts_file import HostsFile
+lazy from zraft.cli.commands.config import cluster_settings
+lazy from zraft.cli.shared.users import named_roles
+lazy from zraft.cluster.backup.restore import (
+    RestorePlan,
+    RestoreSpec,
+    imported_source,
+    plan_restore,
+    restore,
+    settings_of,
+)
+lazy from zraft.cluster.backup.sources import Source, check_sqlite, read_source
+lazy from zraft.cluster.connect.ports import check_own_name, parse_http
+lazy from zraft.cluster.lifecycle.up import UpFailed, UpSpec
+lazy from zraft.cluster.provision.hosts_file import HostsFile, read_hosts_file
+lazy from zraft.config import Config, Testing, to_jsonable
 
 WITH_SETTINGS = "With --with-settings, backup restore takes the backup's instead."
 
@@ -79,9 +89,6 @@ def import_database(
     run: CommandContext, path: Path, flags: RestoreFlags, *, confirmed: bool
 ) -> None:
     """Convert an SQLite file to a temporary backup, and restore that."""
-    from zraft.cluster.backup.restore import imported_source
-    from zraft.cluster.backup.sources import check_sqlite
-
     assert flags.object is not None, "it is an import"
     check_sqlite(path)
     if flags.with_settings or flags.with_users or flags.skip_hash_check:
@@ -113,14 +120,6 @@ def restore_backup(
 
     `source` is given if the backup was just made of an SQLite file, and needs no check.
     """
-    from zraft.cli.commands.config import cluster_settings
-    from zraft.cluster.backup.restore import RestoreSpec, plan_restore, restore, settings_of
-    from zraft.cluster.backup.sources import read_source
-    from zraft.cluster.connect.ports import parse_http
-    from zraft.cluster.lifecycle.up import UpFailed, UpSpec
-    from zraft.cluster.provision.hosts_file import read_hosts_file
-    from zraft.config import Config, Testing, to_jsonable
-
     address, port, bound = _parse_host(flags)
     hosts = None if flags.hosts is None else read_hosts_file(flags.hosts)
     if hosts is not None:
@@ -184,8 +183,6 @@ def restore_backup(
 
 def _parse_host(flags: RestoreFlags) -> tuple[str, int, str | None]:
     """Return the advertised address, its port and the bind address."""
-    from zraft.cluster.connect.ports import check_own_name
-
     check_absent(flags.absent, flags.hosts)
     if flags.hosts is not None and flags.dir is not None:
         raise ControlError(
@@ -238,8 +235,6 @@ def print_restored(
     """Report the restored cluster, how it differs from the saved one, and what to do next."""
 
     def human() -> None:
-        from zraft.cli.shared.users import named_roles
-
         out, cluster, keys = run.out, run.cluster_file(), restored.keys
         backup, etcd, imported = source
         state = f'index {backup.meta.index} of "{backup.origin.cluster}"'

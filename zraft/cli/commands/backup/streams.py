@@ -14,6 +14,7 @@ from zraft.cli.stdout import make_file_private, reserved_stdout
 from zraft.errors import ControlError, StorageError
 from zraft.inputs.files import INPUT_COPY
 from zraft.inputs.text import is_url
+lazy from zraft.cluster.backup.sources import has_known_start, is_sqlite
 
 DASH = "-"
 HEAD_BYTES = 128 << 10  # has the second meta page of a snapshot of etcd whose first is damaged
@@ -50,8 +51,6 @@ def input_file(
 
     Of a stream of another kind, only the head is copied. The caller refuses it as it would a file.
     """
-    from zraft.cluster.backup.sources import has_known_start, is_sqlite
-
     refuse_url(
         file, suggest("backup fetch s3://BUCKET/PREFIX FILE", note="gets a backup from there")
     )

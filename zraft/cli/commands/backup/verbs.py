@@ -22,6 +22,11 @@ from zraft.cli.output import join_and
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.stdout import reserved_stdout
 from zraft.errors import ControlError
+lazy from zraft.client.sync.client import Client
+lazy from zraft.cluster.backup.save import BackupStream, SaveSpec, commit_barrier, save_cluster
+lazy from zraft.cluster.backup.scratch import scratch_directory, scratch_path
+lazy from zraft.cluster.backup.sources import read_source, verify_result
+lazy from zraft.cluster.connect.view import ClusterView
 
 app = noun(
     "backup",
@@ -50,10 +55,6 @@ def save(
 
     The backup holds every write that was acknowledged before the command started.
     """
-    from zraft.client.sync.client import Client
-    from zraft.cluster.backup.save import BackupStream, SaveSpec, commit_barrier, save_cluster
-    from zraft.cluster.connect.view import ClusterView
-
     refuse_url(path, suggest("backup follow s3://BUCKET/PREFIX", note="keeps a copy in S3"))
     begun_ms = clock.now_ms()
     view = ClusterView.open(run.cluster, run.environ)
@@ -93,9 +94,6 @@ def verify(
 
     For a snapshot of etcd, it checks the hash, and says what a restore takes and leaves out.
     """
-    from zraft.cluster.backup.scratch import scratch_directory
-    from zraft.cluster.backup.sources import read_source, verify_result
-
     if extract is not None and extract.exists():
         raise ControlError(f"{extract} exists", try_="--extract with the name of a new directory")
     extract = extract and extract.absolute()  # a class may change the directory when it is imported
@@ -136,8 +134,6 @@ def restore(
     The file may also be a snapshot of etcd, whose keys and leases it takes. With --object, it is an
     SQLite database, whose rows that class gets.
     """
-    from zraft.cluster.backup.scratch import scratch_directory, scratch_path
-
     if flags.dir:  # before a class changes the directory
         flags = flags._replace(dir=str(Path(flags.dir).absolute()))
     # An interrupted restore needs the same path again. No cluster's name has a plus sign.

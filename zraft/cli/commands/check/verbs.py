@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
+lazy import secrets
 
 from zraft import clock
 from zraft.advice import suggest
@@ -19,11 +20,17 @@ from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import name_of
 from zraft.inputs.text import printable
-
-if TYPE_CHECKING:
-    from zraft.testing.checker.formats import ParsedHistory
-    from zraft.testing.checker.linearizability import CheckResult
-    from zraft.testing.checker.store import StoreResult
+lazy from zraft.cli.commands.check.runs import check_broken, check_live
+lazy from zraft.cli.commands.check.verdict import EXIT_OF, verdict_document, write_verdict
+lazy from zraft.testing.checker.edn import read_forms
+lazy from zraft.testing.checker.formats import ParsedHistory, read_any_history
+lazy from zraft.testing.checker.history import HistoryError
+lazy from zraft.testing.checker.jepsen import MODELS
+lazy from zraft.testing.checker.linearizability import CheckResult, check_history
+lazy from zraft.testing.checker.store import StoreResult, check_store
+lazy from zraft.testing.live.faults.nemesis import parse_nemeses
+lazy from zraft.testing.live.loads.workloads import WORKLOADS
+lazy from zraft.testing.live.runner import RunSpec
 
 app = noun(
     "check",
@@ -79,8 +86,6 @@ def file(
     printed. Exit 9: undecided, because no operation succeeded, or because time (--timeout, default
     60s) or memory ran out.
     """
-    from zraft.cli.commands.check.verdict import EXIT_OF, verdict_document, write_verdict
-
     timeout_ms = run.timeout_ms(DEFAULT_TIMEOUT_MS)
     ends_ms = clock.now_ms() + timeout_ms
     with run.out.working(f"checking {name_of(path)}"):
@@ -131,9 +136,6 @@ def file(
 def _check(
     history: ParsedHistory, timeout_ms: int, *, clock_faults: bool
 ) -> tuple[ParsedHistory, CheckResult | StoreResult]:
-    from zraft.testing.checker.linearizability import check_history
-    from zraft.testing.checker.store import check_store
-
     if history.format == "zraft-store":
         return history, check_store(history.store_lines, clock_faults=clock_faults)
     result = check_history([*history.initial, *history.operations], timeout_ms=timeout_ms)
@@ -143,9 +145,6 @@ def _check(
 
 def _other_verdict(history: ParsedHistory, code: int, ends_ms: int) -> str:
     """Return the other model's verdict if it is the opposite one, and is found in time."""
-    from zraft.cli.commands.check.verdict import EXIT_OF
-    from zraft.testing.checker.linearizability import check_history
-
     # Porcupine's model only adds conditions to Knossos's.
     can_differ = code == (EXIT_OK if history.other_model == "porcupine" else EXIT_CHECK_FAILED)
     left_ms = min(ends_ms - clock.now_ms(), OTHER_MODEL_MS)
@@ -159,10 +158,6 @@ def _other_verdict(history: ParsedHistory, code: int, ends_ms: int) -> str:
 
 
 def _read_history(path: str, model: str | None, initial: str | None) -> ParsedHistory:
-    from zraft.testing.checker.formats import read_any_history
-    from zraft.testing.checker.history import HistoryError
-    from zraft.testing.checker.jepsen import MODELS
-
     if model is not None and model not in MODELS:
         raise usage_error(f'--model: no model "{printable(model)}"', tuple(MODELS), model)
     history = read_any_history(
@@ -183,8 +178,6 @@ def _read_history(path: str, model: str | None, initial: str | None) -> ParsedHi
 
 
 def _parse_initial(text: str) -> object:
-    from zraft.testing.checker.edn import read_forms
-
     try:
         ((_, value),) = read_forms([(1, text.encode().decode())])
     except ValueError:
@@ -253,13 +246,6 @@ def run(
     in the run's directory. Exit 0: no violation, and the run exercised enough. Exit 8: a violation,
     or a node crashed unexpectedly. Exit 9: undecided, or the run exercised too little.
     """
-    import secrets
-
-    from zraft.cli.commands.check.runs import check_broken, check_live
-    from zraft.testing.live.faults.nemesis import parse_nemeses
-    from zraft.testing.live.loads.workloads import WORKLOADS
-    from zraft.testing.live.runner import RunSpec
-
     if bug is not None:
         return check_broken(run, bug, out, is_control=control)
     if control:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import app
@@ -16,10 +15,9 @@ from zraft.errors import ConfigError, ControlError
 from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals
 from zraft.transport.deadlines import IdleTimeout
-
-if TYPE_CHECKING:
-    from zraft.cluster.code.image_deploy import StepResult
-    from zraft.cluster.control import DeployEvent, DeployResult, RestartEvent
+lazy from zraft.cluster.code.image_deploy import StepResult
+lazy from zraft.cluster.control import Cluster, DeployEvent, DeployResult, RestartEvent
+lazy from zraft.cluster.provision.release import run_step
 
 FINISH_MS = IdleTimeout(600_000)
 
@@ -49,8 +47,6 @@ def deploy(
 
     If Compose or Kubernetes restarts the nodes, run --prepare before that, and --finish after it.
     """
-    from zraft.cluster.control import Cluster
-
     if hold + check + prepare + finish > 1:
         raise ControlError("give only one of --hold, --check, --prepare and --finish")
     if check or prepare or finish:
@@ -87,8 +83,6 @@ def deploy(
 
 def _run_step(run: CommandContext, name: str) -> int:
     """Run --check, --prepare or --finish."""
-    from zraft.cluster.provision.release import run_step
-
     timeout_ms = run.timeout_ms(FINISH_MS if name == "finish" else TIMEOUT_MS)
     show = partial(_show_event, run, told=set())
     try:
@@ -117,8 +111,6 @@ def _step_text(name: str, result: StepResult) -> str:
 
 
 def _show_event(run: CommandContext, event: DeployEvent | RestartEvent, told: set[str]) -> None:
-    from zraft.cluster.control import RestartEvent
-
     if isinstance(event, RestartEvent):
         show_restart_event(run, event, told)
         return

@@ -8,6 +8,7 @@ from zraft.cli.options import noun
 from zraft.cli.parameters import option
 from zraft.errors import ControlError
 from zraft.transport.deadlines import IdleTimeout
+lazy from zraft.cluster.connect.ports import parse_address
 
 app = noun(
     "cluster",
@@ -28,8 +29,6 @@ UP_TIMEOUT_MS = IdleTimeout(30_000)
 
 def parse_host_flags(host: str | None, listen: str | None) -> tuple[str, int, str | None]:
     """Return the advertised address, its port and the bind address of `--host` and `--listen`."""
-    from zraft.cluster.connect.ports import parse_address
-
     if host is not None:
         return parse_address(host, listen)
     if listen is not None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zraft.advice import suggest
 from zraft.cli.commands.cluster.group import Listen, app, parse_host_flags
@@ -25,9 +24,18 @@ from zraft.inputs.text import printable
 from zraft.protocol.results import Result
 from zraft.topology.addresses import NodeAddress
 from zraft.transport.deadlines import IdleTimeout
-
-if TYPE_CHECKING:
-    from zraft.cluster.provision.join import JoinResult
+lazy from zraft.cluster.checks.gateways import insecure_warnings
+lazy from zraft.cluster.connect.contexts import use_access
+lazy from zraft.cluster.connect.credentials import JoinCode, parse_access_file
+lazy from zraft.cluster.connect.named_file import completed
+lazy from zraft.cluster.connect.pasted import LIMIT_BYTES
+lazy from zraft.cluster.connect.view import ClusterView
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.lifecycle.environments import own_memory_warnings, unused_settings_warnings
+lazy from zraft.cluster.provision import renew as renewing
+lazy from zraft.cluster.provision.join import JoinEvent, JoinOperation, JoinResult, JoinSpec
+lazy from zraft.cluster.provision.keyring import invite as make_code
+lazy from zraft.topology.paths import check_cluster_name
 
 INVITE_TIMEOUT_MS = 10_000
 JOIN_TIMEOUT_MS = IdleTimeout(120_000)
@@ -60,9 +68,6 @@ def invite(
 
     The code is all that a machine needs to join: treat it like a password.
     """
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.keyring import invite as make_code
-
     for_ms = parse_duration_ms(lasts, "--for")
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working("inviting"):
@@ -106,11 +111,6 @@ def join(
     It takes the settings of the host that invited it. If it is interrupted, run the same
     command again to resume.
     """
-    from zraft.cluster.checks.gateways import insecure_warnings
-    from zraft.cluster.connect.credentials import JoinCode
-    from zraft.cluster.lifecycle.environments import own_memory_warnings, unused_settings_warnings
-    from zraft.cluster.provision.join import JoinEvent, JoinOperation, JoinSpec
-
     run.may_be_outdated = False  # the code says whom to ask
     address, port, bound = parse_host_flags(host, listen)
     text = _read(STDIN, "the join code") if code == [STDIN] else " ".join(code)
@@ -202,10 +202,6 @@ def use(
 
     On this machine, the cluster is then named after the file: -C prod for prod.zraft.
     """
-    from zraft.cluster.connect.contexts import use_access
-    from zraft.cluster.connect.credentials import parse_access_file
-    from zraft.cluster.connect.named_file import completed
-
     access = completed(parse_access_file(_read(file, "the access file"), name_of(file)))
     named = run.given.get("cluster")
     name = str(named) if named else _name_after(file) or access.cluster
@@ -223,8 +219,6 @@ def use(
 
 def _name_after(file: str) -> str:
     """Return the name that a cluster gets from its access file; empty for a pipe."""
-    from zraft.topology.paths import check_cluster_name
-
     path = Path(file)
     if file in {STDIN, "/dev/stdin"} or not path.is_file():
         return ""
@@ -239,8 +233,6 @@ def _name_after(file: str) -> str:
 
 
 def _read(file: str, what: str) -> str:
-    from zraft.cluster.connect.pasted import LIMIT_BYTES
-
     return read_text(file, what=what, limit_bytes=LIMIT_BYTES)
 
 
@@ -263,9 +255,6 @@ def renew(
     It works for an access file, and for a host that was off for long. The machine keeps its own
     key. It trusts the host that the code names, so take the code from a source that you trust.
     """
-    from zraft.cluster.connect.view import ClusterView
-    from zraft.cluster.provision import renew as renewing
-
     run.may_be_outdated = False  # it is, and the errors here say why it stays so
     parsed, timeout_ms = renewing.HostCode.parse(" ".join(code)), run.timeout_ms(RENEW_TIMEOUT_MS)
     with run.out.working("renewing"):

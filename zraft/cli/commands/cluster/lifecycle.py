@@ -7,7 +7,7 @@ deletes anything, and prints the result.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -22,16 +22,16 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Cell, join_and
 from zraft.cli.shared.tables import print_fitted
 from zraft.errors import NotRunning
-
-if TYPE_CHECKING:
-    from zraft.cluster.control import DownResult
+lazy from zraft.cluster.control import Cluster, DownResult, clean_up, forget_missing
+lazy from zraft.cluster.lifecycle.aliases import owner_of
+lazy from zraft.cluster.lifecycle.listing import survey_clusters
+lazy from zraft.topology.paths import missing_target
+lazy from zraft.transport.control import error_of
 
 
 @command(app, "cluster list", examples=["zraft cluster list", "zraft cluster list --json"])
 def list_(run: CommandContext) -> int:
     """List your clusters."""
-    from zraft.cluster.lifecycle.listing import survey_clusters
-
     result = survey_clusters(run.environ)
 
     def human() -> None:
@@ -78,8 +78,6 @@ def wait(
     ] = None,
 ) -> int:
     """Wait until all conditions hold at the same time. Exit 6 on timeout."""
-    from zraft.cluster.control import Cluster
-
     wanted = conditions or ["leader"]
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working(f"waiting for {', '.join(wanted)}"):
@@ -107,10 +105,6 @@ def down(
     yes: Annotated[bool, typer.Option("--yes", help="Delete without asking.")] = False,
 ) -> int:
     """Stop all nodes, on all hosts. Keep the data, unless you pass --purge."""
-    from zraft.cluster.control import Cluster, clean_up, forget_missing
-    from zraft.cluster.lifecycle.aliases import owner_of
-    from zraft.topology.paths import missing_target
-
     delete = suggest("cluster down", here=here, purge=True)  # advice must never reach more hosts
     try:
         cluster = Cluster.open(run.cluster, run.environ)
@@ -140,8 +134,6 @@ def down(
 
 
 def _print_down(run: CommandContext, result: DownResult, delete: Advice, *, now: bool) -> int:
-    from zraft.transport.control import error_of
-
     is_missing = not (result.purged or os.path.lexists(result.directory))
 
     def human() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from zraft.advice import Text, joined, suggest
 from zraft.cli.commands.cluster.group import app
@@ -13,9 +12,9 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import switch
 from zraft.errors import ControlError
 from zraft.transport.deadlines import IdleTimeout
-
-if TYPE_CHECKING:
-    from zraft.cluster.control import Cluster, RestartEvent, RestartResult
+lazy from zraft.cluster.control import Cluster, RestartEvent, RestartResult
+lazy from zraft.cluster.lifecycle import environments
+lazy from zraft.cluster.restart.rolling import RollingRestart, check_not_stopped
 
 TIMEOUT_MS = IdleTimeout(300_000)
 LONG_WAIT_MS = 3_000  # longer than an election
@@ -39,10 +38,6 @@ def restart(
     hands over first. Nodes that you stopped stay down. If a host cannot import your classes, no
     node is stopped.
     """
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.lifecycle import environments
-    from zraft.cluster.restart.rolling import check_not_stopped
-
     if rolling and at_once:
         raise ControlError(
             "--rolling and --all-at-once exclude each other", try_=suggest("cluster restart")
@@ -66,8 +61,6 @@ def restart(
 
 
 def _rolling(run: CommandContext, cluster: Cluster) -> RestartResult:
-    from zraft.cluster.restart.rolling import RollingRestart
-
     show = partial(show_restart_event, run, told=set())
     rolling = RollingRestart(cluster, cluster.act, run.timeout_ms(TIMEOUT_MS), show)
     try:

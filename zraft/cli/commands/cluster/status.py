@@ -14,6 +14,15 @@ from zraft.cli.output import Output
 from zraft.cli.parameters import switch
 from zraft.errors import NotRunning, ZraftError
 from zraft.protocol.results import Result
+lazy from zraft.cli.shared.status import headline, observe, print_status
+lazy from zraft.cluster.connect.supervisors.leftovers import (
+    find_predecessors,
+    find_strays,
+    strays_error,
+)
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.health.memory import more_memory_advice
+lazy from zraft.topology.copies import why_stopped
 
 WATCH_MS = 1_000
 
@@ -26,9 +35,6 @@ class EtcdUrls(Result, tag="zraft.cluster.etcd-urls/1", kw_only=True):
 
 def short_status(name: str, environ: Mapping[str, str]) -> str:
     """Return a few lines about a cluster, for `zraft` without arguments. Never fails."""
-    from zraft.cli.shared.status import headline, observe
-    from zraft.cluster.control import Cluster
-
     out = Output(stdout=sys.stdout, stderr=sys.stderr, environ=environ)
     try:
         found = observe(cluster := Cluster.open(name, environ), timeout_ms=300)
@@ -59,11 +65,6 @@ def status(
     etcd_urls: bool = switch("Print only the etcd API's URLs, with commas."),
 ) -> int:
     """Show the state of every node, and the cluster's problems."""
-    from zraft.cli.shared.status import observe, print_status
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.health.memory import more_memory_advice
-    from zraft.topology.copies import why_stopped
-
     report_strays(run)
     cluster = Cluster.open(run.cluster, run.environ)
     if etcd_urls:
@@ -92,12 +93,6 @@ def status(
 
 def report_strays(run: CommandContext) -> None:
     """Name the processes whose directory has left this path. They would answer in its name."""
-    from zraft.cluster.connect.supervisors.leftovers import (
-        find_predecessors,
-        find_strays,
-        strays_error,
-    )
-
     if strays := find_strays(run.directory):
         error = strays_error(run.directory, strays)
         raise NotRunning(error.what, why=error.why, try_=error.advice)

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import typer
 
@@ -27,11 +27,18 @@ from zraft.cli.shared.hosts import check_absent, hosts_path, wait_for_hosts
 from zraft.cli.stdout import make_file_private
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.protocol.results import Result
-
-if TYPE_CHECKING:
-    from zraft.cluster.control import UpResult, UpSpec
-    from zraft.cluster.provision.hosts_file import HostsFile
-    from zraft.topology.paths import ClusterFile
+lazy from zraft.cli.commands.dashboard import dashboard_address, page_url
+lazy from zraft.cluster.checks.gateways import forgotten_tls_warnings
+lazy from zraft.cluster.checks.settings import recorded_changes
+lazy from zraft.cluster.connect.ports import check_own_name, parse_http
+lazy from zraft.cluster.connect.supervisors.launch import wait_for_end
+lazy from zraft.cluster.connect.supervisors.record import find_cluster
+lazy from zraft.cluster.control import Cluster, UpResult, UpSpec
+lazy from zraft.cluster.lifecycle.environments import own_memory_warnings
+lazy from zraft.cluster.logs.service import POLL_MS, ServiceLog
+lazy from zraft.cluster.provision.hosts_file import HostsFile, read_hosts_file
+lazy from zraft.cluster.provision.keyring import INVITATION_MS, invite
+lazy from zraft.topology.paths import ClusterFile
 
 INVITE_TIMEOUT_MS = 10_000
 
@@ -134,11 +141,6 @@ def up(
     A cluster that is already running stays as it is. For a stopped one, flags and variables change
     only their settings, and a file replaces all. Each change is printed.
     """
-    from zraft.cluster.connect.ports import check_own_name, parse_http
-    from zraft.cluster.connect.supervisors.record import find_cluster
-    from zraft.cluster.lifecycle.up import UpSpec
-    from zraft.cluster.provision.hosts_file import read_hosts_file
-
     before = find_cluster(run.directory)
     previous_host = "" if before is None else before.host
     kind = _parse_transport(transport, host)
@@ -150,9 +152,7 @@ def up(
     hosts_file = None if path is None else read_hosts_file(path)
     settings = cluster_settings(run, file, faults, machine, objects or (), is_new_code=True)
     http = parse_http(http)
-    if dashboard:  # that module is slow to import
-        from zraft.cli.commands.dashboard import dashboard_address, page_url
-
+    if dashboard:
         http = dashboard_address(run, http)
     spec = UpSpec(
         name=run.cluster,
@@ -227,12 +227,6 @@ def _start(
     absent: Sequence[str],
 ) -> UpResult | None:
     """Start the cluster. Changes are recorded before nodes start, so a failure names them too."""
-    from zraft.cluster.checks.gateways import forgotten_tls_warnings
-    from zraft.cluster.checks.settings import recorded_changes
-    from zraft.cluster.connect.supervisors.record import find_cluster
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.lifecycle.environments import own_memory_warnings
-
     result: UpResult | None
     progress = partial(show_progress, run.out)
     try:
@@ -261,9 +255,6 @@ def _start(
 
 def first_invitation(run: CommandContext) -> str:
     """Return a join code that is valid for an hour; empty if the cluster cannot issue one yet."""
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.keyring import INVITATION_MS, invite
-
     make_file_private(run.out.stdout)
     cluster = Cluster.open(run.cluster, run.environ)
     try:
@@ -289,9 +280,6 @@ def _wait_in_foreground(run: CommandContext, result: UpResult) -> int:
 
 def _copy_logs(run: CommandContext, supervisor_pid: int) -> None:
     """Give a container the log that it would have under `host run`, until the supervisor ends."""
-    from zraft.cluster.connect.supervisors.launch import wait_for_end
-    from zraft.cluster.logs.service import POLL_MS, ServiceLog
-
     with closing(ServiceLog(run.directory, quiet=run.out.quiet, copies_supervisor=True)) as log:
         while not wait_for_end(supervisor_pid, POLL_MS):
             log.copy()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zraft._version import __version__
 from zraft.advice import Text, quoted, suggest
@@ -13,10 +12,11 @@ from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, join_and, plural
 from zraft.topology.addresses import host_and_port
 from zraft.topology.paths import ACCESS_FILE_CLUSTER, ClusterFile
-
-if TYPE_CHECKING:
-    from zraft.cluster.checks.settings import Difference
-    from zraft.cluster.control import UpEvent, UpResult
+lazy from zraft.cluster.checks.gateways import INSECURE, needs_credentials
+lazy from zraft.cluster.checks.settings import Difference
+lazy from zraft.cluster.connect.supervisors.record import recorded_config
+lazy from zraft.cluster.control import UpEvent, UpResult
+lazy from zraft.config import BUILT_IN_MACHINE
 
 NODES_PER_LINE = 5
 
@@ -87,9 +87,6 @@ def print_etcd_api(
 
 def _etcd_text(file: ClusterFile, *, has_auth: bool | None = False) -> Text:
     """Return where this host serves the etcd API, and who can use it."""
-    from zraft.cluster.checks.gateways import INSECURE, needs_credentials
-    from zraft.cluster.connect.supervisors.record import recorded_config
-
     first, *others = sorted(file.etcd_address(member.name) for member in file.members)
     where = host_and_port(*first) + (f"-{others[-1][1]}" if others else "")
     settings = recorded_config(file).etcd
@@ -162,8 +159,6 @@ def join_command(run: CommandContext, code: str) -> str:
 
 
 def _print_next(run: CommandContext, result: UpResult, file: ClusterFile) -> None:
-    from zraft.config import BUILT_IN_MACHINE
-
     out = run.out
     out.paragraph(
         f"Data   {home_short(result.directory)}      Logs   " + suggest("logs tail -f"), indent=7

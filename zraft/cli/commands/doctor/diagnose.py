@@ -21,10 +21,22 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, join_and
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
+lazy from zraft.cli.commands.doctor.recovery import recover_cluster, report_replay
+lazy from zraft.cluster.backup.recovery.survivors import (
+    compare_directories,
+    has_diverged,
+    rivals_text,
+)
+lazy from zraft.cluster.doctor.checkup import Check
+lazy from zraft.cluster.doctor.reports import (
+    CheckRow,
+    Checkup,
+    LostCluster,
+    check_installation,
+    examine,
+)
 
 if TYPE_CHECKING:
-    from zraft.cluster.doctor.checkup import Check
-    from zraft.cluster.doctor.reports import CheckRow, LostCluster
     from zraft.storage.survivors import SurvivorComparison
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
@@ -75,8 +87,6 @@ def doctor(
                 "--new-cluster needs the data directories of the lost cluster",
                 try_=suggest("doctor /old/n1 /old/n2 --new-cluster rescued -n 3"),
             )
-        from zraft.cli.commands.doctor.recovery import recover_cluster
-
         found = _compare_given(run, directories)
         return recover_cluster(
             run, found, new_cluster, nodes=nodes, accept_loss=accept_loss, skip=skip or ()
@@ -89,11 +99,7 @@ def doctor(
                 "--replay needs the directory of a cluster or of a node",
                 try_=suggest("doctor", run.directory, replay=True, cluster=""),
             )
-        from zraft.cli.commands.doctor.recovery import report_replay
-
         return report_replay(run, _compare_given(run, directories), directories)
-    from zraft.cluster.doctor.reports import Checkup, check_installation, examine
-
     if directories:
         lost = examine(found := _compare_given(run, directories))
         run.out.result(lost, lambda: _print_lost(lost, found, run.out))
@@ -115,8 +121,6 @@ def _check_text(check: Check | CheckRow, out: Output, code: str = "") -> Text:
 
 
 def _compare_given(run: CommandContext, given: Sequence[str]) -> SurvivorComparison:
-    from zraft.cluster.backup.recovery.survivors import compare_directories
-
     comparison, left_out = compare_directories([Path(text) for text in given])
     if left_out:
         run.out.message(f"left out, as the data of replaced members: {join_and(left_out)}")
@@ -143,8 +147,6 @@ def _print_lost(lost: LostCluster, found: SurvivorComparison, out: Output) -> No
 
 def _verdict(lost: LostCluster, found: SurvivorComparison) -> tuple[str, str]:
     """Return a mark, and whether acknowledged writes are lost."""
-    from zraft.cluster.backup.recovery.survivors import has_diverged, rivals_text
-
     if lost.has_quorum:
         if any(check.verdict == "error" for check in lost.state_files):
             return "warn", "a majority of the voters has its log, but see the state's files"

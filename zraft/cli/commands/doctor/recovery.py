@@ -15,6 +15,7 @@ from zraft.cli.options import CommandContext
 from zraft.cluster.backup.recovery.plan import RecoverySpec, plan_recovery
 from zraft.cluster.backup.recovery.replay import ENTRY_TIMEOUT_MS
 from zraft.cluster.doctor.reports import replay_best, replay_options
+lazy from zraft.cluster.backup.recovery.recover import recover
 
 if TYPE_CHECKING:
     from zraft.storage.survivors import SurvivorComparison
@@ -43,8 +44,6 @@ def recover_cluster(
         timeout_ms=start_ms,
     )
     plan = plan_recovery(spec, run.environ, run.out)
-
-    from zraft.cluster.backup.recovery.recover import recover  # a refusal does not need it
 
     run.cluster = name  # from here on, advice is for the new cluster
     run.out.render = run.advisor.render

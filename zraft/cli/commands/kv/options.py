@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar, cast
+from typing import Annotated, Any, ClassVar, cast
 
 import typer
 from typer.main import get_group
@@ -16,9 +16,7 @@ from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
 from zraft.inputs import units
 from zraft.kv_text.values import ReadOptions
-
-if TYPE_CHECKING:
-    from zraft.client.values.arguments import ReadConsistency
+lazy from zraft.client.values.arguments import MAX_TTL_S, ReadConsistency
 
 LEVELS = ("linearizable", "lease", "stale")
 
@@ -68,8 +66,6 @@ def read_options(revision: int, consistency: str, max_staleness: str | None) -> 
 
 def parse_ttl_ms(text: str, flag: str) -> int:
     """Return a time to live, which is never zero, and may be longer than other durations."""
-    from zraft.client.values.arguments import MAX_TTL_S
-
     try:
         ttl_ms = units.parse_duration_ms(text)
     except ValueError:

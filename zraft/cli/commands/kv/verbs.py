@@ -10,7 +10,7 @@ quickly.
 from __future__ import annotations
 
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar
 
 from zraft.advice import Text, suggest
 from zraft.cli.commands.kv.options import (
@@ -43,10 +43,10 @@ from zraft.cli.shared.values import (
 )
 from zraft.errors import ControlError, NotFound
 from zraft.kv_text.values import excerpt, key_fields
-
-if TYPE_CHECKING:
-    from zraft.machine.kv.results import CasResult, DeleteResult, KeyValue, PutResult
-    from zraft.protocol.client import Answer
+lazy from zraft.cli.commands.kv.prefix import delete_prefix, scan
+lazy from zraft.cli.commands.trace import explained, full_tracing
+lazy from zraft.machine.kv.results import CasResult, DeleteResult, KeyValue, PutResult
+lazy from zraft.protocol.client import Answer
 
 
 class KvGroup(StoreGroup):
@@ -80,8 +80,6 @@ def _watching(run: CommandContext, explain: bool) -> AbstractContextManager[None
     """With `--explain`, have the nodes log all messages for a moment."""
     if not explain:
         return nullcontext()
-    from zraft.cli.commands.trace import full_tracing
-
     return full_tracing(run)
 
 
@@ -89,8 +87,6 @@ def _explained(run: CommandContext, explain: bool, answer: Answer) -> dict[str, 
     """With `--explain`, show the path of a request; return its field of the document."""
     if not explain:
         return {}
-    from zraft.cli.commands.trace import explained
-
     return explained(run, answer.request_id)
 
 
@@ -185,8 +181,6 @@ def get(
     if prefix:
         if explain:
             raise ControlError("--explain does not work with --prefix", why="it traces one request")
-        from zraft.cli.commands.kv.prefix import scan
-
         return scan(run, key, limit, keys_only, revision, consistency, max_staleness, at, encoding)
     if limit or keys_only:
         raise ControlError(
@@ -233,8 +227,6 @@ def delete(
                 "--request-id does not work with --prefix",
                 why="deleting a prefix may take many writes, and is safe to repeat without an id",
             )
-        from zraft.cli.commands.kv.prefix import delete_prefix
-
         return delete_prefix(run, key, at, yes=yes)
     with writing(run, at, request_id, suggest("kv delete", key)) as (kv, target):
         result = kv.delete_entry(to_bytes(key), at=target)

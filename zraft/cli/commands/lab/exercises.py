@@ -19,6 +19,8 @@ from zraft.lab.exercises.catalog import EXERCISES, Exercise
 from zraft.lab.exercises.grader import Grade, Verdict, grade
 from zraft.lab.exercises.wording import say
 from zraft.lab.judge import faults, starter
+lazy from zraft.lab.exercises.picture import picture_of
+lazy from zraft.web.export import one_file
 
 
 class _Submission(NamedTuple):
@@ -144,9 +146,6 @@ def _write_page(
     """Write the run of a wrong answer as a page, and return its name."""
     if judgement.trace is None:
         return None
-    from zraft.lab.exercises.picture import picture_of
-    from zraft.web.export import one_file
-
     recording = picture_of(exercise.name, judgement, language)
     recording["repeat"] = run.out.render(suggest("lab check", path))
     stem = Path(path).stem if path.endswith(".py") else exercise.name

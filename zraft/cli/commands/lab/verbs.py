@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from zraft.advice import suggest
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
@@ -19,11 +19,15 @@ from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.language import Language, chosen_language
 from zraft.cli.shared.prose import WIDTH, wrap
 from zraft.errors import ControlError, did_you_mean
-
-if TYPE_CHECKING:
-    from zraft.lab.lesson import Lesson
-    from zraft.lab.runner import StepResult
-    from zraft.lab.world import Setup, World
+lazy from zraft.cli.commands.lab.exercises import check_answers, hand_out, list_exercises
+lazy from zraft.cli.commands.lab.judge import judge_node
+lazy from zraft.lab.core_world import CoreWorld
+lazy from zraft.lab.lesson import Lesson, load, names
+lazy from zraft.lab.progress import add_done, read_progress
+lazy from zraft.lab.real_world import RealWorld
+lazy from zraft.lab.runner import SCALE, LessonRun, StepResult
+lazy from zraft.lab.steps import lesson_document, step_document
+lazy from zraft.lab.world import Setup, World
 
 app = noun(
     "lab",
@@ -65,10 +69,6 @@ Real = Annotated[bool, switch("Run the lesson on a temporary real cluster.")]
 @command(app, "lab list", examples=["zraft lab list", "zraft lab list --lang zh"])
 def list_(run: CommandContext, lang: Language = None) -> None:
     """List all lessons, in the order in which they build on each other."""
-    from zraft.lab.lesson import load, names
-    from zraft.lab.progress import read_progress
-    from zraft.lab.steps import lesson_document
-
     language = chosen_language(lang, run.environ)
     done = read_progress(run.environ).done
     lessons = [load(name) for name in names()]
@@ -103,8 +103,6 @@ def run_(
 
     Exit 8: something did not happen as the lesson says.
     """
-    from zraft.lab.lesson import load, names
-
     if name not in names():
         meant = did_you_mean(name, names())
         raise ControlError(
@@ -118,9 +116,6 @@ def run_(
 @command(app, "lab next", examples=["zraft lab next"])
 def next_(run: CommandContext, real: Real = False, lang: Language = None) -> int:
     """Play the first lesson that you have not finished."""
-    from zraft.lab.lesson import load, names
-    from zraft.lab.progress import read_progress
-
     done = read_progress(run.environ).done
     left = [name for name in names() if name not in done]
     if not left:
@@ -140,8 +135,6 @@ def exercise(
     The file is EXERCISE.py, in the current directory. One that exists is never overwritten.
     The exercise "node" is all of Raft, for zraft lab judge.
     """
-    from zraft.cli.commands.lab.exercises import hand_out, list_exercises
-
     language = chosen_language(lang, run.environ)
     return hand_out(run, name, language) if name else list_exercises(run, language)
 
@@ -160,8 +153,6 @@ def check(
 
     Exit 8: an answer does harm, keeps the cluster from working, or has an error.
     """
-    from zraft.cli.commands.lab.exercises import check_answers
-
     return check_answers(run, files or [], chosen_language(lang, run.environ))
 
 
@@ -193,8 +184,6 @@ def judge(
 
     Exit 8: a stage has failed.
     """
-    from zraft.cli.commands.lab.judge import judge_node
-
     language = chosen_language(lang, run.environ)
     return judge_node(run, program or [], stages or [], goes_on=all_, seed=seed, language=language)
 
@@ -217,10 +206,6 @@ class LessonPresenter:
 
     def teach(self) -> int:
         """Play all steps; return the exit code."""
-        from zraft.lab.progress import add_done
-        from zraft.lab.runner import SCALE, LessonRun
-        from zraft.lab.steps import step_document
-
         if self._prints:
             self._begin()
         steps: list[dict[str, Any]] = []
@@ -247,16 +232,12 @@ class LessonPresenter:
 
     def _make_world(self, setup: Setup) -> World:
         if self._real:
-            from zraft.lab.real_world import RealWorld
-
             with self._out.working("starting processes"):
                 world = RealWorld(setup, environ=self._run.environ)
             self._out.hint(
                 "watch it elsewhere: " + suggest("logs tail -f", cluster=world.cluster.name)
             )
             return world
-        from zraft.lab.core_world import CoreWorld
-
         return CoreWorld(setup)
 
     # ------------------------------------------------------------------------------ at the terminal
@@ -266,8 +247,6 @@ class LessonPresenter:
         self._out.line(f"{self._out.paint(title, 'bold')}   {self._lesson.paper}")
 
     def _end(self, done: list[str]) -> None:
-        from zraft.lab.lesson import load, names
-
         self._out.line()
         self._out.line(f"{self._words['more']} " + suggest("explain", self._lesson.page))
         left = [name for name in names() if name not in done]

@@ -11,6 +11,9 @@ from zraft.cli.commands.lock.runner import print_message
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, switch
+lazy from zraft.cli.commands.lock.runner import print_holder, report_wait, waiting_client
+lazy from zraft.wrapping.child import find_program
+lazy from zraft.wrapping.locked import run_while_held
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -39,10 +42,6 @@ def elect(
     renewed, the command is stopped before another leader is elected, and started again after this
     machine's next election. Candidates and --follow wait through outages of the cluster.
     """
-    from zraft.cli.commands.lock.runner import print_holder, report_wait, waiting_client
-    from zraft.wrapping.child import find_program
-    from zraft.wrapping.locked import run_while_held
-
     ttl_s = parse_ttl_s(ttl)
     wait_ms = run.timeout_ms(-1)
     if program:

@@ -12,6 +12,9 @@ from zraft.cli.durations import parse_duration_ms
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
+lazy from zraft.cli.commands.lock.runner import print_holder, report_wait, waiting_client
+lazy from zraft.wrapping.child import find_program
+lazy from zraft.wrapping.locked import run_while_held
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -58,10 +61,6 @@ def lock(
     renewed, the command and its process group are stopped before another client gets it (exit code
     7). $ZRAFT_LOCK_TOKEN holds the fencing token, which is larger than all earlier ones.
     """
-    from zraft.cli.commands.lock.runner import print_holder, report_wait, waiting_client
-    from zraft.wrapping.child import find_program
-    from zraft.wrapping.locked import run_while_held
-
     ttl_s = parse_ttl_s(ttl)
     wait_ms = 0 if no_wait else run.timeout_ms(-1)
     if program:

@@ -33,6 +33,10 @@ from zraft.cluster.logs.where import LEVELS, LOG_FIELDS, nearest, parse_where
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.events.catalog import EVENTS
 from zraft.inputs.text import printable
+lazy from zraft.cluster.connect.targets import needs_roles
+lazy from zraft.cluster.connect.targets import select as select_nodes
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.logs.remote import open_logs
 
 STORY_EXAMPLE = "zraft logs --story --json | jq -c '{node, event, term}'"
 
@@ -243,8 +247,6 @@ def open_files(run: CommandContext, nodes: list[str] | None) -> LogFiles:
     """Return the log files of all hosts. Report hosts that stop or resume responding."""
     if not run.cluster_file().elsewhere:
         return LogFiles(run.directory, nodes)
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.logs.remote import open_logs
 
     def report(host: str, silent: bool) -> None:
         what = "is silent; its lines follow once it is back" if silent else "is back"
@@ -332,9 +334,6 @@ def _chosen(run: CommandContext, targets: list[str], names: Sequence[str]) -> li
     """Return the names of the directories to read; None for all. Only roles need a query."""
     if not targets or targets == ["all"]:
         return None
-    from zraft.cluster.connect.targets import needs_roles
-    from zraft.cluster.connect.targets import select as select_nodes
-
     parts = [part for word in targets for part in word.split(",") if part]
     extra = [part for part in parts if part == SUPERVISOR]
     words = [part for part in parts if part != SUPERVISOR]
@@ -342,8 +341,6 @@ def _chosen(run: CommandContext, targets: list[str], names: Sequence[str]) -> li
         return extra
     if not needs_roles(words, names):
         return [name for name in names if name in {word.strip() for word in words}] + extra
-    from zraft.cluster.control import Cluster
-
     chosen = select_nodes(Cluster.open(run.cluster, run.environ), words, seed=None).names
     run.out.message(f"{', '.join(words)}: {', '.join(chosen) or 'no node'}")
     return chosen + extra

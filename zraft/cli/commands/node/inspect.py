@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from zraft.advice import suggest
 from zraft.cli.commands.node.lifecycle import app
 from zraft.cli.commands.snapshot import print_labelled, show_snapshot
@@ -14,10 +12,8 @@ from zraft.cli.parameters import argument, option
 from zraft.cli.shared.tables import print_fitted
 from zraft.cluster.connect.targets import select
 from zraft.errors import ControlError
-
-if TYPE_CHECKING:
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.doctor.node_disk import Meta, NodeDisk, Wal
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.doctor.node_disk import Meta, NodeDisk, Wal
 
 DEFAULT_LAST = 20
 PARTS = ("meta", "wal", "snapshot")
@@ -43,9 +39,6 @@ def inspect(
 
     That is its identity and vote (meta), its log (wal) or its snapshot. The node may be down.
     """
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.doctor.node_disk import NodeDisk
-
     if part not in PARTS:
         raise usage_error(f'PART: no part "{part}"', PARTS, "wal" if part == "log" else part)
     if part != "wal" and (last is not None or index is not None):

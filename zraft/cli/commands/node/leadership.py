@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from zraft.advice import suggest
 from zraft.cli.commands.node.lifecycle import app
@@ -18,9 +18,8 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import option, switch
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
 from zraft.cluster.members.actions import NodeAction, Outcome
-
-if TYPE_CHECKING:
-    from zraft.cluster.control import LeadershipChange
+lazy from zraft.cluster.control import LeadershipChange
+lazy from zraft.cluster.members.failover import measure_handover
 
 TIMEOUT_MS = 10_000
 
@@ -119,8 +118,6 @@ def _force_election(
 def _change(
     run: CommandContext, done: NodeAction, goal: ResolvedTargets, verb: Verb, *, wait: bool
 ) -> LeadershipChange:
-    from zraft.cluster.members.failover import measure_handover
-
     timeout_ms = run.timeout_ms(TIMEOUT_MS)
     act = partial(verb, wait=wait, timeout_ms=timeout_ms)
     return measure_handover(done, goal, act, timeout_ms) if wait else act()

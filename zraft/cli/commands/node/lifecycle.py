@@ -8,7 +8,7 @@ first pre-vote, to its leadership, and to the next accepted write, all on CLOCK_
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import msgspec
 
@@ -23,11 +23,17 @@ from zraft.cluster.members.actions import Leader, NodeAction
 from zraft.errors import ControlError
 from zraft.protocol.results import Result
 from zraft.transport.deadlines import IdleTimeout
-
-if TYPE_CHECKING:
-    from zraft.cluster.health.status import NodeSummary
-    from zraft.cluster.restart.catchup import CatchUpResult
-    from zraft.protocol.supervisor import Action, ActionResult, Progress
+lazy from zraft.cli.shared.status import observe, print_nodes
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.faults.faults import CLI
+lazy from zraft.cluster.health.status import NodeSummary
+lazy from zraft.cluster.health.stops import stop_warning
+lazy from zraft.cluster.lifecycle.environments import new_supervisor_warnings
+lazy from zraft.cluster.members.failover import measure_failover
+lazy from zraft.cluster.restart.catchup import CatchUpResult, wait_caught_up, with_late_failures
+lazy from zraft.cluster.restart.lost_files import stop_warnings
+lazy from zraft.protocol.supervisor import Action, ActionResult, Progress
+lazy from zraft.transport.control import error_of
 
 app = noun(
     "node",
@@ -61,8 +67,6 @@ class NodeList(Result, tag="zraft.node.list/1", kw_only=True):
 
 def raise_failures(results: Sequence[ActionResult]) -> None:
     """Raise the first failure of an action, if any, with its own error code and exit code."""
-    from zraft.transport.control import error_of
-
     if failed := [(one, one.failure) for one in results if one.failure is not None]:
         (first, failure), others = failed[0], ", ".join(one.name for one, _ in failed[1:])
         what = f"{first.name}: {failure.message}" if first.has_host_failed else failure.message
@@ -76,9 +80,6 @@ def raise_failures(results: Sequence[ActionResult]) -> None:
 @command(app, "node list", examples=["zraft node list", "zraft node list -o wide"])
 def list_(run: CommandContext) -> None:
     """List the nodes with their state, and why one is down."""
-    from zraft.cli.shared.status import observe, print_nodes
-    from zraft.cluster.control import Cluster
-
     status = observe(Cluster.open(run.cluster, run.environ), run.timeout_ms(1_000))
     found = NodeList(
         cluster=run.cluster, leader=status.leader, term=status.term, nodes=status.nodes
@@ -160,9 +161,6 @@ def _break(
 
     With a `cut_seed`, the kill is a power cut; 0 is a random seed.
     """
-    from zraft.cluster.faults.faults import CLI
-    from zraft.cluster.members.failover import measure_failover
-
     for_ms = None if undo_after is None else parse_duration_ms(undo_after, "--for")
     done, outage = NodeAction.on(goal, action), None
     if cut_seed is not None:
@@ -203,10 +201,6 @@ def _act(
     signal: str | None = None,
 ) -> list[ActionResult]:
     """Have the supervisors act on the targets, and warn of the harm that this does."""
-    from zraft.cluster.health.stops import stop_warning
-    from zraft.cluster.lifecycle.environments import new_supervisor_warnings
-    from zraft.cluster.restart.lost_files import stop_warnings
-
     if not goal.names:
         return []
     if not all(map(goal.cluster.file.remote, goal.names)):
@@ -308,8 +302,6 @@ def resume(run: CommandContext, targets: Targets, seed: Seed = None) -> int:
 
 
 def _repair(run: CommandContext, action: Action, goal: ResolvedTargets) -> int:
-    from zraft.cluster.restart.catchup import wait_caught_up, with_late_failures
-
     begun_ms = clock.monotonic_ms()
     caught = []
     with run.out.working(f"{action} {' '.join(goal.names)}"):

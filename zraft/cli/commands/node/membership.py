@@ -6,7 +6,7 @@ anything is lost, shows how far a new node has caught up, and reports the result
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from zraft import clock
 from zraft.advice import suggest
@@ -22,9 +22,10 @@ from zraft.cluster.health.quorum import minority
 from zraft.cluster.members.actions import NodeAction
 from zraft.errors import ControlError
 from zraft.transport.deadlines import IdleTimeout
-
-if TYPE_CHECKING:
-    from zraft.cluster.control import MemberEvent, MemberResult
+lazy from zraft.cluster.connect.supervisors.ownership import was_contradicted
+lazy from zraft.cluster.control import Cluster, MemberEvent, MemberResult
+lazy from zraft.cluster.health.failures import last_copy_text
+lazy from zraft.cluster.members.membership import progress_text, would_lose_quorum
 
 TIMEOUT_MS = IdleTimeout(120_000)
 PRINT_EVERY_MS = 1_000
@@ -79,8 +80,6 @@ class ProgressPrinter:
 
 def step_text(event: MemberEvent) -> str:
     """Return a step as a sentence."""
-    from zraft.cluster.members.membership import progress_text
-
     words = {
         "started": "is running",
         "waiting": f"is waiting: {event.message}",
@@ -157,8 +156,6 @@ def add(
 
     To continue an interrupted addition, pass the name of its node.
     """
-    from zraft.cluster.control import Cluster
-
     cluster = Cluster.open(run.cluster, run.environ)
     try:
         with run.out.working("adding a node"):
@@ -277,9 +274,6 @@ def demote(
 
 
 def _warn_of_last_copy(run: CommandContext, name: str) -> None:
-    from zraft.cluster.connect.supervisors.ownership import was_contradicted
-    from zraft.cluster.health.failures import last_copy_text
-
     if was_contradicted(run.directory / name):
         rescue = suggest("doctor DIR --new-cluster NAME --accept-loss", cluster="")
         run.out.warning(f"{last_copy_text(name)}: keep its directory, and read them with " + rescue)
@@ -287,8 +281,6 @@ def _warn_of_last_copy(run: CommandContext, name: str) -> None:
 
 def _confirm_lost_quorum(run: CommandContext, goal: ResolvedTargets, name: str, verb: str) -> None:
     """Make the user type the cluster's name if the other voters have no quorum."""
-    from zraft.cluster.members.membership import would_lose_quorum
-
     leader = goal.statuses.get(goal.leader or "")
     if leader is None or name not in leader.voters:
         return

@@ -20,7 +20,9 @@ from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Annotated, Any, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, get_args, get_origin, get_type_hints
+lazy import asyncio
+lazy from concurrent.futures import ThreadPoolExecutor
 
 import zraft
 from zraft import clock
@@ -38,10 +40,9 @@ from zraft.client.values.job_handlers import Attempt, WorkOptions, check_handler
 from zraft.client.values.job_values import check_job_type
 from zraft.errors import ControlError, did_you_mean
 from zraft.system.search_path import refuse_if_skipped, search_in
-
-if TYPE_CHECKING:
-    from zraft.client.aio.queueing.pool import AsyncPool
-    from zraft.client.sync.queueing.pool import Pool
+lazy from zraft.client.aio.client import AsyncClient
+lazy from zraft.client.aio.queueing.pool import AsyncPool
+lazy from zraft.client.sync.queueing.pool import Pool
 
 Handler = Callable[[Any], Any]
 
@@ -116,11 +117,6 @@ def _delays(text: str) -> float | list[float]:
 def _run_worker(
     run: CommandContext, name: str, kind: Any, handler: Handler, options: WorkOptions
 ) -> None:
-    import asyncio
-    from concurrent.futures import ThreadPoolExecutor
-
-    from zraft.client.aio.client import AsyncClient
-
     async def call_wrapper(job: object) -> None:
         # A plain decorator either returns the coroutine, or runs it in a loop of its own.
         if inspect.isawaitable(result := await asyncio.to_thread(handler, job)):

@@ -5,9 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
+lazy import os
+lazy import secrets
+lazy import shutil
 
 import typer
+lazy from msgspec.structs import replace
 
 from zraft import clock
 from zraft.advice import suggest
@@ -21,13 +25,24 @@ from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.settings import Settings
 from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
-
-if TYPE_CHECKING:
-    from zraft.local import LocalCluster
-    from zraft.testing.live.run.replay import Replay
-    from zraft.testing.live.run.results import Result
-    from zraft.testing.live.run.waiting import Unattended
-
+lazy from zraft._version import __version__
+lazy from zraft.cli.commands.run.search_summary import write_verdict
+lazy from zraft.cli.commands.run.summary import write_summary
+lazy from zraft.cluster.checks.gateways import INSECURE
+lazy from zraft.local import LocalCluster, up_spec
+lazy from zraft.recordings.building import keep_entries
+lazy from zraft.system.reaper import reaping
+lazy from zraft.testing.live.directory import keep_logs, run_directory
+lazy from zraft.testing.live.faults.nemesis import CLIENT_KINDS, PAUSE_HOLDER, parse_nemeses
+lazy from zraft.testing.live.run.places import KINDS
+lazy from zraft.testing.live.run.program import ProgramFaults
+lazy from zraft.testing.live.run.replay import Replay, read_replay
+lazy from zraft.testing.live.run.results import Result
+lazy from zraft.testing.live.run.searching import Searching
+lazy from zraft.testing.live.run.shrinking import Shrinking
+lazy from zraft.testing.live.run.variables import usable_variables
+lazy from zraft.testing.live.run.waiting import Unattended, run_under_faults
+lazy from zraft.wrapping.child import find_program
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -110,20 +125,6 @@ def run(
     ends; its logs, the faults and the calls are kept as a recording. zraft writes only to stderr.
     Settings come from variables and --config, never from ./zraft.toml.
     """
-    import os
-    import secrets
-    import shutil
-
-    from msgspec.structs import replace
-
-    from zraft.cli.commands.run.search_summary import write_verdict
-    from zraft.cli.commands.run.summary import write_summary
-    from zraft.cluster.checks.gateways import INSECURE
-    from zraft.testing.live.run.replay import Replay
-    from zraft.testing.live.run.searching import Searching
-    from zraft.testing.live.run.shrinking import Shrinking
-    from zraft.wrapping.child import find_program
-
     if not program:
         raise ControlError('"zraft run" needs a command', try_=suggest("run -- make test"))
     etcd = etcd or etcd_insecure
@@ -227,8 +228,6 @@ def _settings(
     run: CommandContext, file: Path | None, overrides: dict[str, object], objects: Sequence[str]
 ) -> Settings:
     """Return the cluster's settings. No variable keeps the command from running."""
-    from zraft.testing.live.run.variables import usable_variables
-
     variables = usable_variables(run.environ, run.out.warning)
     try:
         return temporary_settings(run, file, variables, overrides, objects)
@@ -244,12 +243,6 @@ def _plan_of(
     run: CommandContext, directory: Path, seed: int | None, nodes: int | None, nemesis: str
 ) -> Replay:
     """Return the plan of an earlier run. Flags may repeat it, but not contradict it."""
-    from msgspec.structs import replace
-
-    from zraft._version import __version__
-    from zraft.testing.live.faults.nemesis import PAUSE_HOLDER
-    from zraft.testing.live.run.replay import read_replay
-
     plan = read_replay(directory)
     recorded = ",".join(plan.kinds) or "none"
     kinds, given = _parse_kinds(recorded, plan.nodes), _parse_kinds(nemesis, DEFAULT_NODES)
@@ -285,16 +278,6 @@ def _run_once(
     unattended: Unattended | None,
 ) -> Result:
     """Run the command against a new cluster, and keep its recording in a new directory."""
-    from msgspec.structs import replace
-
-    from zraft.cluster.checks.gateways import INSECURE
-    from zraft.local import LocalCluster, up_spec
-    from zraft.system.reaper import reaping
-    from zraft.testing.live.directory import run_directory
-    from zraft.testing.live.run.program import ProgramFaults
-    from zraft.testing.live.run.results import Result
-    from zraft.testing.live.run.waiting import run_under_faults
-
     etcd, etcd_insecure = bool(settings["etcd"]["listen"]), bool(settings["etcd"]["insecure"])
     cluster = LocalCluster(replace(up_spec(nodes=plan.nodes), settings=settings), run.environ)
     with (
@@ -354,8 +337,6 @@ def _overrides(machine: str | None, etcd: bool, etcd_insecure: bool) -> dict[str
 
 
 def _parse_kinds(nemesis: str, nodes: int) -> list[str]:
-    from zraft.testing.live.faults.nemesis import CLIENT_KINDS, parse_nemeses
-
     kinds = parse_nemeses(nemesis, has_program=True)
     for kind in kinds:
         if nodes == 1 and kind not in NEEDS_ONE_NODE and kind not in CLIENT_KINDS:
@@ -369,9 +350,6 @@ def _parse_kinds(nemesis: str, nodes: int) -> list[str]:
 
 def _parse_search_kinds(nemesis: str) -> list[str]:
     """Return the kinds that a search tries. `client` and `none` do not narrow them."""
-    from zraft.testing.live.faults.nemesis import parse_nemeses
-    from zraft.testing.live.run.places import KINDS
-
     words = [word.strip().lower() for word in nemesis.split(",")]
     named = parse_nemeses(",".join(word for word in words if word != "client"), has_program=True)
     if others := [kind for kind in named if kind not in KINDS]:
@@ -398,9 +376,6 @@ def _refuse_beside_search(flags: dict[str, object]) -> None:
 @contextmanager
 def _recorded(cluster: LocalCluster, directory: Path, *, values: bool) -> Iterator[None]:
     """Start a cluster; on exit, keep its logs and remove everything else."""
-    from zraft.recordings.building import keep_entries
-    from zraft.testing.live.directory import keep_logs
-
     try:
         control = cluster.up()
         try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 import typer
@@ -21,9 +21,11 @@ from zraft.errors import ControlError, OutcomeUnknown, Unsupported, ZraftError
 from zraft.inputs.text import escape_controls_in_json, printable
 from zraft.kv_text.values import excerpt
 from zraft.machine.objects import shell
-
-if TYPE_CHECKING:
-    from zraft.client.sync.client import Client
+lazy from zraft.client.sync.client import Client
+lazy from zraft.machine.objects.calls import RAISED, RETURNED, split_result
+lazy from zraft.machine.objects.exact import ExactCodec
+lazy from zraft.machine.objects.typed_text import to_jsonable
+lazy from zraft.machine.objects.values import Codec
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -105,9 +107,6 @@ def _send_once(client: Client, body: bytes, node: str | None, request_id: str | 
 
 def _returned(called: str, body: bytes) -> bytes:
     """Return the encoded value of a method that has returned; else raise."""
-    from zraft.machine.objects.calls import RAISED, RETURNED, split_result
-    from zraft.machine.objects.typed_text import to_jsonable
-
     outcome, data = split_result(body)
     if outcome == RETURNED:
         return bytes(data)
@@ -129,10 +128,6 @@ def _returned(called: str, body: bytes) -> bytes:
 def _as_json(
     run: CommandContext, remote: RemoteClass, method: str, returned: bytes, *, has_records: bool
 ) -> Any:
-    from zraft.machine.objects.exact import ExactCodec
-    from zraft.machine.objects.typed_text import to_jsonable
-    from zraft.machine.objects.values import Codec
-
     if has_records:
         try:
             translated = remote.ask(

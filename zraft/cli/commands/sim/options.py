@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 
 from zraft.cli.errors import usage_error
+lazy from zraft.testing.planted_bugs.catalog import PLANTED_BUGS, planted
 
 COUNTEREXAMPLE = "counterexample.txt"  # in the directory of a search
 
@@ -13,8 +14,6 @@ def with_bug(broken: str | None) -> contextlib.AbstractContextManager[object]:
     """Return the context in which the bug of `--break`, if any, is planted."""
     if broken is None:
         return contextlib.nullcontext()
-    from zraft.testing.planted_bugs.catalog import PLANTED_BUGS, planted
-
     if broken not in PLANTED_BUGS:
         raise usage_error(f'--break: no bug "{broken}"', PLANTED_BUGS, broken)
     return planted(broken)

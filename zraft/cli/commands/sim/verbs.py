@@ -9,17 +9,21 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import Annotated, NamedTuple
 
 from zraft.cli.commands.sim.options import with_bug
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.parameters import argument, option, switch
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.listener import Listener
-    from zraft.testing.sim.runner import Outcome
+lazy from zraft import config
+lazy from zraft.cli.commands.sim.explore import choose_profiles, list_profiles, search, show_play
+lazy from zraft.machine.load import load_machine
+lazy from zraft.machine.object_settings import with_objects
+lazy from zraft.testing.explore.runner import Limits
+lazy from zraft.testing.sim.listener import Listener
+lazy from zraft.testing.sim.report import summary, to_document
+lazy from zraft.testing.sim.runner import Outcome, run_seed
 
 app = noun(
     "sim",
@@ -165,9 +169,6 @@ def explore(
     Exit 0: no violation within the bounds. Exit 8: a violation; the shortest counterexample is
     printed and saved. Exit 9: undecided, because time or memory ran out.
     """
-    from zraft.cli.commands.sim.explore import choose_profiles, list_profiles, search
-    from zraft.testing.explore.runner import Limits
-
     profiles = choose_profiles(profile, nodes, is_long=is_long)
     if is_listing:
         return list_profiles(run, profiles)
@@ -192,8 +193,6 @@ def play(
 
     Exit 0: no violation. Exit 8: the last step shown is a violation.
     """
-    from zraft.cli.commands.sim.explore import show_play
-
     return show_play(run, file, broken)
 
 
@@ -208,11 +207,6 @@ def simulate(
     world: str | None = None,
 ) -> Outcome:
     """Run a seed; the arguments are those of the command line."""
-    from zraft import config
-    from zraft.machine.load import load_machine
-    from zraft.machine.object_settings import with_objects
-    from zraft.testing.sim.runner import run_seed
-
     time, nodes, broken, machine, objects = scenario
     bug = with_bug(broken)
     time_ms = parse_duration_ms(time, "--time")
@@ -238,8 +232,6 @@ def simulate(
 
 
 def _report(run: CommandContext, outcome: Outcome, steps: int, trace: Path | None) -> int:
-    from zraft.testing.sim.report import summary, to_document
-
     document = to_document(outcome)
     document["trace"] = outcome.trace[-steps:] if steps else []
     if trace is not None:

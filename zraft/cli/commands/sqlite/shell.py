@@ -12,6 +12,7 @@ from zraft.cli.options import CommandContext, command
 from zraft.errors import ControlError
 from zraft.machine.objects.shell import Selected
 from zraft.system.interrupts import exit_on_signals
+lazy from zraft.sqlite.admin.statements import Statements
 
 MAX_STATEMENT_CHARACTERS = 256 << 20
 
@@ -44,8 +45,6 @@ def shell(run: CommandContext, name: Name, script: Script = None, as_csv: Csv = 
     A script ends at its first error. For a zraft.Database, use zraft sql.
     """
     need_apsw()
-    from zraft.sqlite.admin.statements import Statements
-
     check_format(run, as_csv=as_csv)
     with (
         opened(run, name) as database,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zraft.advice import suggest
 from zraft.cli.commands.sqlite.verbs import (
@@ -25,9 +25,10 @@ from zraft.inputs.text import escape_controls, plural
 from zraft.inputs.times import format_time
 from zraft.inputs.units import rounded_size
 from zraft.system.interrupts import exit_on_signals
-
-if TYPE_CHECKING:
-    from zraft.sqlite.admin.undo.reversal import Reversal
+lazy from zraft.sqlite.admin.catalog import exists
+lazy from zraft.sqlite.admin.failures import NoSuchDatabase, explained
+lazy from zraft.sqlite.admin.past import recent_commits
+lazy from zraft.sqlite.admin.undo.reversal import Reversal
 
 _COUNTS = ("inserts", "updates", "deletes")
 
@@ -65,10 +66,6 @@ def undo(
 
 
 def _list(run: CommandContext, name: str, limit: int) -> None:
-    from zraft.sqlite.admin.catalog import exists
-    from zraft.sqlite.admin.failures import NoSuchDatabase, explained
-    from zraft.sqlite.admin.past import recent_commits
-
     out = run.out
     with opened(run, name) as database, out.working("reading the history"):
         with explained(name, "nothing was listed"):
@@ -96,8 +93,6 @@ def _list(run: CommandContext, name: str, limit: int) -> None:
 
 
 def _reverse(run: CommandContext, name: str, time_us: int, *, yes: bool) -> None:
-    from zraft.sqlite.admin.undo.reversal import Reversal
-
     with (
         opened(run, name) as database,
         exit_on_signals(),

@@ -6,7 +6,7 @@ import importlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from zraft.advice import suggest
 from zraft.cli.commands.shell.remote import advice_on_class
@@ -22,11 +22,15 @@ from zraft.inputs.text import install_hint
 from zraft.inputs.times import format_time
 from zraft.inputs.units import rounded_size
 from zraft.system.interrupts import exit_on_signals
+lazy from zraft.sqlite.admin import catalog
+lazy from zraft.sqlite.admin.catalog import Summary, database_in, exists, summaries, summary
+lazy from zraft.sqlite.admin.exporting import check_target, export_file
+lazy from zraft.sqlite.admin.failures import NoSuchDatabase
+lazy from zraft.sqlite.admin.importing import import_file
+lazy from zraft.sqlite.admin.source import check_kind
+lazy from zraft.sqlite.store.database import StoredDatabase
+lazy from zraft.sqlite.store.layout import Stamp
 
-if TYPE_CHECKING:
-    from zraft.sqlite.admin.catalog import Summary
-    from zraft.sqlite.store.database import StoredDatabase
-    from zraft.sqlite.store.layout import Stamp
 app = noun(
     "sqlite",
     "Import, export, list, drop and query the databases of zraft.sqlite, and undo a commit."
@@ -66,9 +70,6 @@ def turn_timeout_s(run: CommandContext) -> float:
 @contextmanager
 def opened(run: CommandContext, name: str) -> Iterator[StoredDatabase]:
     """Yield a database, which need not exist."""
-    from zraft.sqlite.admin.catalog import database_in
-    from zraft.sqlite.admin.failures import NoSuchDatabase
-
     with connected(run, None) as (client, _):
         try:
             yield database_in(client, name)
@@ -89,10 +90,6 @@ def import_(
     The file may be open, but must not change meanwhile. It stays as it is.
     """
     need_apsw()
-    from zraft.sqlite.admin.catalog import exists
-    from zraft.sqlite.admin.importing import import_file
-    from zraft.sqlite.admin.source import check_kind
-
     path = _path(file)
     with opened(run, name) as database:
         check_kind(path)
@@ -136,9 +133,6 @@ def export(
     at most an hour.
     """
     need_apsw()
-    from zraft.sqlite.admin.catalog import exists
-    from zraft.sqlite.admin.exporting import check_target, export_file
-
     path, before_us = _path(file), None if before is None else parse_time("--before", before)
     with opened(run, name) as database:
         if check_target(path) and not yes and (before or exists(database)):
@@ -200,8 +194,6 @@ def list_(
 
 
 def _summaries(run: CommandContext) -> list[Summary]:
-    from zraft.sqlite.admin.catalog import summaries
-
     with connected(run, None) as (client, _), run.out.working("listing"):
         try:
             return summaries(client)
@@ -212,9 +204,6 @@ def _summaries(run: CommandContext) -> list[Summary]:
 
 
 def _summary(run: CommandContext, name: str) -> Summary:
-    from zraft.sqlite.admin.catalog import summary
-    from zraft.sqlite.admin.failures import NoSuchDatabase
-
     with opened(run, name) as database:
         if (found := summary(database)) is None:
             raise NoSuchDatabase(name)
@@ -249,8 +238,6 @@ def _row(one: Summary, *, is_plain: bool) -> list[Cell]:
 def drop(run: CommandContext, name: Name, yes: bool = switch("Do it without asking.")) -> None:
     """Delete a database with all its tables."""
     need_apsw()
-    from zraft.sqlite.admin import catalog
-
     if not yes:
         size = _summary(run, name).size_bytes
         what = f'Delete the database "{name}" ({"damaged" if size is None else rounded_size(size)})'

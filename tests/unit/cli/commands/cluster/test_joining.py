@@ -74,7 +74,7 @@ def test_with_json_a_warning_of_a_join_is_part_of_its_error(capsys, monkeypatch)
         report(join.JoinEvent("warning", "the import starts a thread"))
         raise Unavailable("n4 did not start")
 
-    monkeypatch.setattr(join, "JoinOperation", warn_and_fail)
+    monkeypatch.setattr("zraft.cli.commands.cluster.join.JoinOperation", warn_and_fail)
     code = JoinCode("127.0.0.1", 21000, bytes(32), b"s" * 32)
     assert main(["cluster", "join", str(code), "--host", "127.0.0.1", "--json"]) == 6
     error = json.loads(capsys.readouterr().err)["error"]
@@ -103,7 +103,7 @@ def test_a_piped_invitation_may_name_its_cluster(home, capsys, monkeypatch, flag
         asked.append(spec.code)
         raise Unavailable("it stops here")
 
-    monkeypatch.setattr("zraft.cluster.provision.join.JoinOperation", record)
+    monkeypatch.setattr("zraft.cli.commands.cluster.join.JoinOperation", record)
     monkeypatch.setattr("sys.stdin", io.StringIO(f"echo {code} | zraft -C prod cluster join -\n"))
     assert main(["cluster", "join", "-", *flags]) == 6
     assert asked == [code]
@@ -112,7 +112,7 @@ def test_a_piped_invitation_may_name_its_cluster(home, capsys, monkeypatch, flag
 
 def test_an_invitation_names_its_cluster_and_keeps_its_code_from_other_users(home, monkeypatch):
     monkeypatch.setattr("zraft.cluster.control.Cluster.open", lambda *_: None)
-    monkeypatch.setattr("zraft.cluster.provision.keyring.invite", lambda *_, **__: "CODE")
+    monkeypatch.setattr("zraft.cli.commands.cluster.join.make_code", lambda *_, **__: "CODE")
     monkeypatch.setenv("ZRAFT_CLUSTER", "prod")  # the other machine lacks this
     file = home / "code.txt"
     with file.open("w") as stdout, redirect_stdout(stdout):
