@@ -7,11 +7,10 @@ wrong cluster could delete its data. So a command stays a list of arguments unti
 program. There `Advisor.render` adds the cluster's name and the shell's quoting.
 """
 
-# Without `from __future__ import annotations`, which would make `import zraft` 15 % slower here.
 import os
+from collections import namedtuple  # that of `typing` would make `import zraft` a fifth slower
 from collections.abc import Iterable
 from itertools import takewhile
-from typing import NamedTuple
 
 _DELETES_DATA = (
     "--purge|node replace|kv delete|kv compact|kv import|lease revoke|key revoke|user delete"
@@ -22,14 +21,16 @@ _FOR_ONE_HOST = "--here|host rekey|cluster join"
 _FOR_NO_CLUSTER = "version|explain|run|check|sim|lab|cluster list|host keys|config init|--help"
 
 
-class Command(NamedTuple):
+class Command(namedtuple("Command", "argv host cluster", defaults=("", None))):
     """A command of zraft that the reader can run."""
+
+    __slots__ = ()
 
     argv: tuple[str, ...]
     """Its arguments, without `zraft` and `-C`."""
-    host: str = ""
+    host: str
     """Where to run it, if not where the advice is read: an address, or words like "each host"."""
-    cluster: str | None = None
+    cluster: str | None
     """Its cluster, if that is not the one that the advice is about. "" is none."""
 
     @property
@@ -136,16 +137,18 @@ def commands_of(text: Text) -> list[Command]:
     return [part for part in parts_of(text) if isinstance(part, Command)]
 
 
-class Advisor(NamedTuple):
+class Advisor(namedtuple("Advisor", "cluster is_default home host", defaults=("", False, "", ""))):
     """Renders advice about one cluster. `zraft.topology.paths.advisor_for` makes one."""
 
-    cluster: str = ""
+    __slots__ = ()
+
+    cluster: str
     """The reader's name for the cluster, or "" if it has none."""
-    is_default: bool = False
+    is_default: bool
     """Whether it is the cluster `default`, and the reader's variables select no other."""
-    home: str = ""
+    home: str
     """The cluster's `ZRAFT_HOME`, if the reader's is another one."""
-    host: str = ""
+    host: str
     """The host that gives the advice, if the reader may be on another one."""
 
     def render(self, text: Text) -> str:
