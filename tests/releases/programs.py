@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from tests.support.archives import untar
 from tests.support.installing import install
+from tests.support.pidfds import ADD_PIDFD_CALLS
 
 ROOT = Path(__file__).parents[2]
 COMMAND = "import sys; from zraft.cli.main import main; sys.exit(main())"
@@ -99,6 +100,9 @@ def _extracted(version):
             extract(version, unfinished, "zraft", "supervisor")
             if version.version == "0.7.0":
                 _mend_commands(unfinished)
+            if version.level <= 4:  # up to 0.4.3, there is no substitute for these calls
+                with (unfinished / "zraft/__init__.py").open("a") as file:
+                    file.write(ADD_PIDFD_CALLS)
             unfinished.rename(done)
     return done
 

@@ -10,6 +10,7 @@ import pytest
 import zraft
 from tests.cluster.harness import NAME, live_cluster, wait_until
 from tests.cluster.supervised import home
+from tests.support.pidfds import ADD_PIDFD_CALLS
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.protocol.node import Block, TakeSnapshot
 from zraft.transport.listeners import DescriptorBudget
@@ -144,7 +145,8 @@ def test_a_full_node_survives_bytes_that_look_like_an_old_protocol(tmp_path, hel
 
 def test_a_python_without_ctypes_serves_under_a_low_limit(tmp_path):
     environ = limits(tmp_path, LIMIT, LIMIT)
-    (tmp_path / "ctypes.py").write_text("raise ModuleNotFoundError('_ctypes')\n")
+    with (tmp_path / "sitecustomize.py").open("a") as file:  # no build lacks both
+        file.write(f"{ADD_PIDFD_CALLS}\nimport sys\nsys.modules['ctypes'] = None\n")
     with home() as place:
         cluster = Cluster.up(UpSpec(name=NAME, nodes=1), place.environ | environ)
         assert cluster.leader == "n1"
