@@ -1,7 +1,5 @@
 """Exceptions from signal handlers: recognizing them, deferring them, and raising SystemExit."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys
@@ -23,7 +21,9 @@ def is_interrupt(error: BaseException) -> bool:
     """
     entry = error.__traceback__
     while entry is not None:
-        package = entry.tb_frame.f_globals.get("__name__", "").partition(".")[0]
+        frame = entry.tb_frame
+        # pyzmq's compiled frames have no module, but a function's name begins with it.
+        package = frame.f_globals.get("__name__", frame.f_code.co_name).partition(".")[0]
         if package not in _OWN_PACKAGES and package not in sys.stdlib_module_names:
             return True
         entry = entry.tb_next
