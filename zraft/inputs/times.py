@@ -8,8 +8,6 @@ A time is local unless it has a zone. Names of zones other than UTC are refused,
 ambiguous. As in `units`, a ValueError gives the reason.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, date, datetime, time, timedelta
 
@@ -56,6 +54,8 @@ def _ago_ms(words: str) -> int:
 
 
 def _moment(found: re.Match[str], now: datetime) -> datetime:
+    if int(found["hour"]) > 23:  # `fromisoformat` reads 24:00 as the start of the same day
+        raise ValueError("the hour must be at most 23")
     zone = (found["zone"] or "").replace("UTC", "Z")
     of_day = time.fromisoformat(f"{found['hour']:0>2}{found['rest']}{zone}")
     today = now.astimezone(of_day.tzinfo).date()
