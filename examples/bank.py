@@ -4,8 +4,6 @@ Commands and queries are JSON, checked by types before anything changes. The res
 on every node: nothing here reads a clock, draws a random number or iterates over a set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from random import Random
 from zlib import crc32

@@ -7,8 +7,6 @@ An instance is listed while it accepts connections. If its whole machine fails, 
 --ttl seconds. Feed the lines of `follow` to whatever configures your load balancer.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """A shop's stock as a replicated object. Run it: python -m examples.inventory"""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from uuid import UUID
 

@@ -8,8 +8,6 @@ If a worker dies, another one runs its command again, so commands must be safe t
 is recorded exactly once. A job that keeps killing its workers is abandoned.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

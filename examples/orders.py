@@ -1,7 +1,5 @@
 """Orders and stock in a replicated SQLite database. Run it: python -m examples.orders"""
 
-from __future__ import annotations
-
 import zraft
 
 

@@ -8,8 +8,6 @@ between skips that run, and no pause or wrong clock repeats one. After an outage
 missed run is started.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

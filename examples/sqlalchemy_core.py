@@ -7,8 +7,6 @@ zraft undoes a command as a whole, or not at all. So once SQLAlchemy has rolled 
 command fails: with its own exception, or with `zraft.InvalidCommand` if it catches that.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -9,8 +9,6 @@
 It needs Linux, the extra `sqlite`, and about 3 GB in $TMPDIR.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -10,8 +10,6 @@ of a bug or of its replays fail, if a repair fails once, or if fewer than 2 in 3
 to two faults. Recordings stay in --out.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import secrets

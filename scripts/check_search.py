@@ -9,8 +9,6 @@ only under a fault at its own step, and exits with its position. So one search o
 all bugs stands for a search of each. The script exits with 1 if a check fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import signal

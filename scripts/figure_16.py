@@ -3,8 +3,6 @@
 zraft lab run figure-16 --real --trials 100 --json | .venv/bin/python scripts/figure_16.py
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

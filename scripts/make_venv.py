@@ -6,8 +6,6 @@ the stamp is written last, so that an interrupted build is finished by the next 
 environment is updated in place: processes of a running cluster live in it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

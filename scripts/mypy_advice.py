@@ -1,7 +1,5 @@
 """A plugin for mypy: an f-string must not take `Advice`, which would lose its commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mypy.plugin import MethodContext, Plugin

@@ -8,8 +8,6 @@ fetched once, into build/pyodide. The core is the checkout's: every module that 
 unchanged. Pyodide has no release with Python 3.15 yet, so those modules must also run on 3.14.
 """
 
-from __future__ import annotations
-
 import argparse
 import fcntl
 import functools

@@ -8,8 +8,6 @@ Line by line, by the replacements below. Modules that differ in more are written
 HAND_WRITTEN. Uses the standard library only.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

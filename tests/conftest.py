@@ -5,8 +5,6 @@ themselves from this one; sockets, contexts and files by the descriptors they ho
 leaves something fails, and processes it left are ended, so that the next test starts clean.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import secrets

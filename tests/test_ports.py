@@ -1,7 +1,5 @@
 """Tests that run side by side get different ports."""
 
-from __future__ import annotations
-
 from tests.support.ports import reserved_ports
 from zraft.topology.addresses import PORTS_PER_CLUSTER
 

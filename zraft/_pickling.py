@@ -1,7 +1,5 @@
 """The base class of exceptions with constructors of their own."""
 
-from __future__ import annotations
-
 import copyreg
 from typing import Any
 

@@ -8,8 +8,6 @@ A clock fault replaces the timers' clock and the wall clock of one node. What th
 other processes of its host, such as the end of a fault, is on the `host_` clocks, which stay true.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from types import BuiltinFunctionType, SimpleNamespace

@@ -40,8 +40,6 @@ command line can print them separately. Broken invariants are not in this tree: 
 which stop the node with exit code 70.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable, Sequence

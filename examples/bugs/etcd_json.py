@@ -3,8 +3,6 @@
 It needs only the standard library, and works with real etcd too.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import http.client

@@ -5,8 +5,6 @@
 Two processes take turns to increment a counter in SQLite. It exits with 1 if an increment is lost.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 import tempfile

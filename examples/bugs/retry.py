@@ -5,8 +5,6 @@
 It exits with 1 if the balance is not the number of deposits.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 import uuid

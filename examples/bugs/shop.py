@@ -11,8 +11,6 @@
 Each process does all of that work, with its books in SQLite. It exits with 1 if they are wrong.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import signal
 import sqlite3

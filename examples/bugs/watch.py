@@ -5,8 +5,6 @@
 It registers services, and keeps a copy of them by a watch. It exits with 1 if the copy is wrong.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 import time

@@ -4,8 +4,6 @@ zraft cluster up -n 3 --object examples.service.shop:Shop
 uvicorn examples.service.app:app --workers 3
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The service's state. Each node imports this module, so it imports no web framework."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import zraft

@@ -1,7 +1,5 @@
 """`python -m scripts.benchmarks VERB`: see scripts/bench, scripts/bars and scripts/compare."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

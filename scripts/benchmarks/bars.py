@@ -5,8 +5,6 @@ failure, if an idle loop woke up more than 20 ms late meanwhile. A write that fa
 any machine.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Callable, Mapping
 from statistics import median

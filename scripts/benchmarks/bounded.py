@@ -6,8 +6,6 @@ retained entries and each process's memory are sampled a hundred times. Memory c
 second half of the run needs no more than the first, with a margin for the allocator.
 """
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

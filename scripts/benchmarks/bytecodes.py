@@ -7,8 +7,6 @@ The trace is kept over its limit, as it is for nearly all of a second under load
 writes are a cost per second, not per request, and would fall into a short count only by chance.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

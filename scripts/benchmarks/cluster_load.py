@@ -1,7 +1,5 @@
 """An in-process write load, for measurements in which every request must succeed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import TracebackType
 

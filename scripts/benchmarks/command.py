@@ -1,7 +1,5 @@
 """Argument types, output and error handling shared by the benchmark commands."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable

@@ -6,8 +6,6 @@ phase: processes count in even phases, and save their counts when such a phase e
 only when all nodes have applied the same entries, so it holds all the work for its own requests.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import mmap

@@ -4,8 +4,6 @@ Both use processor time, which other processes affect far less than wall time. A
 as many additions in the plain loop also handles half as many events.
 """
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterable
 from pathlib import Path

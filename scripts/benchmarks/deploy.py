@@ -4,8 +4,6 @@ A client with the default settings calls a command without a pause, while the cl
 deployed again and again. The exit code is 1 if a call fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

@@ -4,8 +4,6 @@ One node with its gateway, beside one etcd member. The time of the writes counts
 client, and of cancelling the watches, does not.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import shutil

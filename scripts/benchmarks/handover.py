@@ -7,8 +7,6 @@ longest time without an acknowledgement, from just before the command until the 
 served for a while. The usual gap between acknowledgements is reported with it.
 """
 
-from __future__ import annotations
-
 import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ A helper exits when its standard input is closed, so it never outlives its paren
 session of its own: Ctrl-C reaches only the parent, which then cleans up in order.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -6,8 +6,6 @@ The first quarter of the run is for warming up. The medians of the second and of
 are compared, because a single sample may fall into a survey with its connections.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import socket

@@ -8,8 +8,6 @@ This needs `redis-server` (apt install redis-server) and RQ (pip install rq).
 Run as a program, this module is a worker.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import importlib

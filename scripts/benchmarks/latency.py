@@ -1,7 +1,5 @@
 """Latency percentiles and operation rates."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Sequence
 

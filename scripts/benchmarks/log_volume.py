@@ -4,8 +4,6 @@ Each state gets a new cluster with default settings. The figures are those of th
 most, extrapolated to a day. Lines about stalls do not count: the machine's other load causes them.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import tempfile

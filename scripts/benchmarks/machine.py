@@ -6,8 +6,6 @@
 Run as a program, this module is the echo process; its argument is the endpoint.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

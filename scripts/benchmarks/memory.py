@@ -4,8 +4,6 @@ One follower is down while the keys are written. It then starts and catches up. 
 follower is killed, and starts again from its disk. Memory is resident, in millions of bytes.
 """
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

@@ -6,8 +6,6 @@ exception, like Ctrl-C. A kill -9 leaves files behind, but no process of a clust
 `open_cluster` started, unless it was restarted since (as `compare up` does).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import platform

@@ -1,7 +1,5 @@
 """`scripts/bench put`: the part `bare` of `scripts/compare`, with a load of your choice."""
 
-from __future__ import annotations
-
 import argparse
 from functools import partial
 from statistics import median

@@ -6,8 +6,6 @@ grows. The nodes count the lengths of their turns and the silences of their lead
 (`zraft.events.histogram`); the counts from before the snapshot are subtracted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

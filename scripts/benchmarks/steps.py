@@ -6,8 +6,6 @@ It prints the processor time of each kind of request, and fails if a median is a
 command that a node applies in steps, the longest step counts.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import time

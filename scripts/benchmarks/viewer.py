@@ -7,8 +7,6 @@ events, and the nodes log every message. The browser and the writer are not coun
 Run as a program, this module is the viewer: it reads until its standard input is closed.
 """
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import os

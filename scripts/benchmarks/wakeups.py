@@ -3,8 +3,6 @@
 Run as a program, this module is that loop.
 """
 
-from __future__ import annotations
-
 import os
 import select
 from collections import defaultdict

@@ -8,8 +8,6 @@ own work on all other watchers. It is negative if the event arrived first.
 As a program, it is that helper: `<watchers> <keys> <events to wait for>`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -13,8 +13,6 @@ As a program, it is one node: `<number> <nodes> <socket directory> <data directo
 its standard input is closed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import struct

@@ -1,7 +1,5 @@
 """Build the site as plain files, for any static host and any path. A warning fails the build."""
 
-from __future__ import annotations
-
 import argparse
 import http.server
 import os

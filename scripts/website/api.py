@@ -1,7 +1,5 @@
 """The reference of the Python API: which name is on which page. mkdocstrings renders them."""
 
-from __future__ import annotations
-
 import pkgutil
 import re
 import sqlite3

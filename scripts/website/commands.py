@@ -1,7 +1,5 @@
 """The reference of the command line: the `--help` of every command, as Markdown."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Links from tables to single functions and classes. In a clone, a link can only name a file."""
 
-from __future__ import annotations
-
 import re
 
 DEFINED = re.compile(r'<span class="n[cf]">(\w+)</span>')  # as Pygments marks such a name

@@ -1,7 +1,5 @@
 """Turns GitHub's Markdown, in which the pages are written, into the older dialect of MkDocs."""
 
-from __future__ import annotations
-
 import re
 
 from markdown_it import MarkdownIt

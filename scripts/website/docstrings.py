@@ -1,7 +1,5 @@
 """Extensions of Griffe, which reads the source for mkdocstrings."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import Any

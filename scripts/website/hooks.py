@@ -1,7 +1,5 @@
 """The hooks of MkDocs: they add the pages that are not in docs/, and the navigation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig

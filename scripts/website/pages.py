@@ -4,8 +4,6 @@ They are written to be read in a clone too, so some link to source files and dir
 those gets a page, and the site needs no other host. docs/README.md gives the navigation.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Collection

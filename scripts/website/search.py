@@ -4,8 +4,6 @@ The theme multiplies the score of each section by its boost. Its own setting app
 so the boosts are written into the finished index. `mkdocs.yml` has the weight of a heading.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

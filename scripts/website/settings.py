@@ -1,7 +1,5 @@
 """The reference of the settings, from configs/default.toml. A test holds that file to the code."""
 
-from __future__ import annotations
-
 from scripts.website import ROOT
 from scripts.website.commands import escaped
 

@@ -6,8 +6,6 @@ not to pipes, so a hung supervisor cannot block a node. The only pipe reports re
 finds it closed continues.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """Checks of the installed classes: a child process loads them, and the loop goes on meanwhile."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable

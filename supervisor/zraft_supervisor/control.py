@@ -5,8 +5,6 @@ arrive through a `TcpListener`. A request that cannot be decoded gets a ControlF
 raises. Replies to disconnected clients are dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple

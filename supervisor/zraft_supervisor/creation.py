@@ -12,8 +12,6 @@ configuration (index 0). It is the same in every directory, including those of m
 (`zraft_supervisor.members`).
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Collection, Mapping

@@ -4,8 +4,6 @@ Rot belongs to the node's files, not to a process, so it is recorded beside them
 outlasts supervisors and reboots, and ends when it is healed or the damaged data is gone.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import zlib

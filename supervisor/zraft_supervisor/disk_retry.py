@@ -6,8 +6,6 @@ immediately, and does everything else once a second. A request that needs a writ
 makes this supervisor exit: a refused request must not take effect later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import zmq

@@ -4,8 +4,6 @@ The caller states what it already has, so no state is kept between requests. Onl
 directories of nodes and of the supervisor can be read; the host's key is outside them.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ supervisor is killed at any point, the next one continues: it adopts the process
 and starts those that should be running and are not.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import signal

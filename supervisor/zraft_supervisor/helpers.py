@@ -6,8 +6,6 @@ second to one minute, unless its exit code shows that a restart would not help. 
 helper.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -5,8 +5,6 @@ address. A reply proves that the host has the key; without one it would become a
 member. Meanwhile a helper resolves the hostname, if any (`zraft.topology.hostnames`).
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -10,8 +10,6 @@ StorageError (74). Removal deletes only what zraft created: other files in a `--
 so does another cluster that lies inside this one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import tempfile

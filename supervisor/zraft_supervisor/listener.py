@@ -9,8 +9,6 @@ another process answers, this directory is a copy of another host's, or the addr
 processes with one identity would harm the cluster more than a missing one.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

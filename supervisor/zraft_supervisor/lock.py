@@ -4,8 +4,6 @@ It is *displaced* while the cluster's path leads elsewhere or nowhere, because t
 deleted, moved or replaced. Then it starts nothing and writes nothing, and only stops its nodes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

@@ -14,8 +14,6 @@ The log, not this module, defines the Raft membership. The caller ensures that t
 or no longer has it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Literal

@@ -6,8 +6,6 @@ It is a separate process because DNS lookups can block. A lookup that hangs does
 one, which may succeed.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

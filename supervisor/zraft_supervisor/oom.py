@@ -1,7 +1,5 @@
 """Telling whether a node has died for lack of memory."""
 
-from __future__ import annotations
-
 import os
 import re
 import resource

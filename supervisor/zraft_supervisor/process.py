@@ -17,8 +17,6 @@ it*. If the supervisor dies between the two, the next one continues.
 Times are `now_ms` of `zraft.clock`, randomness is injected.
 """
 
-from __future__ import annotations
-
 import signal
 from collections import deque
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A request sets the desired state once, when it arrives. The loop then polls it e
 blocks. If the client disconnects, the desired state remains and the reply is dropped.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Gives the new members of a restored cluster the state of a backup, or of a snapshot of etcd."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -5,8 +5,6 @@ locks, with each node's current state as its desired state. So losing the file s
 nothing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 from collections.abc import Mapping

@@ -9,7 +9,6 @@ LIBRARIES = {
 }
 
 SETTINGS = """\
-from __future__ import annotations
 import argparse, atexit, logging, os
 from pathlib import Path
 import django, django.conf, dotenv, pydantic_settings, zraft

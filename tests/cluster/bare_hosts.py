@@ -4,8 +4,6 @@ No supervisor and no command line: a test asks the nodes themselves. For hosts w
 breaks, see tests/hosts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

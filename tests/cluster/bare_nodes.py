@@ -8,8 +8,6 @@ Everything lives in one short directory below the system's temporary one and is 
 what the test leaves running is killed through its Popen object.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

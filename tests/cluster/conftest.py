@@ -1,7 +1,5 @@
 """Nodes without a supervisor, running and led: a test's own, or shared within its file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

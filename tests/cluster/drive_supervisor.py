@@ -6,8 +6,6 @@ WANTED is JSON; `node` names the program of the nodes, `version` the supervisor'
 at which it kills itself, `idle_ms` the time without work after which it ends.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

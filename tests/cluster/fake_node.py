@@ -11,8 +11,6 @@
 Standard library only: it starts in a few milliseconds.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -10,8 +10,6 @@ cluster and fails when a process, a socket or a lock of it is left. When the blo
 what the nodes and the supervisor logged last is printed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -5,8 +5,6 @@ A process of its own is still needed for signals, terminals, imports, a child th
 streams, a user's class, and another version of zraft.
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import json

@@ -11,8 +11,6 @@ writes keys of its own and compares counters with those at its start.
 A test of a start, of a damaged disk or of the supervisor's death makes its own cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any, TypeVar

@@ -6,8 +6,6 @@ KIND is `blocking` or `asyncio`. It prints its token once it has the lock, waits
 stdin, and says "held" if it had the lock until then, otherwise "lost".
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """One node that all tests of a module share, and a client of it. Import the fixtures by name."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from functools import partial

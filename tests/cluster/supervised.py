@@ -1,7 +1,5 @@
 """A home of its own for tests of the supervisor, and supervisors that are driven from outside."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """etcdctl under load and faults. These checks depend on timing, so CI does not run them."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

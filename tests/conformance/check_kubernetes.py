@@ -4,8 +4,6 @@ kube-apiserver answers most reads from a cache, which it feeds by a watch. So wa
 checked twice: with a cached resource, and with one that is not.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -3,8 +3,6 @@
 With `--on etcd`, the cluster in the middle is etcd as well.
 """
 
-from __future__ import annotations
-
 import base64
 from contextlib import contextmanager
 from itertools import islice

@@ -4,8 +4,6 @@ It makes one object of each kind itself. Copies of what it stored, under other n
 straight to the storage while it is stopped. The small ones share revisions, a hundred at a time.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import os

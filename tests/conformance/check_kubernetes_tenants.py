@@ -1,7 +1,5 @@
 """Two kube-apiservers share a cluster as under Kamaji: each has a certificate, a role, a prefix."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

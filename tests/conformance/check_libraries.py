@@ -4,8 +4,6 @@ Both libraries talk to one endpoint, so they get a follower, and the faults hit 
 On etcd a test may fail: etcd drops a write that it has forwarded to the lost leader.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conformance import library_tests, programs

@@ -1,7 +1,5 @@
 """Patroni keeps one PostgreSQL primary. The last check kills one of the two members."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conformance.clusters import NODES

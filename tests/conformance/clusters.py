@@ -1,7 +1,5 @@
 """Three nodes that serve etcd's API: zraft's, or with ZRAFT_TEST_SERVER=etcd those of real etcd."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

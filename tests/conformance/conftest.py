@@ -1,7 +1,5 @@
 """Fixtures of all checks."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conformance.clusters import open_cluster

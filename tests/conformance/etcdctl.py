@@ -1,7 +1,5 @@
 """etcdctl 3.4 or newer, pointed at some endpoints."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

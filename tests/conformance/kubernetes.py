@@ -1,7 +1,5 @@
 """kube-apiserver and kube-controller-manager. There is no kubelet, so pods stay pending."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

@@ -1,7 +1,5 @@
 """Runs the pytest suite that ships with a client library, against one node."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import sys

@@ -1,7 +1,5 @@
 """Two PostgreSQL servers, each under its Patroni. Root runs them as `nobody`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Programs in the foreground and in the background."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The programs under test. Those on the PATH are used; the others go to build/conformance."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import shutil

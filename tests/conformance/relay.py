@@ -4,8 +4,6 @@ A line on stdin isolates the member with that advertised port, and 0 ends the is
 is echoed when it is in effect. A member names itself in the header `X-PeerURLs` of its requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

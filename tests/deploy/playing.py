@@ -4,8 +4,6 @@ What a container runs comes from the files in configs/deploy. Its name becomes a
 An image with a class is a directory on the container's PYTHONPATH.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """What the StatefulSet runs, as the first process of namespaces of its own: pods without images."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The deployment files say what the code says: ports, paths, names; and their tools accept them."""
 
-from __future__ import annotations
-
 import math
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The nftables rule, on hosts that have nothing else between them."""
 
-from __future__ import annotations
-
 import re
 import socket
 from pathlib import Path

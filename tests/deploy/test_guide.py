@@ -1,7 +1,5 @@
 """The recipes of the deployment guide, word for word, and the mistakes that are near them."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Memory limits: reading them, the warnings before they are reached, and the report afterwards."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """What `host run` writes to stderr, and that no reader can hold it up."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

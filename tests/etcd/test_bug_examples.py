@@ -1,7 +1,5 @@
 """The programs in `examples/bugs`: one fault on purpose shows each bug, and not its repair."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The tests that ship with etcd3gw, a client of etcd's JSON API, pass unmodified."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """etcdctl's commands. The same tests pass on real etcd: `scripts/conformance etcdctl --on etcd`."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -7,8 +7,6 @@ host's sockets for each byte that asks for it. It ends when FD is closed. The ke
 every process of the host, so nothing outlives the test, however it ends.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -11,8 +11,6 @@ shared. None of it has a name outside, so two runs cannot meet, and all of it en
 that made it, even by kill -9.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -9,8 +9,6 @@ connection that is played again. Whoever can, sends a vote in the name of anothe
 The recorded connection increments the key `replayed`, once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import selectors

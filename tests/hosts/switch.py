@@ -8,8 +8,6 @@ host to the other. A firewall that refuses packets answers them with a reset in 
 behind it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import itertools

@@ -1,7 +1,5 @@
 """Three commands make a cluster of three hosts, and whoever is interrupted goes on."""
 
-from __future__ import annotations
-
 import random
 import re
 import sys

@@ -1,7 +1,5 @@
 """A directory that turns up on another machine, and a machine that turns up elsewhere."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The dashboard of one host shows the nodes of all."""
 
-from __future__ import annotations
-
 import http.client
 
 import pytest

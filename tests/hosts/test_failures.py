@@ -1,7 +1,5 @@
 """Hosts that fail: how soon another one leads, and that nobody reads the past."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Hosts without names that have all moved at once."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """A path that drops large packets, as one with a wrong MTU does."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -4,8 +4,6 @@ The quick form does each kind of harm once. At length, each kind has ten minutes
 has an outage of the name server, whose quick form is in `test_names.py`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

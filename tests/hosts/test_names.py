@@ -1,7 +1,5 @@
 """Hosts that are known by their names, and name servers that are silent."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

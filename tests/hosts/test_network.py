@@ -1,7 +1,5 @@
 """The hosts and the network on which the other tests of this directory rely."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Who is not let in, and who is thrown out: from a machine that only has a client's key."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

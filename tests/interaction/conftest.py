@@ -3,8 +3,6 @@
 Read the difference line by line before you commit it: the files say what is right.
 """
 
-from __future__ import annotations
-
 import pytest
 
 

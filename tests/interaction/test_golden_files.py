@@ -1,7 +1,5 @@
 """Every `*.txt` beside this file is a script whose output is exactly what it says."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 Most mistakes are those that teachers of Raft report, as in MIT's "Students' Guide to Raft".
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import NamedTuple

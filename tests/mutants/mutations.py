@@ -4,8 +4,6 @@ Only the bodies of functions are changed. Asserts, annotations, texts and the ar
 exceptions stay as they are.
 """
 
-from __future__ import annotations
-
 import ast
 import copy
 import difflib

@@ -4,8 +4,6 @@ Without a plan, it records which statements each test reaches. With one, it runs
 in their order. Limits count CPU time, so a busy machine kills no mutant: SIGPROF ends the process.
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import signal

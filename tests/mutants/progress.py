@@ -1,7 +1,5 @@
 """The file that makes a run resumable: one JSON document, replaced after each step."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """A temporary copy of the checkout, and the runs of pytest in it."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -5,8 +5,6 @@ with open_page() as page:
     page.click("text=Kill the leader")
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@
 It writes its address to stdout, and then each wish that the page sends.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Takes the pictures of the README from a real run: `scripts/pictures`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -6,8 +6,6 @@ Every line is a run, `{"seed", "names", "events"}`. Among the events are lines `
 what each member really is at that moment: role, term, commit index and the terms of its log.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import sys

@@ -1,7 +1,5 @@
 """Recordings for tests of the whole page."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from zraft.lab.core_world import CoreWorld

@@ -1,7 +1,5 @@
 """The page: its own tests under Node, and the one that matters most: the picture can't lie."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

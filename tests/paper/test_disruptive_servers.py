@@ -4,8 +4,6 @@ Stickiness: who hears a leader ignores elections. CheckQuorum: a leader without 
 Pre-vote: nobody raises a term before it knows that it can win.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

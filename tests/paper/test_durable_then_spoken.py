@@ -1,7 +1,5 @@
 """Durable, then spoken (thesis §3.8), and what may leave before the disk (thesis §10.2.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

@@ -1,7 +1,5 @@
 """What a follower does with AppendEntries (Raft §5.3, Figure 2 "Receiver implementation")."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

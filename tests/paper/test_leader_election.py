@@ -1,7 +1,5 @@
 """Leader election (Raft §5.2, Figure 2 "RequestVote RPC", "Candidates")."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

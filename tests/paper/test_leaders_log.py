@@ -1,7 +1,5 @@
 """How a leader replicates its log (Raft §5.3, Figure 2 "Leaders"; thesis §10.2.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

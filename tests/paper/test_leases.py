@@ -1,7 +1,5 @@
 """Reads under a lease (thesis §6.4.1): when a leader may answer without asking, and when not."""
 
-from __future__ import annotations
-
 from tests.support.one_core import SingleCore
 from zraft.core.messages import (
     AppendEntriesResponse,

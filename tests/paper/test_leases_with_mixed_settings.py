@@ -1,7 +1,5 @@
 """Leases between nodes whose settings differ: a lease lasts no longer than what was promised."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

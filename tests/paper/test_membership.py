@@ -1,7 +1,5 @@
 """Cluster membership changes (Raft §6; thesis ch. 4): joint consensus and learners."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.membership_clusters import (

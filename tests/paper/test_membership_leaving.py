@@ -1,7 +1,5 @@
 """Membership changes, part two: who leaves, and crashes in the middle (Raft §6)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.membership_clusters import (

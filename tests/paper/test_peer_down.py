@@ -5,8 +5,6 @@ node's own stickiness and starts pre-votes, which the others refuse as long as t
 so a wrong hint changes nothing (thesis §9.6 makes acting on it safe).
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

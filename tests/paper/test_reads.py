@@ -1,7 +1,5 @@
 """Linearizable reads without writing: ReadIndex (Raft §8, thesis §6.4)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

@@ -1,7 +1,5 @@
 """The two restrictions that make Raft safe (Raft §5.4.1, §5.4.2)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

@@ -1,7 +1,5 @@
 """Snapshots and compaction (Raft §7, Figure 13; thesis ch. 5)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore, snapshot_payloads

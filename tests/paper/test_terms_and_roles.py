@@ -1,7 +1,5 @@
 """Terms and roles (Raft §5.1, Figure 2 "Rules for Servers"), and what survives a crash."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

@@ -1,7 +1,5 @@
 """Deadlines: when they count, and what a process that did not run may conclude (Raft §5.6)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

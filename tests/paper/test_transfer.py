@@ -1,7 +1,5 @@
 """Leadership transfer (thesis §3.10): who may get it, when, and what it may not do."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.one_core import SingleCore

@@ -1,7 +1,5 @@
 """What a change makes of a configuration, whatever the two are."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

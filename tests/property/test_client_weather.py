@@ -1,7 +1,5 @@
 """The client core in a world that loses, doubles, delays, refuses and dies."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """RaftLog does what a plain list of (term, payload) does, whatever is done to it."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

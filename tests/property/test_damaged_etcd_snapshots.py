@@ -1,7 +1,5 @@
 """A damaged snapshot of etcd is refused by name, or gives a state that a node can load."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

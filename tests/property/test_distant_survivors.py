@@ -1,7 +1,5 @@
 """Who succeeds a killed leader when messages take long: bare cores, and a clock of whole ms."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Faults of the links, over random frames and seeds: what each promises, and nothing else."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Keys in order against a sorted list, with runs of a few keys."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The replicated table of keys: the leader foresees what it refuses, and copies are alike."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given

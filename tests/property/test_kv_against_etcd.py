@@ -1,7 +1,5 @@
 """The store against a real etcd: the same random operations give equal answers and revisions."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The store against a plain dict: any sequence of commands, with snapshots in between."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The readers of transactions and exports give a value or a clear refusal, for any text."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Majorities, against counting by hand (pitfalls 30)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import combinations
 

@@ -7,8 +7,6 @@ runs, and a leader must be found that commits. A failing walk prints its command
 `zraft.testing.rafttest.interaction` that can be cut down by hand.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

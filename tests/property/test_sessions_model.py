@@ -1,7 +1,5 @@
 """Sessions against a model that remembers everything and computes anew each time."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

@@ -1,7 +1,5 @@
 """A simulated file keeps what was synced and nothing else, however it was written and cut."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -6,8 +6,6 @@ newer ones, and cuts its log. Whatever crash falls where: recovery gives a snaps
 a log that goes on from it, and nothing of what was acknowledged is missing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 

@@ -5,8 +5,6 @@ type or size, left out, or doubled. Whoever reads the result says what it is, or
 that its docstring names; anything else would end the node, or the client, that reads it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

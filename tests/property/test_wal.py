@@ -3,8 +3,6 @@
 The model knows what was acknowledged, and the one batch that may or may not have reached the disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clients that ask any node what changed, while nodes are cut off, restart and get snapshots."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

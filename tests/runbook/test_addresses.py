@@ -1,7 +1,5 @@
 """The runbook's recipes for hosts and clients that no longer find the cluster."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

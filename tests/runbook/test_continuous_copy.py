@@ -1,7 +1,5 @@
 """The recipes of docs/operate/backups.md for a continuous copy, with one host down."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 

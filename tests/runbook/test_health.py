@@ -1,7 +1,5 @@
 """The runbook's recipes for health, and the advice of each shipped alert, on one cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import re

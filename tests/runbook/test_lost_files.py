@@ -1,7 +1,5 @@
 """The runbook's recipe for lost files, and small files that a power cut has emptied."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cluster.harness import wait_until

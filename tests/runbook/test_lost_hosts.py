@@ -1,7 +1,5 @@
 """The runbook's recipes for hosts that are permanently lost."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The runbook's recipes for maintenance: refused, interrupted, repeated, and then as written."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

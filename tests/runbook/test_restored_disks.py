@@ -1,7 +1,5 @@
 """The runbook's recipes for hosts that were put back to an image of their disk."""
 
-from __future__ import annotations
-
 import re
 import shutil
 

@@ -1,7 +1,5 @@
 """The recipes of docs/operate/backups.md."""
 
-from __future__ import annotations
-
 import math
 import re
 import socket

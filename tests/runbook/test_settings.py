@@ -1,7 +1,5 @@
 """The runbook's recipe for settings."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.runbook.harness import recipe, three_hosts

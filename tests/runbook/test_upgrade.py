@@ -1,7 +1,5 @@
 """The steps of docs/operate/upgrading.md, on three hosts that run the last release."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 

@@ -1,7 +1,5 @@
 """Many seeds, every invariant after every step, and every rare situation reached."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

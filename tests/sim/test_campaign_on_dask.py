@@ -1,7 +1,5 @@
 """A campaign on a Dask cluster: the outcomes of one machine, whatever workers are lost."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

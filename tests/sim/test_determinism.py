@@ -1,7 +1,5 @@
 """One seed is one run: in any order, in any process, with any hash seed."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Hosts of the simulated world: what goes with them, and what their wires do."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

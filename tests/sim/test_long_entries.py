@@ -1,7 +1,5 @@
 """Worlds whose entries take time, so that nodes take inner turns and answer renewals early."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim_worlds import MS, find_bug, make_plan, named, reach, run

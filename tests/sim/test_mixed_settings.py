@@ -1,7 +1,5 @@
 """Worlds whose nodes differ in their timeouts and settings for leases."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.sim_worlds import hand_over, make_world, roles, run

@@ -1,7 +1,5 @@
 """`zraft sim run --state-machine`: each mistake is found and named, and sound classes pass."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

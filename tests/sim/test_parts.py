@@ -1,7 +1,5 @@
 """The parts of the simulated world, each on its own."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Late frames, and the checks that a response counts only for its own request."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

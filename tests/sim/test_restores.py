@@ -3,8 +3,6 @@
 The worlds raise a Violation when such an entry is replaced, and when a sound node stops.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.test_rollbacks import Worst, cut, guarded_world, write

@@ -4,8 +4,6 @@ The worlds raise a Violation when a sound node is stopped, and when an outdated 
 although a member within reach knows better.
 """
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """What is said of writes in sessions, held against the log: the model and the history, by hand."""
 
-from __future__ import annotations
-
 import pytest
 
 from zraft.core.model import Command, EntryType

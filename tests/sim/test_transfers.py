@@ -1,7 +1,5 @@
 """A member that needs the tables gets them, beside long commands and although it keeps dying."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Whole nodes whose applied entries leave memory: catch-up, restart, and a failing disk."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

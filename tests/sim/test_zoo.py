@@ -4,8 +4,6 @@ No test relies on one seed. A search names a world in which the bug is likely to
 seed after the other. As a control, it runs the seed that found the bug again without the bug.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

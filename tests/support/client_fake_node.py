@@ -18,8 +18,6 @@ Follow-ups are outside the plan: it answers that it holds nothing, as an older n
 It prints "up" once it is bound, and a line per frame with the number of requests and of writes.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

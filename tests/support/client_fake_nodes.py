@@ -3,8 +3,6 @@
 See `client_fake_node.py` for their plans.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

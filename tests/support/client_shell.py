@@ -1,7 +1,5 @@
 """A client core whose connections come up at once, for tests: no socket, a clock of numbers."""
 
-from __future__ import annotations
-
 import random
 
 from zraft.client.engine.core import ClientCore

@@ -1,7 +1,5 @@
 """Cluster files of clusters over tcp that exist only on paper."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from zraft.topology.paths import ClusterFile

@@ -4,8 +4,6 @@ The run ends with the dearest tests and the sum of each tier. `--costs FILE` als
 test's figures as JSON lines. Time never fails a test.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

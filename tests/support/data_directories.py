@@ -1,7 +1,5 @@
 """Clusters that exist on disk only, no process ever ran: for tests of inspect and doctor."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Builds snapshots of etcd with any page size and any content, also one that etcd never writes."""
 
-from __future__ import annotations
-
 import hashlib
 import struct
 

@@ -3,8 +3,6 @@
 It runs alone, in memory if there is a file system for that, and answers over its JSON gateway.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import shutil

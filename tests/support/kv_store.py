@@ -1,7 +1,5 @@
 """A key-value store with an index that counts on, spoken to in typed values."""
 
-from __future__ import annotations
-
 from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import (
     Range,

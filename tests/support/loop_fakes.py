@@ -1,7 +1,5 @@
 """Fakes of everything that a node's loop and turn run: they note what they are told, in order."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from types import SimpleNamespace

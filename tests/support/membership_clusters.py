@@ -1,7 +1,5 @@
 """Clusters of bare cores for the tests of membership."""
 
-from __future__ import annotations
-
 from zraft.core.model import ChangeKind, MemberId, Settings
 from zraft.testing.rafttest.core_cluster import CoreCluster
 

@@ -5,8 +5,6 @@ keeps all of it if you ask for that: a batch may have reached the disk although 
 acknowledged. A part of a batch never survives.
 """
 
-from __future__ import annotations
-
 from zraft.core.model import Configuration, Entries, EntryId, HardState, Recovered, SnapshotMeta
 from zraft.storage.base import StorageStats
 from zraft.storage.replay import may_follow

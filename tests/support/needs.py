@@ -6,8 +6,6 @@ The test is skipped where that is missing, and the summary says how to get it. U
 fails instead: CI runs everything.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The etcd that `scripts/newest-etcd` unpacks. Tests and benchmarks prefer it to any other."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

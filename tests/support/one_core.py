@@ -5,8 +5,6 @@ the Readys that follow: persisted, sent, applied, advanced. `said` collects ever
 sent.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ It is not enough to find a port free: another test may find it free too, before 
 your node is down. So take an address of your own, or reserve the ports.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

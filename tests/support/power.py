@@ -1,7 +1,5 @@
 """What a real power cut can leave of a cluster's files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 DAMAGES = {

@@ -1,7 +1,5 @@
 """What an editor knows about proxies. mypy reads this, and fails if an `ignore` is not needed."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import assert_type
 from uuid import UUID

@@ -1,7 +1,5 @@
 """A real S3 server on loopback: SeaweedFS. Mark its tests with `needs("seaweedfs")`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

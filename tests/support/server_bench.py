@@ -4,8 +4,6 @@ Everything is delivered in order, at once, unless a node is `down` or `cut` off.
 through `run_for`.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Small simulated worlds that a test directs."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from functools import cache

@@ -8,8 +8,6 @@ definition word for word: some of the unknown writes, all that succeeded, in any
 real time.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any, Literal

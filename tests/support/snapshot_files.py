@@ -1,7 +1,5 @@
 """Small snapshots on a simulated disk: shared by the tests of snapshots and of recovery."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

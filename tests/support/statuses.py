@@ -1,7 +1,5 @@
 """Canned answers of five nodes and their supervisor, and what `cluster status` makes of them."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

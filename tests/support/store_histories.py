@@ -1,7 +1,5 @@
 """Short histories of the store, written by hand. Times are given in milliseconds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The three tiers of tests, and which a run takes (`--tier`); see docs/internals/hacking.md."""
 
-from __future__ import annotations
-
 import zlib
 from collections import defaultdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Small logs on a simulated disk, and what can be read of them: shared by the tests of the WAL."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A client core beside a `ServerBench`, with frames that can be delayed; scenes of stale reads."""
 
-from __future__ import annotations
-
 import random
 
 from tests.support.server_bench import CLUSTER, ServerBench

@@ -1,7 +1,5 @@
 """The examples, each with one mistake that the simulator must find; and one with many types."""
 
-from __future__ import annotations
-
 import enum
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Nothing here sleeps: `net.run(until)` polls all sockets of all nodes until the c
 fails after a generous deadline with what the nodes have counted and reported.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

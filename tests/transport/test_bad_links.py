@@ -1,7 +1,5 @@
 """Lossy, slow and damaging rules on real sockets: what arrives, what is counted, and no crash."""
 
-from __future__ import annotations
-
 import random
 
 from tests.transport.conftest import Net

@@ -1,7 +1,5 @@
 """If a port is in use, the error names the process that you have to stop."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import socket

@@ -1,7 +1,5 @@
 """Questions to control sockets: one connection for all of them, and no answer to another one."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """A new host before it has joined: others reach it under its key, and it reaches itself."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

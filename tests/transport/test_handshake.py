@@ -1,7 +1,5 @@
 """Trial handshakes tell a host with another key from one that is gone."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

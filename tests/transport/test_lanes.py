@@ -1,7 +1,5 @@
 """When a lane is made anew: with real sockets that lead nowhere, and a clock of the test."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

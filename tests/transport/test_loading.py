@@ -1,7 +1,5 @@
 """A node that loads answers the question for its marks, and keeps what it is told only once."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

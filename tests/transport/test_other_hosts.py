@@ -1,7 +1,5 @@
 """Asking the supervisors of several hosts at once: who did it, who did not, who may have."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """The poller finds every message, although the descriptors of sockets only signal changes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from socket import socket as plain_socket

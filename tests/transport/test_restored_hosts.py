@@ -1,7 +1,5 @@
 """Tokens and provisional processes on real sockets: who stops, and above all who does not."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A host that waits for a cluster, while the others and the name server are silent."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Iterator

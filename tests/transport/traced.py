@@ -1,7 +1,5 @@
 """A trace hook that keeps what it is told."""
 
-from __future__ import annotations
-
 from zraft.core.messages import Message
 from zraft.transport.reports import Direction, FrameInfo
 

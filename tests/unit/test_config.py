@@ -1,7 +1,5 @@
 """The configuration: precedence, refusals, and the files in configs/."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The marker `needs`: the one way to skip a test, and never in CI."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """One round of `zraft bench failover`."""
 
-from __future__ import annotations
-
 from zraft.advice import suggest
 from zraft.cluster.control import Cluster
 from zraft.cluster.members.failover import WriteProbe

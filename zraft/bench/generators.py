@@ -1,7 +1,5 @@
 """Several load generators, each in a process of its own, because one client fills one core."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Draw measurements: as bars in a terminal, and as line charts in an SVG file."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from html import escape

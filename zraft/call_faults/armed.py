@@ -4,8 +4,6 @@ A process reads the file before it serves its first call, and again when the sup
 a node with each list of faults, a gateway by `REREAD_SIGNAL`.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

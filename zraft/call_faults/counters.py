@@ -5,8 +5,6 @@ is needed, which a paused or killed process could keep. If the disk refuses, a c
 no fault strikes.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One fault of calls: which calls it counts, and when it is due."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from pathlib import Path

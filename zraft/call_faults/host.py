@@ -1,7 +1,5 @@
 """What the faults need from the process that they run in."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 

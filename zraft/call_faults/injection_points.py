@@ -10,8 +10,6 @@ A search counts more exactly than a seed does, whose counts must stay as they we
     writes    Each one counts for every lock that is held at that moment.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -5,8 +5,6 @@ later one. So would the timing of a second process. A strike is therefore found 
 *subject*: "the third holder of this lock" stays that, whatever happens to other keys.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterable

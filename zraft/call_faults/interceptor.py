@@ -8,8 +8,6 @@
 A delivery of events passes `on_events` instead of `before` and `after`.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

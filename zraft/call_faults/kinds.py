@@ -1,7 +1,5 @@
 """The kinds of faults that strike calls: their texts and their limits."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from zraft.errors import ControlError

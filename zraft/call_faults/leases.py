@@ -12,8 +12,6 @@ The first two also find bugs where the lock protects something outside the store
 waits, the next holder is spared: without its lease, it might not write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 

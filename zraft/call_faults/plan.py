@@ -8,8 +8,6 @@ writes, with which a test usually prepares its keys. Then the gaps grow, so that
 still makes progress. Faults that cost time come later than those that cost none.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from bisect import bisect_right

@@ -1,7 +1,5 @@
 """The requests that the faults themselves send: they find holders, end leases and compact."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

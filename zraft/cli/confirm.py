@@ -4,8 +4,6 @@ This works at a terminal only. Elsewhere, and with `--no-input`, the command fai
 flag that answers in advance.
 """
 
-from __future__ import annotations
-
 import sys
 
 from zraft.advice import Advice

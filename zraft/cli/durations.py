@@ -3,8 +3,6 @@
 A number without a unit is an error, because 10 could mean seconds or milliseconds.
 """
 
-from __future__ import annotations
-
 from zraft.errors import ControlError
 from zraft.inputs import units
 from zraft.inputs.units import format_ms as format_ms  # noqa: PLC0414  # commands take it from here

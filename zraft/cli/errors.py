@@ -4,8 +4,6 @@ The exit code comes from the error itself (`zraft.errors`); the codes below are 
 command line uses. A bug in zraft writes a report to a file instead of printing a traceback.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

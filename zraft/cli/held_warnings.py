@@ -4,8 +4,6 @@ A script parses stderr after a failure, so there they become a part of the error
 However else the command ends, they are written as they are.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

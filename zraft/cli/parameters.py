@@ -15,8 +15,6 @@ typer imports pydantic to convert even a text or an absent value, which takes ha
 rest of a command. `convert_directly` leaves it only the other types, and all errors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from copy import copy

@@ -1,7 +1,5 @@
 """Guards standard output: against other users, and against the prints of a user's modules."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import stat

@@ -1,7 +1,5 @@
 """The order of the words on a command line, which typer's parser does not keep."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple

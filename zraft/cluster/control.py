@@ -10,8 +10,6 @@ Only the supervisor creates a cluster's directories, signals nodes or changes th
 never imported; it is started as `python -m zraft_supervisor`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Mapping, Sequence

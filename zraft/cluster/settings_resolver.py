@@ -5,8 +5,6 @@ pass. `zraft.config` merges and checks the values. This module adds what needs t
 finds the state machine and the classes, and keeps those that the cluster has.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -9,8 +9,6 @@ immediately, committed or not. The code that changes the log also calls this cla
 configurations, a truncation rolls them back, a compaction drops the superseded ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
 from typing import NamedTuple

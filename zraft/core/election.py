@@ -9,8 +9,6 @@ cannot (see Cloudflare 2020).
 An election starts after a timeout, or earlier if the leader's process is gone (`zraft.core.hints`).
 """
 
-from __future__ import annotations
-
 from zraft.core import hints, leases, roles
 from zraft.core.messages import RequestVote, RequestVoteResponse
 from zraft.core.model import NOBODY, MemberId, Reason, Role

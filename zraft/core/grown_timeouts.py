@@ -9,8 +9,6 @@ No safety property depends on them, and members need not agree on them. Lease pr
 length that the settings state, and a peer-down hint still starts an election at once.
 """
 
-from __future__ import annotations
-
 from zraft.core import roles
 from zraft.core.state import RaftState
 

@@ -9,8 +9,6 @@ Hints are not part of the paper. This module decides when the pre-votes start, a
 them.
 """
 
-from __future__ import annotations
-
 from zraft.core import leases
 from zraft.core.messages import Message, RequestVoteResponse
 from zraft.core.model import MemberId, Role

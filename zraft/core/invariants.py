@@ -10,8 +10,6 @@ write causes: proposals, appends and their responses. All this is always on.
 LogCabin's RaftConsensusInvariants). `check_settings` runs at the start.
 """
 
-from __future__ import annotations
-
 from zraft.core.model import NOBODY, Configuration, MemberId, Role, Settings
 from zraft.core.progress import ProgressState
 from zraft.core.quorum import reached_by_quorum

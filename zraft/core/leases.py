@@ -23,8 +23,6 @@ have given. There are only two exceptions: a vote that the leader asked for (`Re
 it gave up its lease first), and the certainty that the leader's process is gone.
 """
 
-from __future__ import annotations
-
 from zraft.core.messages import AppendEntriesResponse
 from zraft.core.model import Settings
 from zraft.core.progress import Progress

@@ -16,8 +16,6 @@ The payloads up to `released_index` are only on disk (`zraft.core.window`); thei
 stay. So the two columns may start at different indices, but they end at the same one.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence

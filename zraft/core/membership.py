@@ -9,8 +9,6 @@ could restore. If an uncommitted entry removes a node, that node may be the only
 entry. So it may have to lead until the entry is committed, without counting itself (thesis §4.2.2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from zraft.core.configuration import ConfigurationHistory

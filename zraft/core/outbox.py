@@ -4,8 +4,6 @@ Appends, rounds and ReadIndex requests are created here, not when their cause oc
 of one iteration of the loop is sent as one batch.
 """
 
-from __future__ import annotations
-
 from zraft.core import reads, reconfiguration, replication, transfer, window
 from zraft.core.model import Entries, HardState, SnapshotMeta
 from zraft.core.ready import Ready

@@ -8,8 +8,6 @@ counts: an implementation that scanned unsorted progress once committed with two
 (openraft#1802).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 

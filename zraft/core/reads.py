@@ -14,8 +14,6 @@ the same reason, each incarnation of a member has its own range of ids: leader a
 its restart.
 """
 
-from __future__ import annotations
-
 from zraft.core import election, thrift
 from zraft.core.messages import ReadIndex, ReadIndexResponse
 from zraft.core.model import NOBODY, Reason

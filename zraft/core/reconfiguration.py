@@ -18,8 +18,6 @@ gap for a second (`steady_ms`): a voter on an unreliable link would lower the cl
 availability.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from zraft.core import roles, transfer

@@ -5,8 +5,6 @@ one iteration of the loop leaves in one message per peer. A heartbeat is an appe
 It still checks that the logs match, so a lost append is found without another layer of retries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from zraft.core import (

@@ -7,8 +7,6 @@ FOLLOWER ──deadline or hint──▶ PRE_CANDIDATE ──quorum──▶ CAN
    └──────── refused ────────────┴──────────────────────────┘
 """
 
-from __future__ import annotations
-
 from zraft.core import membership, thrift
 from zraft.core.messages import ReadIndexResponse
 from zraft.core.model import (

@@ -5,8 +5,6 @@ no other leader had been elected when the round *began*. Rounds start at 0 in ea
 response to an append of the current term may count.
 """
 
-from __future__ import annotations
-
 from zraft.core.quorum import reached_by_quorum
 from zraft.core.state import Leadership, RaftState
 

@@ -13,8 +13,6 @@ The log keeps entries that followers still need, up to a limit. Otherwise a foll
 one second would cost a whole snapshot.
 """
 
-from __future__ import annotations
-
 from zraft.core import election, replication, thrift
 from zraft.core.messages import InstallSnapshot, InstallSnapshotResponse
 from zraft.core.model import NOBODY, MemberId, Reason, SnapshotMeta

@@ -11,8 +11,6 @@ promise of the voters prevents. So there is no lease for the rest of this term, 
 is aborted.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from zraft.core import election, membership

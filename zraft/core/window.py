@@ -11,8 +11,6 @@ current fetch whose entries are still in the log. These entries cannot have been
 meantime: a leader never changes its log, and what is to be applied is committed (ADR 28).
 """
 
-from __future__ import annotations
-
 from zraft.core.model import NOBODY, Entries, Fetch
 from zraft.core.progress import Progress
 from zraft.core.state import RaftState

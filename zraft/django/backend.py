@@ -1,7 +1,5 @@
 """Django's API for caches, and the backend's settings."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -15,8 +15,6 @@ a whole sweep, and any can continue it. The keys are in the order of their hashe
 page a fair sample of the cache: it is cut down to its share of the budget.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, cast

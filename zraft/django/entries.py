@@ -7,8 +7,6 @@ hash keeps session ids out of listings. The rest says all that a sweep needs, so
 An entry has no lease, which would cost 400 bytes and a write at its end.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import os

@@ -1,7 +1,5 @@
 """Retries of a write that another writer has forestalled."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The entries of one cache in the store: the requests that read and write them, and their clock."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import cast
 

@@ -3,8 +3,6 @@
 Use `zraft cluster up --etcd`. The gateway ends when its node does. On SIGTERM it drains first.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """The API's methods: their names in gRPC and JSON, their handlers, and who may call them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from enum import IntEnum
 from typing import NamedTuple

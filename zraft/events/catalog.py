@@ -9,8 +9,6 @@ this list with the code that emits events and with that page.
 This module imports nothing heavy, so that the command line can explain events quickly.
 """
 
-from __future__ import annotations
-
 from zraft.events.core import CORE_EVENTS
 from zraft.events.spec import CONTEXT_FIELDS, EventSpec
 from zraft.events.spec import log_event as _log

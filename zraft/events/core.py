@@ -1,7 +1,5 @@
 """Events of Raft itself: roles and elections, the log, membership, snapshots (see `catalog`)."""
 
-from __future__ import annotations
-
 from zraft.events.spec import EventSpec
 from zraft.events.spec import log_event as _log
 from zraft.events.spec import trace_event as _trace

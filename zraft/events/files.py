@@ -1,7 +1,5 @@
 """The files that a process logs to. They come back if an operator deletes or moves them."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

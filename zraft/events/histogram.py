@@ -4,8 +4,6 @@ Unlike a maximum since the start, increasing counters can be compared between tw
 duration, which is the normal case, costs one comparison.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 
 LIMITS_MS = (10, 20, 50, 75, 125)

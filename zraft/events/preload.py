@@ -6,8 +6,6 @@ changes structlog for the whole process. So only entry points do it, and not tha
 user's class.
 """
 
-from __future__ import annotations
-
 import sys
 from importlib import import_module
 from types import ModuleType

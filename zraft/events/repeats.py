@@ -5,8 +5,6 @@ continues a *run*, and only a few lines of a run are written. Each counts in `sk
 that were left out before it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The definition of an event: its stream, level, fields and meaning."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple, Protocol
 
 Stream = Literal["log", "trace"]

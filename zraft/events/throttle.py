@@ -1,7 +1,5 @@
 """Limits the lines of an event that clients can cause as often as they like."""
 
-from __future__ import annotations
-
 WINDOW_MS = 10_000
 LINES_PER_SUBJECT = 10  # in a window, so that one user's flood hides no other user
 LINES_PER_WINDOW = 100

@@ -18,8 +18,6 @@ are opened with O_APPEND, and each flush is one `write`, so kill -9 loses at mos
 and never leaves a partial one.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import sys

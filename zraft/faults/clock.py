@@ -5,8 +5,6 @@ one, it never goes back: it ignores jumps backwards, and when a fault ends, it c
 it is, at the normal rate. The wall clock returns to the host's time when the last fault ends.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

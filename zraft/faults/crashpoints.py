@@ -14,8 +14,6 @@ Only one point can be armed at a time. It belongs to the process, not to its dir
 restarted node has none.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

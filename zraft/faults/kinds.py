@@ -12,8 +12,6 @@ To add a kind, add a class here, in `KINDS`, and its name to `zraft.protocol.nod
 node, the supervisor, `Cluster.faults` and the command line take it from there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import ClassVar, Final, Self
 

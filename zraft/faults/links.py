@@ -9,8 +9,6 @@ directions, and an asymmetric fault is one rule on one side.
 A healthy node pays one test of `active` per frame and never calls anything here.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple

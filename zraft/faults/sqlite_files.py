@@ -5,8 +5,6 @@ WAL, copies its pages into the main file, syncs that, and empties the WAL. So a 
 WAL that is not synced, or a synced one beside a main file that has only a part of its pages.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ and never rewound, so it may be a pipe, and reading stops at the caller's limit.
 errors, which decides the exit code.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import io

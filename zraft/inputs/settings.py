@@ -3,8 +3,6 @@
 Stored cluster files have each of those formats.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import cast

@@ -1,7 +1,5 @@
 """Text in messages: lists, counts, and escaping for terminals."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import sys
@@ -99,11 +97,11 @@ def pip_install(*arguments: str) -> str:
 
 
 EXTRAS = {
-    "web": ("starlette>=0.40", "uvicorn>=0.30", "prometheus-client>=0.21"),
-    "etcd": ("hpack>=4.1,<5", "h11>=0.16", "protobuf>=6.33", "cryptography>=42"),
+    "web": ("starlette>=1.11", "uvicorn>=0.59", "prometheus-client>=0.27"),
+    "etcd": ("hpack>=4.2,<5", "h11>=0.16", "protobuf>=7.37", "cryptography>=48"),
     "sqlite": ("apsw>=3.55.0.0", "isal>=1.9"),
     "s3": ("obstore>=0.12.1",),
-    "dask": ("distributed>=2025.1",),
+    "dask": ("distributed>=2027.1",),
 }
 """The extras of pyproject.toml; a test compares them."""
 

@@ -10,8 +10,6 @@ duration without a unit. Each function raises a ValueError that gives the reason
 adds which flag or setting it was.
 """
 
-from __future__ import annotations
-
 import re
 
 _MAX_LENGTH = 200  # keeps the arithmetic cheap, whatever is passed

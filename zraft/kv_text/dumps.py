@@ -4,8 +4,6 @@ The first characters select the format. Unknown fields are refused, because the 
 and base64 that is taken for text (or the reverse) would be imported without any error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Annotated, Any, Literal, NamedTuple

@@ -4,8 +4,6 @@ The caller walks through the outer arrays and objects, and takes the values in t
 ADR 5 says why ijson does not do this.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

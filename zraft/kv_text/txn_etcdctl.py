@@ -9,8 +9,6 @@
 Double quotes hold Go's escapes, single quotes hold none, and any other word is taken as it is.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 

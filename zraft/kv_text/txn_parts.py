@@ -1,7 +1,5 @@
 """Operands, limits and the line error that both transaction parsers share."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -15,8 +15,6 @@
 `txn_etcdctl` reads etcdctl's format. A text that has two readings is refused.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ in a shell. (`shlex` cannot tell how a word was written, and its time is quadrat
 a word.)
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ the page call something new, add a row to `CALLS`. A generator streams each valu
 is yielded; its return value is the result. The judge of exercises streams its time limits instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Mapping
 from functools import partial
 from typing import Any

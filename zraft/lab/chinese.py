@@ -1,7 +1,5 @@
 """Chinese sentences for the events that lessons show. Those of the logs are in English."""
 
-from __future__ import annotations
-
 from zraft.lab.world import Event
 
 _SENTENCES = {

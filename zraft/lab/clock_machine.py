@@ -1,7 +1,5 @@
 """A state machine that reads a clock and so is non-deterministic, for the lesson `machines`."""
 
-from __future__ import annotations
-
 from zraft import clock
 from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import Put, decode_command, encode_put

@@ -4,8 +4,6 @@ A `do` line holds a command as you would type it. This module translates it to a
 `World`, so that it works on both the simulated and the real cluster.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

@@ -11,8 +11,6 @@ immediately when a process is gone. The state machine and the log entries are th
 A sync takes no time unless the disk is slow; then it blocks the node, as it blocks a real one.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

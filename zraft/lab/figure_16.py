@@ -5,8 +5,6 @@ moment of the next heartbeat interval, which is half of the shortest timeout. Th
 another node has won an election. `measure` works on the simulated and the real cluster.
 """
 
-from __future__ import annotations
-
 import bisect
 import math
 import random

@@ -28,8 +28,6 @@ begin with logs from a figure, as the terms of their entries:
        n1  1 1 4
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -8,8 +8,6 @@ To rewind, the newest checkpoint before the target time is run forward again. Th
 after each command, because replay does not repeat commands, and periodic ones for speed.
 """
 
-from __future__ import annotations
-
 import copy
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Which lessons you have finished: `lab.json` in the directory that holds your clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

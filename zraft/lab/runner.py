@@ -14,8 +14,6 @@ The condition after `where` is that of `zraft logs --where`. An event has the fi
 docs/reference/events.md. An answer also has `ok`, `elapsed_ms`, and `code` if the command failed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fnmatch
 import re

@@ -1,7 +1,5 @@
 """Lessons as documents: for `--json`, and for a page that plays them one step at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The interface of the cluster that a lesson runs on, simulated or real."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal, Protocol
 

@@ -15,8 +15,6 @@ An exception while a snapshot is taken ends only that snapshot; the whole log is
 state cannot be restored, there is no state, so the node stops. Both are a MachineError.
 """
 
-from __future__ import annotations
-
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator

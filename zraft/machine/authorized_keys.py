@@ -17,8 +17,6 @@ The table keeps revoked keys, because nodes refuse those permanently, while an u
 be too new for a lagging node. Beyond `MAX_REVOKED`, the oldest are dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 from typing import Annotated, Final, NamedTuple
 from zlib import crc32

@@ -4,8 +4,6 @@ This is optional: without it, the replica calls `StateMachine.apply` for each co
 give the same results, digests and snapshots, because nodes split their logs into different batches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 

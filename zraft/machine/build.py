@@ -6,8 +6,6 @@ variables and imports inside of methods, and it changes with a comment. So a bui
 whether a node is right. It only says who gives way in a tie, and what to tell the user.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Collection, Iterable, Mapping

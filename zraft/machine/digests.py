@@ -4,8 +4,6 @@ This is a growing array of unsigned 64-bit numbers that is cut in half now and t
 the node only appends one number, which takes less than a tenth of a microsecond.
 """
 
-from __future__ import annotations
-
 from array import array
 
 KEPT = 4096

@@ -9,8 +9,6 @@ A result is recognized by its identity, because equal bytes may stem from differ
 retry that is answered from a restored snapshot gets the bare result.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from operator import attrgetter
 

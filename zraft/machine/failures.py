@@ -8,8 +8,6 @@ for bad input too. So such a result is only *suspect*: it stands once a majority
 (`zraft.node.server.user_code.verification`).
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

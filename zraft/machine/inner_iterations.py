@@ -9,8 +9,6 @@ No result may depend on when iterations run. So an offer changes no replicated s
 brings its own stack. It raises nothing, except for an interruption that is due in a query.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Protocol

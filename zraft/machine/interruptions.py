@@ -12,8 +12,6 @@ The last two never count during a clean-up, an import or a finalizer. Python's t
 It is switched on by the request, so a short query pays nothing.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import weakref
@@ -158,7 +156,9 @@ def _source_of(variables: dict[str, Any]) -> str:
     """Return the source of the module with these variables; "" if it has none."""
     import linecache
 
-    return "".join(linecache.getlines(variables["__file__"], variables))
+    # A module that was made by hand has no loader to ask, and Python would warn of that.
+    with_loader = variables if variables.get("__spec__") else None
+    return "".join(linecache.getlines(variables["__file__"], with_loader))
 
 
 def _find_lines(source: str) -> _Lines:

@@ -1,7 +1,5 @@
 """The stack and the processor time that a user's command or query may use."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Callable

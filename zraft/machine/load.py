@@ -4,8 +4,6 @@
 module, so the error is just as clear if the module has disappeared in the meantime.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import sys

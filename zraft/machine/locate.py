@@ -4,8 +4,6 @@ The running program is the module `__main__`, which is a different one in every 
 file can be imported under its own name, and `if __name__ == "__main__":` is then false.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from types import ModuleType

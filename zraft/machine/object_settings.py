@@ -4,8 +4,6 @@
 lists where their packages are, separated as in PYTHONPATH.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """Tells the user's own modules from those of libraries, of Python and of zraft."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection
 from contextlib import suppress

@@ -11,8 +11,6 @@ moved       only if the state comes from another cluster, and no entry has been 
             "moved-to" replaces it if the store is to begin at a given revision
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import repeat
 

@@ -10,8 +10,6 @@ except that they open a session with `[1]` alone. The leader then inserts the va
 configuration. So the values are in the log, and all nodes use the same ones.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import NamedTuple
 

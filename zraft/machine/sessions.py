@@ -23,8 +23,6 @@ The hash of the table is a sum over its sessions, weighted by their ids. Each ch
 multiplications. The hash covers use, acknowledgement and which results are stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import accumulate, count, groupby, islice, repeat, takewhile

@@ -7,8 +7,6 @@ The check makes further machines, which could disturb the first one's files. So 
 process that cannot change them (`zraft.node.snapshot_check`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from enum import IntEnum

@@ -6,8 +6,6 @@ by their hash, so that each move is small: 0.3 ms with 1,400,000 keys. Otherwise
 dict.
 """
 
-from __future__ import annotations
-
 PARTS = 251  # a prime: a dict selects slots by the low bits, so they must not select the dict too
 
 

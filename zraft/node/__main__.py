@@ -10,8 +10,6 @@ bug, 74 disk, 75 in use, 78 configuration. The error message goes to stderr, whi
 keeps in a file.
 """
 
-from __future__ import annotations
-
 import gc
 
 from zraft.advice import Advisor

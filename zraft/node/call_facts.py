@@ -1,7 +1,5 @@
 """Describes the requests and replies of zraft's own clients for the faults and the record."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

@@ -40,8 +40,6 @@ still reach the leader through its client socket. Nothing is sent and replies ar
 requests in flight get no reply until their deadlines, as in a real partition.
 """
 
-from __future__ import annotations
-
 import contextlib
 import struct
 import sys

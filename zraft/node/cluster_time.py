@@ -8,8 +8,6 @@ Each query also asks the peers for new readings, which serve the next one. So a 
 delayed jobs does nothing for this, and the log has no part in it.
 """
 
-from __future__ import annotations
-
 from zraft import clock
 from zraft.core.quorum import reached_by_quorum
 from zraft.core.raft import Raft

@@ -3,8 +3,6 @@
 A host that loses its power closes no connection, so only the lack of frames tells of it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -6,8 +6,6 @@ damage. Only the node has the traceback, so it writes the verdict into `exit.jso
 verdict, as on a full disk, the supervisor leaves the node down.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import traceback

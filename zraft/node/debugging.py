@@ -3,8 +3,6 @@
 It explains exceptions to their callers, logs what the code prints, and measures its coverage.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

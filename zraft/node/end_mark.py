@@ -4,8 +4,6 @@ The mark is written between iterations, which makes it survive the process, and 
 seconds, which makes it survive the machine. A start and a clean stop make it exact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft import clock

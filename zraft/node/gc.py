@@ -28,8 +28,6 @@ A free-threaded Python has no generations: every collection walks the whole heap
 included. There, this module leaves collecting to the interpreter, which does it rarely.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable

@@ -4,8 +4,6 @@ None of this is urgent, and some of it is slow. So most of it waits until the no
 input arrived during a whole window, and the next deadline is far enough away.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.node.admin.keys import KeyHandler

@@ -10,8 +10,6 @@ node's loop. It lets pass what a gateway or another node has sent, because those
 intercepted where they arrived.
 """
 
-from __future__ import annotations
-
 import heapq
 import secrets
 import types

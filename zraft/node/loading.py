@@ -10,8 +10,6 @@ other code can outvote it meanwhile (`zraft.node.server.user_code.verification`)
 The node takes no part in Raft yet, so it drops those messages, which their senders repeat.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ A node has its whole state. So a new snapshot can replace the last one, and also
 log. If the open segment is lost, the log first goes on in a new one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

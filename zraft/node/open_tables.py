@@ -5,8 +5,6 @@ that is too slow for each restart. So while a node has them open, a file beside 
 files they are. Tables without that record were closed cleanly, or are those of an earlier release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A node's file system, which stays with the directory that the node has locked."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from zraft.faults.files import FilesLayer

@@ -9,8 +9,6 @@ Nothing here can stop a node: it ignores a parent that is gone, a full pipe and 
 the lock proves which process owns a directory, not these files.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

@@ -6,8 +6,6 @@ start. A state machine may compute for long without reading a chunk; then the fi
 and readers see from the process's CPU time that the work continues (`cluster/ownership`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

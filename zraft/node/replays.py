@@ -3,8 +3,6 @@
 An entry is old if it was in the log at the start, or committed before a leader reached the node.
 """
 
-from __future__ import annotations
-
 from zraft.core.notices import CommitAdvanced, EntriesTruncated, Notice
 from zraft.core.state import RaftState
 from zraft.events.catalog import EVENTS

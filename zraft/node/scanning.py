@@ -3,8 +3,6 @@
 python -m zraft.node.scanning DIRECTORY PARENT      prints the `Finding` as JSON
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

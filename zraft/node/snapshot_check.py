@@ -5,8 +5,6 @@ user's code asks Python for anything else that reaches outside, such as a lock, 
 deletion. That guards against accidents, and not against code that wants to get out.
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import os

@@ -3,8 +3,6 @@
 The answer is a map, which the answer to a question without a body cannot be mistaken for.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from zraft.protocol.client import Natural

@@ -8,8 +8,6 @@
 With either, `zraft trace` shows what happened to the request.
 """
 
-from __future__ import annotations
-
 from zraft.errors import ControlError
 
 WriteId = tuple[int, int]

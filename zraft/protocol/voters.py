@@ -1,7 +1,5 @@
 """Whom a client may ask to confirm a read: a leader's voters, each in its newest process."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

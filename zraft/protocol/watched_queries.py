@@ -1,7 +1,5 @@
 """The bodies of a watched query and of its reply (docs/internals/protocol.md)."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """The calls of a `zraft run`, as the dashboard's page takes them."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`connect`, and the client that the connections of a process share for each cluster."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Callable

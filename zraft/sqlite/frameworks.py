@@ -1,7 +1,5 @@
 """What Django's backend and SQLAlchemy's dialects share. This imports neither framework."""
 
-from __future__ import annotations
-
 import os
 import re
 import sqlite3

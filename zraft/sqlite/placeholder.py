@@ -5,8 +5,6 @@ or another process. SQLite refuses to open the text, so nothing is written to a 
 program that looks for its file finds one, so it does not set its database up again.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

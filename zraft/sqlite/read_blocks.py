@@ -3,8 +3,6 @@
 docs/internals/design.md has its rules.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys

@@ -1,7 +1,5 @@
 """`redirect`, which lets `sqlite3.connect` of a path open a database in a cluster."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import os

@@ -5,8 +5,6 @@ together. It reports a loss and does not raise. To read such a directory anyway,
 use the entries that it returns, or `inspection.inspect_log`, which knows no mark.
 """
 
-from __future__ import annotations
-
 from zraft.core.model import EntryId, SnapshotMeta
 from zraft.errors import CorruptLogError, StorageError
 from zraft.storage.directory import (

@@ -14,8 +14,6 @@ and the state machine. Index, term and log time continue, so ids that derive fro
 is an index) are never reused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -6,8 +6,6 @@ shifting backwards meets a value below 256 at the byte's position. By chance, th
 in 16 MiB.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator
 

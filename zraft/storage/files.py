@@ -3,8 +3,6 @@
 Nothing here retries either: every OSError goes up to the caller, which stops.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import mmap

@@ -4,8 +4,6 @@ The log, the mark and the tables are written in place, which would change both d
 Refusing to start is no option: the links of a backup tool would keep a crashed node down.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Callable
 from pathlib import Path

@@ -5,8 +5,6 @@ StorageError that says what to do, and every later operation fails too, because 
 falsely report success.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 Another user who could write there could pretend to be a node.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -6,8 +6,6 @@ length. The file is written before a longer promise is given, and lowered only w
 has run out. It does not exist while leases are off.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Annotated, Literal

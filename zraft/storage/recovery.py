@@ -14,8 +14,6 @@ between them. These combinations can occur:
   are missing, so the member must not start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

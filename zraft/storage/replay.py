@@ -12,8 +12,6 @@ The last hard state in file order wins. Entries replace everything from their fi
 `release` drops the older payloads between two segments, so a start never holds the whole log.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ See `zraft.node.discovery.restore_proofs`. The record has a file of its own, bec
 does not know it leaves it alone, while it would drop a field from `boot.json`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Literal
 

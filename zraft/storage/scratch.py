@@ -4,8 +4,6 @@ Each has one owner: the process that holds the lock on a file in it. So what a k
 left can be told from what a running one uses, and the next command removes it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

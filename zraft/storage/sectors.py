@@ -6,8 +6,6 @@ which leaves some cases undecidable. Format 2 *escapes* both kinds: it moves the
 bytes to the end of the body, and puts `ESCAPE` in their place. Other sectors stay as they are.
 """
 
-from __future__ import annotations
-
 SECTOR_BYTES = 512
 MAGIC_PREFIX = b"zWA"  # of every magic, and of ESCAPE
 ESCAPE = MAGIC_PREFIX + b"!"

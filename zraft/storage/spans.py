@@ -11,8 +11,6 @@ So a span is valid only up to the first index of the next one: above, 6 and 7 ar
 file, but are never returned. Every batch that is read is checked as it is at a start.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from bisect import bisect_left, bisect_right

@@ -6,8 +6,6 @@
 Only a rename fills or empties a machine's directory, so a crash never leaves half of a state in it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

@@ -26,8 +26,6 @@ acknowledged writes, and the higher term does not make one of them better: see `
 Even a term may have been led twice, so logs are compared by their payloads too.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterator, Sequence
 from itertools import compress, islice

@@ -4,8 +4,6 @@ Each batch is read once, because a synced byte never changes. Reading stops at d
 reporting it.
 """
 
-from __future__ import annotations
-
 import os
 from collections import deque
 from collections.abc import Iterator

@@ -33,8 +33,6 @@ Layout of a batch: `storage.batch`; of a segment: `storage.segment`; how they co
 `storage.replay`. See also docs/internals/protocol.md, "Disk".
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable

@@ -16,8 +16,6 @@ Every watermark that was ever written stays true. So a missing, damaged or older
 to refuse the directory: the node knows less until the others have told it again.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Sequence

@@ -21,8 +21,6 @@ import_guard   keeping the import of a user's module from taking over a process
 line_coverage  letting coverage.py count the lines that run in node processes
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 

@@ -4,8 +4,6 @@ Linux signals a child when its parent dies, lets a process adopt orphans, and re
 signal. Elsewhere a shell does the first, nothing does the second, and the sender is inferred.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

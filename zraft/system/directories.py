@@ -5,8 +5,6 @@ process keeps its directory open. That also shows other processes what has becom
 (`zraft.topology.holders`).
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A failed write to either stops the node. So work that may fail on its own, such 
 or a query's sort, gives up before it takes this reserve.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -3,8 +3,6 @@
 On macOS, `fsync` leaves the data in the drive's cache, so every sync is F_FULLFSYNC.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -10,8 +10,6 @@ first one failed. So every OSError goes up to the caller, which stops.
 Windows lacks some of these calls, so a module that the lessons need imports this in its functions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -4,8 +4,6 @@ An application's modules treat the process as theirs: they parse its arguments, 
 handle signals and start threads. In the user's own program, as with `zraft.start`, that is right.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import signal

@@ -5,8 +5,6 @@ it replies, into a temporary directory, and the program adds that to its own dat
 cluster. The nodes measure exactly the files that the program measures, except those of zraft.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

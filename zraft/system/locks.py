@@ -4,8 +4,6 @@ A lock is a flock. Linux lists the holders in /proc/locks. Elsewhere the holder 
 a file beside the lock, and that counts for as long as this process has the lock file open.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The limits on a process's memory on Linux: its cgroups', its rlimits, and the machine's size."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

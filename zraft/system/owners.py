@@ -1,7 +1,5 @@
 """Tells the files that zraft may pick up by itself from those that another user has put there."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds the local process at the other end of a connection, and its user."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

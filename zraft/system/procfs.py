@@ -12,8 +12,6 @@ This is not left to psutil, because every node, supervisor and command would imp
 (13 ms), and because it offers a creation time that does move with the wall clock.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -9,8 +9,6 @@ macOS hides the environment of its own programs, such as `sh` and `sleep`. Those
 in the command's own group, or were among its descendants at one of the reaper's regular looks.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import select

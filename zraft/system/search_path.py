@@ -3,8 +3,6 @@
 Such a directory serves every later import too, even a library's attempt at an optional module.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

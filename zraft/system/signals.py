@@ -9,8 +9,6 @@ A process inherits blocked and ignored signals through exec. If it was started w
 it could never be stopped gracefully. So a node calls `reset_inherited` first.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -4,8 +4,6 @@
 readable until `drain`. None of these blocks, and gevent and eventlet replace none of their calls.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

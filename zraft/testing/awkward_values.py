@@ -3,8 +3,6 @@
 The simulator and the power cuts of real nodes pad their values with them.
 """
 
-from __future__ import annotations
-
 from zraft.core.model import Random
 from zraft.storage.batch import HEADER_BYTES, BatchType, encode_batch
 from zraft.storage.sectors import ESCAPE, SECTOR_BYTES

@@ -4,8 +4,6 @@
 (`zraft.testing.checker.store_history`), so the checker sees exactly what was sent.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from zraft.machine.kv import commands

@@ -1,7 +1,5 @@
 """Log lines for nodes that are not real processes, so that the dashboard can show them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from zraft.cluster.logs.merge import Line

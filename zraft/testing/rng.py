@@ -4,8 +4,6 @@ With separate streams, an extra draw in one component does not affect the others
 and `getrandbits()` are used, because Python promises to keep them the same across versions.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from random import Random

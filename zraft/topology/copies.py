@@ -8,8 +8,6 @@ A cluster whose run directory is another user's gets the same treatment. Its nod
 there, so whatever listens is that user's. Anyone can take the name in /tmp after a reboot.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

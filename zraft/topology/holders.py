@@ -4,8 +4,6 @@ Each has its lock file open, and since 0.11.0 its directory too. /proc shows whe
 or where they were when they were deleted. Without /proc, nothing is found.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Literal, NamedTuple

@@ -12,8 +12,6 @@ commands and clients resolve names themselves (`zraft.topology.resolver`). It is
 keeps its last IP address if a lookup fails or the helper is gone.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -6,8 +6,6 @@ Keys are 32 bytes, written as 64 hex digits. All nodes of a host share the host'
 would add nothing, because the same account could read them all.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

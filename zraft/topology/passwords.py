@@ -3,8 +3,6 @@
 Hashing and verifying are slow on purpose, so no node does either. Both release the GIL.
 """
 
-from __future__ import annotations
-
 import re
 
 import bcrypt

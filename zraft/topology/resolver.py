@@ -1,11 +1,10 @@
 """DNS lookups with a timeout, and refreshing of the cache in `hostnames`."""
 
-from __future__ import annotations
-
 import _queue
 import _socket
 import contextlib
 import encodings.idna  # noqa: F401  # under gevent, lookups that race to import it can hang
+import ipaddress  # noqa: F401  # the same
 import socket
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial

@@ -12,8 +12,6 @@ passed back through ctypes, since `select.epoll` would overwrite it. ADR 16 desc
 alternatives, and the fallback where this is not possible.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

@@ -11,8 +11,6 @@ report success. The transport guarantees only this:
   does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 

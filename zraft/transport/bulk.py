@@ -10,8 +10,6 @@ sender calls `renew` when responses stop arriving on the peer lane.
 The loop drives it like any `FrameSocket`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Unpack
 

@@ -7,8 +7,6 @@ socket refuses a raw connection within 0.1 ms, while a running or stopped proces
 after 50 ms.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

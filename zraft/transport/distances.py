@@ -8,8 +8,6 @@ dies. No safety property depends on them.
 The newest sample of each peer also serves the cluster's time (`zraft.node.cluster_time`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

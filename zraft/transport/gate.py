@@ -16,8 +16,6 @@ after the other side has proved that it has the secret key, so the request alone
 proof.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 

@@ -4,8 +4,6 @@ Only `ACCEPTED` is authenticated. An on-path attacker can cause the other outcom
 word an error, and must never change which key is trusted.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Collection
 from contextlib import ExitStack, closing

@@ -5,8 +5,6 @@ is looked at while frames arrive on time. Once a heartbeat is late, the connecti
 read at short intervals. If it grows and no frame ends, a large one is under way (ADR 25).
 """
 
-from __future__ import annotations
-
 from zraft.core.model import NOBODY
 from zraft.protocol.wire import KIND_APPEND_ENTRIES, PeerHeader
 from zraft.transport.traffic import FLOW_BYTES, Traffic, traffic

@@ -25,8 +25,6 @@ routing ids and no ZeroMQ heartbeats, because either can permanently lose a rest
 the process.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple

@@ -14,8 +14,6 @@ delete old files. Existing connections survive that, but no new one finds the so
 process checks its files about once a second, and binds a missing one again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

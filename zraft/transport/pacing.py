@@ -5,8 +5,6 @@ small, and grow only while they cause little delay. This needs nothing from the 
 other side.
 """
 
-from __future__ import annotations
-
 SLOWEST_BYTES_PER_MS = 16  # 128 kbit/s: a message may cross several links of a few times that
 LARGE_BYTES = 1000 * SLOWEST_BYTES_PER_MS  # less takes under a second even then
 FIRST_PIECE_BYTES = 16 << 10

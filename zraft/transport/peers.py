@@ -9,8 +9,6 @@ The loop drives it like any `FrameSocket`. It also calls `downs()` each iteratio
 `send(messages)` while it flushes, and wakes by `inbox_deadline_ms()`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from typing import Unpack

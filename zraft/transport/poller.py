@@ -20,8 +20,6 @@ unregister one, so no iteration can leave a closed socket in the poll set. The p
 and never numbers, because the next socket may get the number of a closed one.
 """
 
-from __future__ import annotations
-
 import select
 from collections.abc import Callable, Mapping
 from operator import attrgetter, methodcaller

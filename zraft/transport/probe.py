@@ -20,8 +20,6 @@ The probe never blocks and never sends anything. It waits for a descriptor that 
 ends after a second at the latest.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

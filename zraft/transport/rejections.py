@@ -6,8 +6,6 @@ owner also decides how to react when this process is rejected, with one exceptio
 data directory was rolled back or copied ends the process.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

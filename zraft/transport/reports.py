@@ -1,7 +1,5 @@
 """The transport's counters, trace hooks and rate-limited events."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Literal, NamedTuple, Protocol
 

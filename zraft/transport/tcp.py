@@ -5,8 +5,6 @@ libzmq passes the other side's key to the `Gate`. The connecting side requires t
 the endpoint names (see `zraft.topology.addresses`). ipc sockets rely on file permissions instead.
 """
 
-from __future__ import annotations
-
 import zmq
 
 from zraft.advice import suggest

@@ -5,8 +5,6 @@ than any timeout. Where the counts cannot be had, on ipc or on a system other th
 returns None, and only whole messages count as progress (ADR 25).
 """
 
-from __future__ import annotations
-
 import _socket  # gevent and eventlet replace the class in `socket`
 import socket
 import struct

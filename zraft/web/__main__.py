@@ -9,8 +9,6 @@ It writes its address to stdout once it serves. It has no state, so SIGTERM and 
 immediately.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import socket

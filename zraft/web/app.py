@@ -10,8 +10,6 @@ browser on this machine. So no other origin is allowed, and an unknown `Host` is
 point its own name at our address (DNS rebinding), but the browser then sends that name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """How late the work of each queue is: its oldest due job, and its overdue schedules."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft import clock

@@ -3,8 +3,6 @@
 Each function only reads, and returns a document for `page/contents.js`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """Export of the dashboard and a recording as one HTML file that works offline."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -7,8 +7,6 @@ only that has the new election timeout. Where an idle node wrote one line for ma
 are spread evenly over that time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

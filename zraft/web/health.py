@@ -4,8 +4,6 @@ Liveness only checks that the supervisor's loop responds. A host without a leade
 disk space is alive: a restart would repair none of these, and would make some of them worse.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft.cluster.health.conditions import backlog, closed_gateways, lacks_restored_state

@@ -4,8 +4,6 @@ A metric that means the same as one of etcd's has the same name after the prefix
 seconds. A node that does not answer has `zraft_up` 0 and none of its own metrics.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

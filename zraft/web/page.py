@@ -11,8 +11,6 @@ answer only this machine. The stream reads the log files as `zraft logs tail -f`
 viewer is connected, the nodes are asked to trace every message; otherwise nothing runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import json

@@ -4,8 +4,6 @@ They are polled separately, because a hung supervisor is no reason to send clien
 nodes. For the same reason, the desired state of the nodes is read from the supervisor's record.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Mapping

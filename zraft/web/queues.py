@@ -4,8 +4,6 @@ Counting takes a few reads for each queue, and needs a quorum. It must never hol
 metrics, which matter most in an outage. So a scrape waits only briefly for a new count.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from pathlib import Path

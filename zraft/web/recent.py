@@ -1,7 +1,5 @@
 """A one-second cache of a blocking call, shared by concurrent callers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -8,8 +8,6 @@ Whether a message is near such an event is known only when every node has writte
 time. So messages are held back for one round of reading.
 """
 
-from __future__ import annotations
-
 from zraft.cluster.logs.files import LogFile, NewLines
 from zraft.web.feed import OMITTED_EVENTS
 

@@ -8,8 +8,6 @@ uvicorn's `limit_concurrency` answers 503 to the newest connection, counts those
 request, and never closes them. Here the oldest one makes room.
 """
 
-from __future__ import annotations
-
 import asyncio
 from types import FrameType
 

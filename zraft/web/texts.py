@@ -1,7 +1,5 @@
 """Descriptions of the newest log entries, read from disk and identified by index and term."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 

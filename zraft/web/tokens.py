@@ -5,8 +5,6 @@ process creates new tokens at each start and writes them where only the cluster'
 them. `zraft dashboard` puts one into the URL's fragment, which browsers never send.
 """
 
-from __future__ import annotations
-
 import hmac
 import http.client
 import secrets

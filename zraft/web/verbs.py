@@ -1,7 +1,5 @@
 """The actions that the dashboard can perform, through the same calls as the CLI."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Literal

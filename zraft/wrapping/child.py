@@ -9,8 +9,6 @@ lost, the processes that it started have to end with it, so zraft must be able t
   called it. Its processes are then zraft's descendants in that group.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

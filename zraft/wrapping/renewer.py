@@ -10,8 +10,6 @@ If the lock is lost meanwhile, the renewer kills the command, because `fg` would
 without the lock.
 """
 
-from __future__ import annotations
-
 import select
 import signal
 import subprocess

@@ -7,8 +7,6 @@ One call at a time uses the blocking client, with a thread for each writer. Seve
 use the client for asyncio, with a task for each.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -5,8 +5,6 @@ they do. This one does only what these loads need. It decodes no headers, so a c
 ends without a message. The requests of a call must fit in one frame.
 """
 
-from __future__ import annotations
-
 import socket
 from collections import Counter, deque
 from collections.abc import Callable, Iterable

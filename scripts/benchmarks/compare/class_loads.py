@@ -4,8 +4,6 @@ Its arguments are `<directory> <duration in ms> <scale>`. It is a process of its
 PYTHONPATH can give it the zraft of a release.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

@@ -3,8 +3,6 @@
 A release runs the same loads with its own client, and PySyncObj the same command.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from functools import partial

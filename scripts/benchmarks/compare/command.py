@@ -1,7 +1,5 @@
 """The command line of `scripts/compare`. It saves each part as soon as that is measured."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import time

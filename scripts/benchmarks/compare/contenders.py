@@ -1,7 +1,5 @@
 """Contenders: context managers that start a cluster and yield a function that measures it."""
 
-from __future__ import annotations
-
 import compileall
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The part `tables`: a `zraft.Database` on three nodes, with rows of 1 KB."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sqlite3

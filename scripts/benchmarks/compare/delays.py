@@ -1,7 +1,5 @@
 """Slow disks and long round trips, made outside the program that suffers them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

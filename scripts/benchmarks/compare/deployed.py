@@ -4,8 +4,6 @@
 `deployed` runs this module as a program, under `slow`.
 """
 
-from __future__ import annotations
-
 import importlib.metadata
 import importlib.util
 import json

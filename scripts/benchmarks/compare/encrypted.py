@@ -4,8 +4,6 @@ zraft runs on tcp with CURVE, and etcd with TLS. zraft's client is compared with
 and the gateway with etcd under h2load.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from collections.abc import Callable, Iterator, Mapping, Sequence

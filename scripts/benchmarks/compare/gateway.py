@@ -1,7 +1,5 @@
 """The parts `gateway` and `memory`: zraft behind its gateways and etcd, under the same loads."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Iterator

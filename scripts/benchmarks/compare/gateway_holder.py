@@ -4,8 +4,6 @@ Its arguments are `<nodes> <directory> <settings in JSON>`. It prints the URLs, 
 the gateways' pids. For each line that it reads, it tells whether a node is taking a snapshot.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -4,8 +4,6 @@ h2load is written in C++, so the load generator costs little. It sends the same 
 and again, to the leader.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 

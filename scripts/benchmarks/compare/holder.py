@@ -4,8 +4,6 @@ Its arguments are `<nodes> <transport> <sockets> <data> <settings in JSON>`. It 
 own so that PYTHONPATH can give it the zraft of another commit.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

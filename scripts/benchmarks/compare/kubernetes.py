@@ -3,8 +3,6 @@
 It reaches all three nodes over TLS, with a client certificate.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -4,8 +4,6 @@ Each store is filled once. In each round its follower restarts, misses writes to
 and catches up from a snapshot. `etcdctl snapshot save` follows those writes, so no file is reused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import random

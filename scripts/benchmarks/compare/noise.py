@@ -1,7 +1,5 @@
 """How much the rounds of a run disagree, and whether that is too much for the manual."""
 
-from __future__ import annotations
-
 from statistics import median
 
 from scripts.benchmarks.compare.rounds import Result

@@ -3,8 +3,6 @@
 Every answer is checked: each guard holds, each write has its event, and each list has all keys.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections import deque

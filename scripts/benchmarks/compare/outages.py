@@ -1,7 +1,5 @@
 """The parts that measure how long writes wait while nodes start, stop, die or take snapshots."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Only the lines between `<!-- compare NAME -->` and `<!-- end -->` of a page are 
 Comparisons with a release appear only on the terminal.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import textwrap

@@ -3,8 +3,6 @@
 Both keep so little log that a follower which has missed `BEHIND` writes needs a snapshot.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Sequence
 from itertools import islice, starmap

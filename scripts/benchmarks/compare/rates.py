@@ -1,7 +1,5 @@
 """The parts that measure rates with zraft's own client."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 from functools import partial

@@ -3,8 +3,6 @@
 Before it saves, a fifth of the keys are overwritten, so that the store has a history.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import closing, suppress

@@ -4,8 +4,6 @@ Contenders take turns, and every other round reverses their order, so that a mac
 faster or slower favours none. Each gets a new cluster in each round, unless its age is the point.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext

@@ -1,7 +1,5 @@
 """Three nodes that serve etcd's API: etcd's members, or zraft's nodes with their gateways."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import ssl

@@ -1,7 +1,5 @@
 """Runs `zraft …` as a user does: in a process of its own."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence

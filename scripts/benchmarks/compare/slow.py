@@ -1,7 +1,5 @@
 """Builds and controls `slow.c`, which delays the packets and syncs of any program alike."""
 
-from __future__ import annotations
-
 import struct
 import subprocess
 from pathlib import Path

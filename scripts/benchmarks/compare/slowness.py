@@ -5,8 +5,6 @@ leader for a moment, so that an election has to succeed under the delay. The fou
 sleep, so they run side by side. Each ends at its first failure.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

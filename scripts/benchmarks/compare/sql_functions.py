@@ -1,7 +1,5 @@
 """The part `functions`: each function of SQL that zraft replaces, beside SQLite's own."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from contextlib import closing

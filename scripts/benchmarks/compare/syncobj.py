@@ -8,8 +8,6 @@ As a program, it is one node: `<dict or bank> <period in ms> <directory> <own ad
 addresses…>`. It answers each line with a load by a tally, or by an empty line if it does not lead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import importlib.metadata

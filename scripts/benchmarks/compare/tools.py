@@ -1,7 +1,5 @@
 """The parts that measure the processor time and memory of commands, mostly on large inputs."""
 
-from __future__ import annotations
-
 import json
 import random
 import shlex

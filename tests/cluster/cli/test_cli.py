@@ -1,7 +1,5 @@
 """The command line as users run it: real nodes, real exit codes, one cluster of three nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

@@ -1,7 +1,5 @@
 """`zraft node inspect` on real processes: running, under load, stopped, killed and paused."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """`zraft kv` and `zraft lease` against a real node."""
 
-from __future__ import annotations
-
 import codecs
 import itertools
 import json

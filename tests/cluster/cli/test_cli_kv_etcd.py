@@ -1,7 +1,5 @@
 """The same transactions through etcdctl and `zraft kv txn`, and etcdctl's output into the store."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

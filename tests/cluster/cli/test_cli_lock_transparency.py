@@ -1,7 +1,5 @@
 """A command under `zraft lock` gets the descriptors, signals and terminal of one without it."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

@@ -1,7 +1,5 @@
 """`zraft lock` and `zraft elect`: commands that run only while their machine has a lock."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

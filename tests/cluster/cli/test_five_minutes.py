@@ -1,7 +1,5 @@
 """A newcomer's first five minutes, typed into the real command line, without a terminal."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`zraft trace` and `--explain` on real processes that write no traces of their own."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

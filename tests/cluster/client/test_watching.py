@@ -1,7 +1,5 @@
 """Clients that watch three real nodes hear every change once, in order, whichever node fails."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 `ZRAFT_TEST_RUNS=10` runs each schedule ten times with its bug, and ten times without.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """`zraft check run` with real processes: a verdict, what is saved, and that nothing is left."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

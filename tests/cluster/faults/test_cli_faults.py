@@ -1,7 +1,5 @@
 """`zraft fault` as users run it: real nodes, words, documents and exit codes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Broken networks between real processes: who serves, who refuses, and that healing heals."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

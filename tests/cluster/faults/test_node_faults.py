@@ -1,7 +1,5 @@
 """Faults of disks and clocks on real processes, from the command line and from Python."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

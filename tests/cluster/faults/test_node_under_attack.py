@@ -1,7 +1,5 @@
 """Real nodes and what is done to them: hostile bytes, faults on purpose, stalls and signals."""
 
-from __future__ import annotations
-
 import json
 import os
 import resource

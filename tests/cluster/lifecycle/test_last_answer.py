@@ -1,7 +1,5 @@
 """The end of a supervisor may overtake its last answer."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Kill -9 of the supervisor stops nothing, and the next one finds everything as it was."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """A start that is refused leaves nothing behind."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

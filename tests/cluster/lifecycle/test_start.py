@@ -1,7 +1,5 @@
 """`zraft.start`: a cluster that a program starts, and that is gone when the program is."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """What a supervisor does with real processes that misbehave; the nodes here are without Raft."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

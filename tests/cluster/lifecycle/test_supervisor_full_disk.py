@@ -1,7 +1,5 @@
 """The supervisor's disk takes nothing more: a limit of its file sizes, which are then 0."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

@@ -1,7 +1,5 @@
 """The supervisor is not needed for serving: kill -9 of it costs no write, and nothing is left."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections import Counter

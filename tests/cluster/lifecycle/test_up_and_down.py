@@ -1,7 +1,5 @@
 """Bringing clusters up and down: idempotent, refused with a way on, and nothing left afterwards."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """`zraft host run`: what a boot, a container and systemd rely on; and verbs from other hosts."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Machines that are known in advance: one birth, whatever is repeated, wiped or down."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """From one machine to three, as the guide tells it; interrupted, repeated, and done wrong."""
 
-from __future__ import annotations
-
 import re
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Nodes on several hosts: they join through the log, and find each other when things have moved."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cluster.bare_hosts import WAIT_MS, BareHost, BareHosts, bare_hosts

@@ -1,8 +1,6 @@
 """Bad connections to the ports of a running cluster, and good keys in the wrong hands: nothing
 comes of them."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

@@ -1,7 +1,5 @@
 """The supervisor's port for other hosts: whom it obeys, and how a copy of a host finds out."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,8 +1,6 @@
 """A cluster over tcp on loopback: it serves, fails over, comes back to its ports, and says who has
 them when they are taken."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from pathlib import Path

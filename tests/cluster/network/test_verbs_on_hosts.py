@@ -1,7 +1,5 @@
 """Verbs from one host reach the nodes of all; who does not answer is named."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

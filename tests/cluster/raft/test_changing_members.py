@@ -1,7 +1,5 @@
 """The members change under load while nodes are killed; nothing acknowledged is lost."""
 
-from __future__ import annotations
-
 import os
 import random
 import secrets

@@ -1,7 +1,5 @@
 """A leader that is cut off: another one is elected, and nothing that the old one says counts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cluster.harness import LiveCluster, elections_won, live_cluster, wait_until

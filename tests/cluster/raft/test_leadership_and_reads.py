@@ -3,8 +3,6 @@
 One cluster for all of it; leases are on. Faults that a test makes are ended by it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

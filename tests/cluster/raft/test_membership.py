@@ -1,7 +1,5 @@
 """Membership on real processes: a node joins, catches up, votes; the leader leaves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

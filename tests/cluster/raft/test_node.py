@@ -1,7 +1,5 @@
 """One node, and three, as real processes without a supervisor: start, serve, refuse, stop."""
 
-from __future__ import annotations
-
 import json
 import os
 import resource

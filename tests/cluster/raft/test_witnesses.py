@@ -1,7 +1,5 @@
 """Reads with witnesses on real nodes: a paused witness, and a leader that misses its successor."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A queue keeps moving, whatever its jobs are, and also when the store is full."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from types import SimpleNamespace

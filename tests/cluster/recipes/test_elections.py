@@ -1,7 +1,5 @@
 """Elections among clients: who leads works, and stops when it does not lead any more."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

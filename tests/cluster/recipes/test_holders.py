@@ -1,7 +1,5 @@
 """Only the holder holds: `check`, `left`, `lost` and `token` before, while and after waiting."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

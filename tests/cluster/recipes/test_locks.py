@@ -1,7 +1,5 @@
 """Locks on three real nodes, while their holders and the nodes are killed and paused."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -4,8 +4,6 @@ A client "dies" here by being closed while it holds something: that ends its ren
 nothing back. `test_check_run.py` has locks and queues while nodes fail.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Recipes in a long-running service: task groups, short outages, shutdown, and usual mistakes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The waits of recipes during outages, pauses and cancellation, and at their deadlines."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The measuring commands on a real cluster: a document comes out, and nothing stays behind."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -3,8 +3,6 @@
 The budgets are 10 to 15 % above the counts. `scripts/bench bytecodes --top 30` lists the functions.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from scripts.benchmarks.bytecodes import LOADS, counting_cluster

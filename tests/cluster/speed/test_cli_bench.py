@@ -1,7 +1,5 @@
 """`zraft bench` on real nodes: what it counts happened, and it leaves the cluster as it was."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -5,8 +5,6 @@ The limits hold for the worst case, a machine so slow that every turn is a full 
 is never thrifty. A faster machine saves calls.
 """
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A state machine that looks at the clock, in a cluster of real processes."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

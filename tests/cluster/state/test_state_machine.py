@@ -1,7 +1,5 @@
 """A user's state machine in a cluster of real processes, through the command line."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -1,7 +1,5 @@
 """Backups and what is left of a lost cluster, with real processes, through the command line."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

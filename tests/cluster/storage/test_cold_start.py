@@ -1,7 +1,5 @@
 """A long log takes a while to apply; nodes answer votes and heartbeats meanwhile."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

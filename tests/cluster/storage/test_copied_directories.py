@@ -1,8 +1,6 @@
 """A member's directory that was copied or restored: it lacks what the member said, so it may not
 take part again, whatever its boot counter says."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 

@@ -1,7 +1,5 @@
 """Every crash point in turn, under load: the node dies there, comes back, and nothing is lost."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import sys

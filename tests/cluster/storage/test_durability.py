@@ -4,8 +4,6 @@ The schedule of faults comes from a seed, which is printed; the interleaving wit
 not. `ZRAFT_TEST_SEED=<seed>` repeats the schedule.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import secrets

@@ -1,7 +1,5 @@
 """A snapshot of a real etcd becomes a cluster."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -4,8 +4,6 @@ Some values are sparse, all zeros, or shaped like the log's headers. `ZRAFT_TEST
 number of cuts, and `ZRAFT_TEST_SEED` repeats their losses.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import secrets

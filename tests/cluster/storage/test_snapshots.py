@@ -1,7 +1,5 @@
 """Snapshots on real processes: the log stays short, and who missed what is cut gets a snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 

@@ -1,7 +1,5 @@
 """The programs in `examples/`, run as their docstrings say, while their processes die."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Lessons on real processes: each holds, and nothing is left of its cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The web process beside a real cluster: what it answers while nodes come and go."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

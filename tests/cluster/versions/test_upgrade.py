@@ -1,7 +1,5 @@
 """The upgrade that the manual describes: install this version over the last one, then restart."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

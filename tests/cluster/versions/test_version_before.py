@@ -1,7 +1,5 @@
 """The last release and this version in one cluster: real processes, one log, then the upgrade."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

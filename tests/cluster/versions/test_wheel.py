@@ -1,7 +1,5 @@
 """The README works as it is written, away from the checkout: from a wheel, and from a git URL."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from urllib.parse import quote

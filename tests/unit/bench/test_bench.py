@@ -1,7 +1,5 @@
 """Figures and verdicts of the measuring commands; the measuring itself is tests/cluster's."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

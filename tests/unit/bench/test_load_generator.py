@@ -1,7 +1,5 @@
 """The load generator against a cluster that does what the test says, in time that the test owns."""
 
-from __future__ import annotations
-
 import random
 import xml.etree.ElementTree as ET
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Durations on the command line: what is understood, what is refused, how they are shown."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

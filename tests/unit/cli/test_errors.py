@@ -1,7 +1,5 @@
 """How failures look: what, why, try; JSON on stderr; exit codes; nothing unbuilt is ignored."""
 
-from __future__ import annotations
-
 import errno
 import io
 import json

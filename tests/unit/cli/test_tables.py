@@ -1,7 +1,5 @@
 """Tables are aligned, and whole, with and without colour."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Targets: names and roles resolved against what the nodes say."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """What verbs wait for, and what they refuse at once: a cluster of answers."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Applied entries leave memory, and come back from the disk whatever happens in between."""
 
-from __future__ import annotations
-
 import pytest
 
 from zraft.core.log import RaftLog

@@ -1,7 +1,5 @@
 """The closed list of events: the list, the code that emits, and docs/reference/events.md agree."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import re

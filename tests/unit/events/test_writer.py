@@ -1,7 +1,5 @@
 """Telemetry: the line's form, the two streams, limits, rotation, and a disk that refuses."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Fault rules: what leaves and what arrives, without any socket."""
 
-from __future__ import annotations
-
 from zraft.core.model import MemberId
 from zraft.faults.links import DelayedFrames, Delivery, LinkFault, LinkFaultSet
 

@@ -1,7 +1,5 @@
 """A power cut on real files: what was synced stays, and the rest is lost in every allowed way."""
 
-from __future__ import annotations
-
 import os
 import random
 from itertools import count

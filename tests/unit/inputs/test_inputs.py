@@ -210,7 +210,7 @@ def test_install_hints_name_the_packages_of_the_extras():
     del extras["dev"]
     on_all_systems = {name: tuple(one for one in extras[name] if ";" not in one) for name in extras}
     assert on_all_systems == EXTRAS
-    assert install_hint("dask").endswith(" 'distributed>=2025.1'")
+    assert install_hint("dask").endswith(" 'distributed>=2027.1'")
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,5 @@
 """What `zraft kv import` reads, and what it refuses."""
 
-from __future__ import annotations
-
 import itertools
 import json
 

@@ -1,7 +1,5 @@
 """Scan and export show one revision, or say that they could not."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.kv_store import Store

@@ -1,7 +1,5 @@
 """The text of `zraft kv txn` is read as it was meant, or is refused with its line."""
 
-from __future__ import annotations
-
 import pytest
 
 from zraft.errors import ControlError

@@ -1,7 +1,5 @@
 """Exercises: verdicts on right and wrong answers, errors in a learner's code, and the commands."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """Each lesson fails when the rule that it teaches is removed, and by an expectation of its own."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 

@@ -1,7 +1,5 @@
 """The playground as its page calls it: time goes on, goes back, and goes on differently."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Generator
 from typing import Any

@@ -1,7 +1,5 @@
 """An exception of a state machine is a result, the same on every node, and never a crash."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 import pytest

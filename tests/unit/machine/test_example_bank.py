@@ -1,7 +1,5 @@
 """The example: a bank in which money is neither made nor lost, and equal histories are equal."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Keys of clients, operators and invitations: what the log makes of them."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

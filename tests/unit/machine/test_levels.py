@@ -1,7 +1,5 @@
 """The level of the replicated state: who raises it and when, and what holds at each."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.server_bench import ServerBench

@@ -1,7 +1,5 @@
 """Finding a state machine by its name, and what is said when that fails."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from importlib.machinery import ModuleSpec

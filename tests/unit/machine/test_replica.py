@@ -1,7 +1,5 @@
 """The replica: what becomes of entries, the running digest, snapshots in sections."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

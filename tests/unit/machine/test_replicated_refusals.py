@@ -5,8 +5,6 @@ refusal is pinned here, as of the level at which it came. Add to this table; nev
 it. A text that has to change needs a new level (`zraft.machine.levels`).
 """
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Sessions: a named command is run once, and only the log says until when (thesis §6.3)."""
 
-from __future__ import annotations
-
 import pytest
 
 from zraft.core.model import Command, EntryType

@@ -1,7 +1,5 @@
 """The client side of a node over real sockets in one process: requests, replies, forwarding."""
 
-from __future__ import annotations
-
 import select
 import shutil
 import tempfile

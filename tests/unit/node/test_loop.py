@@ -1,7 +1,5 @@
 """The loop and its turn with fakes: the order, exact waiting, the stall guard, stopping."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """The choice between quick and full turns, with fakes: when a quick one will do, and when not."""
 
-from __future__ import annotations
-
 import signal
 from itertools import pairwise
 

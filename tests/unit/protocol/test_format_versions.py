@@ -4,8 +4,6 @@ The oldest encoding is pinned here as bytes: what is read today must be read for
 speaks nothing else is put into a cluster by cutting each frame to and from it down to that form.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The typed codec: the bytes of version 1, longer arrays of newer programs, lengths that lie."""
 
-from __future__ import annotations
-
 import sys
 import tracemalloc
 from collections.abc import Callable, Iterator

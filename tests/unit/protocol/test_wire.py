@@ -1,7 +1,5 @@
 """The codec: what goes in comes out, and bytes from a stranger raise ProtocolError or nothing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

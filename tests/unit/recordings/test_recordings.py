@@ -1,7 +1,5 @@
 """`zraft dashboard export`: one file from logs, from a checked run, and from a simulated seed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The scripts of a checkout: the private environment is made once, and refusals say what to do."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """`scripts/compare`: whose turn it is, and what the pages say."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The blocking client is what scripts/unasync.py makes of the asyncio one."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Backups: what is saved from a disk is what a node has there, and a new member begins with it."""
 
-from __future__ import annotations
-
 import zlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What is read from a snapshot of etcd, and which files are refused."""
 
-from __future__ import annotations
-
 import os
 import struct
 import tracemalloc

@@ -1,7 +1,5 @@
 """The log remembers a segment in which a read has found damage, until it deletes that segment."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Reading a log without touching it: what is sound, what is torn, what is damaged, and when."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The newest entries of a log, read while it grows."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.wal_logs import DIRECTORY, new_disk, open_log, put, start_term

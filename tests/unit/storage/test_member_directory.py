@@ -1,7 +1,5 @@
 """A member's directory: made whole or not at all, checked when opened, used by one process."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

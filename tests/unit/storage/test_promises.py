@@ -1,7 +1,5 @@
 """The record of lease promises, across starts with different settings."""
 
-from __future__ import annotations
-
 import pytest
 
 from zraft.errors import CorruptLogError

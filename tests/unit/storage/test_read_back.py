@@ -1,7 +1,5 @@
 """Reading entries back from a log that is being written, and loading only a window of it."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 

@@ -1,7 +1,5 @@
 """Snapshot and log at a start: which pairs are gone on with, and which are refused (pitfall 49)."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -5,8 +5,6 @@ any of the unsynced sectors and names. What recovery finds must be the old snaps
 with a log that reaches from it to the last acknowledged entry (pitfalls 6, 49, 51, 53, 56).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import random

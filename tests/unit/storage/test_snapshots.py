@@ -1,7 +1,5 @@
 """Snapshot files: what is written comes back, equal states are equal bytes, transfers go on."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import zlib

@@ -1,7 +1,5 @@
 """What every storage promises, on the WAL over real files and on the one in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Several members' logs compared: who holds the most, what may be lost, what nobody can know."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from pathlib import Path

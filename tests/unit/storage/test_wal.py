@@ -1,7 +1,5 @@
 """Segments: rotation, zero-filling ahead, compaction, identity, refusals of the disk."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from pathlib import Path

@@ -4,8 +4,6 @@ A crash leaves a part of the last batch; that is repaired. A disk that changes b
 file and offset. The two are never mixed up: an acknowledged batch is never dropped.
 """
 
-from __future__ import annotations
-
 import random
 import zlib
 from itertools import combinations

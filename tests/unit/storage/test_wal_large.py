@@ -1,7 +1,5 @@
 """Large batches: they get no zeros ahead, and are as safe when they extend the file."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

@@ -1,7 +1,5 @@
 """The WAL on a real file system: kill -9 while it writes, and files that may not grow."""
 
-from __future__ import annotations
-
 import os
 import random
 import resource

@@ -1,7 +1,5 @@
 """What a log refuses: another's data, whole files that are wrong, and a disk that says no."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

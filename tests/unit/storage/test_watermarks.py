@@ -1,7 +1,5 @@
 """The file of watermarks: what a kill, a power cut and damage leave of it."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

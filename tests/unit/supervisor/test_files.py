@@ -1,7 +1,5 @@
 """Files for commands elsewhere: in pieces, across rotation, and never what stands above nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Processes beside the nodes: real ones that end at once, in a time that only the test moves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Directories and the cluster file: private, repeatable, and removed without touching the rest."""
 
-from __future__ import annotations
-
 import os
 import socket
 import stat

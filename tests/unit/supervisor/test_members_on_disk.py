@@ -1,7 +1,5 @@
 """Nodes that come, are replaced and go: what a crash between two steps left is finished later."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

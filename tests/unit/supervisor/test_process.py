@@ -1,7 +1,5 @@
 """One node's process as a state machine: tables of wishes and facts, a made-up clock."""
 
-from __future__ import annotations
-
 import random
 import signal
 from collections.abc import Callable

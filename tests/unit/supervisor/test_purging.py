@@ -1,7 +1,5 @@
 """A purge deletes the cluster that it names, and nothing of another one."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Rot flips one bit of real data, and the log notices every such bit."""
 
-from __future__ import annotations
-
 import os
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each small file of the supervisor and of commands is synced, or its readers cope without it."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat

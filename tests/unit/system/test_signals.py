@@ -1,7 +1,5 @@
 """Signals through a descriptor, the garbage collector's policy, and the notes a node leaves."""
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -1,7 +1,5 @@
 """Where nodes are: what stands in the log must be something that a socket can connect to."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Names of hosts: what is one, where it leads, and what stays when nobody answers."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The header filter: which frames are accepted, and the counter of each refusal."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

@@ -1,7 +1,5 @@
 """What `configs/observe` says to Prometheus and Grafana: right words about numbers that exist."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Which of a cluster's lines the page's stream is made of."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a host says over HTTP, made of answers that are written down here: no process, no socket."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterable

@@ -6,8 +6,6 @@ A concept names its lessons and its exercises.
 docs/learn/concepts/glossary.toml adds the kinds of entries, and Chinese texts for Raft's words.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 import tomllib

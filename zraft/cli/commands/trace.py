@@ -3,8 +3,6 @@
 It reads the same files as `zraft logs`. `zraft kv put --explain` prints the same timeline.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager

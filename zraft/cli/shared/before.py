@@ -1,7 +1,5 @@
 """The option `--before`, and the times of such flags."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from zraft import clock

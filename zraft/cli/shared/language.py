@@ -1,7 +1,5 @@
 """The option `--lang` of the commands that teach Raft."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Line breaks for English and Chinese prose."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 

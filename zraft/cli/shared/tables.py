@@ -1,7 +1,5 @@
 """Tables that fit a narrow terminal. A pipe and `-o wide` get them whole."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from zraft.cli.output import Cell, Output, cell_text, text_width, wrapped

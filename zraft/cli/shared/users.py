@@ -1,7 +1,5 @@
 """How `zraft user`, `zraft role` and `zraft key` reach the table of users, and show its rights."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import Annotated, Any

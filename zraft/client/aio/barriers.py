@@ -1,7 +1,5 @@
 """`client.barrier` and `client.double_barrier`: clients wait for a signal, or for each other."""
 
-from __future__ import annotations
-
 from zraft.client.aio.leases import WHY_LOST
 from zraft.client.aio.prefixes import AsyncWait, Blocked
 from zraft.client.aio.requests import AsyncBaseClient

@@ -1,7 +1,5 @@
 """The interface through which `client.kv` sends its requests."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Protocol
 

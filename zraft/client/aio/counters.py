@@ -1,7 +1,5 @@
 """`client.counter`: a number that all clients share."""
 
-from __future__ import annotations
-
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.recipes.wait_queue import recipe_prefix
 

@@ -3,8 +3,6 @@
 An election is a lock. Its holder is the leader, and its waiters are the candidates.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """`client.lease`: a lease that is kept alive in the background."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -6,8 +6,6 @@ watches only its predecessor, so the lock is granted in order of arrival, and a 
 one waiter.
 """
 
-from __future__ import annotations
-
 from zraft.client.aio.leases import WHY_LOST
 from zraft.client.aio.prefixes import AsyncWait
 from zraft.client.aio.waiter import AsyncWaitQueueEntry

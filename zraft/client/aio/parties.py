@@ -1,7 +1,5 @@
 """`client.party`: group membership."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from zraft.client.aio.prefixes import AsyncWait

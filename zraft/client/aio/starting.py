@@ -4,8 +4,6 @@ So a task fetches its start. The later calls of the watch's maker wait for that 
 client, as they would with the blocking one. Other tasks go on: the watch may face an outage.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """The loop behind `kv.watch` and `kv.changes`: one watch request after another."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from zraft import clock

@@ -1,7 +1,5 @@
 """`queue.work` of the asyncio client: a task for each consumer."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

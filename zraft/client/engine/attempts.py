@@ -5,8 +5,6 @@ The timeout that the client sends to a node is a little shorter than its own (by
 definite outcome, and a timeout is not.
 """
 
-from __future__ import annotations
-
 from operator import attrgetter
 
 from zraft.client.engine.pending import Inquiry, Node, Pending

@@ -1,7 +1,5 @@
 """The retry budget: a limit on the copies of overdue requests, which would add to an overload."""
 
-from __future__ import annotations
-
 BURST = 100  # copies that a client may send at once
 PER_SECOND = 10
 PER_REQUEST = 0.1

@@ -8,8 +8,6 @@ A survey needs both some time and some reads since the last one. So a client tha
 its single connection and uses ReadIndex.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

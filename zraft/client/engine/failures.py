@@ -1,7 +1,5 @@
 """What the client knows about a request that fails. `outcomes` words the error."""
 
-from __future__ import annotations
-
 from zraft.client.engine import outcomes
 from zraft.client.engine.attempts import MARGIN_MAX_MS
 from zraft.client.engine.nodes import SMALL_BYTES, NodeTable

@@ -8,8 +8,6 @@ Until a node has answered, it is taken to hold all that it was sent on its prese
 A follow-up also names the reads that the client has abandoned, so that the node does not run them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import chain
 

@@ -10,8 +10,6 @@ only if
 Otherwise the read is *recalled*: repeated at home, with ReadIndex.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from zraft.client.engine.confirmer_choice import ConfirmerChoice

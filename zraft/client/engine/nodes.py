@@ -28,8 +28,6 @@ forwarded. Leader hints are looked up in this table only, so no reply can redire
 address that it was not given.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """The records of a client's pending requests, and of the nodes that they were sent to."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

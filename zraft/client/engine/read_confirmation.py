@@ -8,8 +8,6 @@ they are not, the read is repeated with ReadIndex. This module holds everything 
 on, and none of that uses time. `zraft.client.engine.confirmer_choice` decides whom to ask.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress

@@ -7,8 +7,6 @@ Never search an error's message instead. It may quote a key or an exception of t
 which can contain any words.
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum
 from typing import NamedTuple

@@ -19,8 +19,6 @@ then on it would keep every result. It serves until its successor is open: on a 
 write that had to wait for two commits would end as unknown too, and so would each one after it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 

@@ -8,8 +8,6 @@ Keep-alives are never retried. If they fail, subscriptions end at their deadline
 callers subscribe again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -14,8 +14,6 @@ cluster. When the shell wakes much later than scheduled, requests that would now
 the time that they had left.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from heapq import heappop, heappush
 from operator import attrgetter

@@ -14,8 +14,6 @@ A long pipeline of small requests is a large transfer too, also over ipc. It adv
 answers them in order. A reply that overtakes an older request says nothing about that one.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 

@@ -4,8 +4,6 @@ freezegun and mocks replace `time.monotonic`, by which asyncio runs its timers. 
 goes on, so leases must be renewed and calls must time out. A thread does the waiting then.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing, suppress

@@ -6,8 +6,6 @@ it guards against cannot happen here, since nothing is sent before the handshake
 after a loss.
 """
 
-from __future__ import annotations
-
 import struct
 from itertools import count
 

@@ -1,7 +1,5 @@
 """The check for free descriptors that comes before each connection of a client."""
 
-from __future__ import annotations
-
 from zraft.client.net.threads import original
 from zraft.system import wakeups
 

@@ -19,8 +19,6 @@ A signal handler can raise between any two calls. Each step under the mutex ther
 `_repair` if it fails, before another thread sees what it left behind.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

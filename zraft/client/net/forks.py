@@ -4,8 +4,6 @@ On Linux, `os.getpid` is a system call, and too slow for each request. But the k
 child an empty copy of a page.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import sys

@@ -13,8 +13,6 @@ A handler may also raise. The count of the bytes that were just sent or read is 
 owner must close the connection after any exception.
 """
 
-from __future__ import annotations
-
 import _socket  # gevent, eventlet and test plugins replace the class in `socket`
 import select
 import struct

@@ -5,8 +5,6 @@ wakes only the thread that it is for. When the polling thread leaves, for whatev
 the oldest sleeper as its heir. An heir that does not need its turn passes it on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

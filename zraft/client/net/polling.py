@@ -7,8 +7,6 @@ Of several greenlets, the first lets the hub watch the epoll descriptor, and the
 first: eventlet allows only one reader of a descriptor.
 """
 
-from __future__ import annotations
-
 import errno
 import select
 import sys

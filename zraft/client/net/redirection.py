@@ -4,8 +4,6 @@ Such a client reads `$ZRAFT_CLUSTER` only when it connects. So for each test, it
 aside all that they know of a cluster.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager

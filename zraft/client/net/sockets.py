@@ -13,8 +13,6 @@ handshake. The *former* one is still read until the requests that were sent on i
 A signal handler gets a spare one too, if it has interrupted the use of the current one.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sys

@@ -5,8 +5,6 @@ be renewed while its holder computes or blocks in C, so background work gets a r
 thread must not touch a greenlet's locks, and a greenlet must not block on a real one.
 """
 
-from __future__ import annotations
-
 import _thread
 import os
 import select

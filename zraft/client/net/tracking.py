@@ -6,8 +6,6 @@ process and cluster polls one node once a second, for as long as a client needs 
 a machine share the reply through `known.json`, so only one of them has to poll.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import weakref

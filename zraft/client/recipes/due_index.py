@@ -11,8 +11,6 @@ time in the past or by a failed attempt, is corrected when the whole index is bu
 Threads share the index without a lock, so `_blocks` is replaced as a whole.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft import clock

@@ -4,8 +4,6 @@ They come from a read in an earlier acknowledgement. Like `QueueMemory`, they ar
 transaction that claims one checks that it is free, and that no new job goes before it.
 """
 
-from __future__ import annotations
-
 from itertools import takewhile
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Why a job's last attempt has failed, as its `last-error/` key stores it."""
 
-from __future__ import annotations
-
 import re
 import traceback
 

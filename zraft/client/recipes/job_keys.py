@@ -22,8 +22,6 @@ as the delay, and is never renewed. Before 0.9.0 the bit was clear: the time is 
 and only the delay claim decides when the job is due.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import secrets

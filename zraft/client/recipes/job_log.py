@@ -1,7 +1,5 @@
 """What the jobs of `election.in_background` have in common: their state, and what they log."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -8,8 +8,6 @@ The memory is only advice. A client without it reads more, and pauses longer, bu
 Threads share it without a lock, so each attribute is replaced as a whole.
 """
 
-from __future__ import annotations
-
 import secrets
 from bisect import bisect_right
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """When the periods of a schedule begin: every so many seconds, or by a cron expression."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timezone, tzinfo
 from itertools import islice, takewhile

@@ -5,8 +5,6 @@
 A record that was stored before 0.10.0 has only the digits.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, NamedTuple
 

@@ -4,8 +4,6 @@ A handler that the program has installed runs too. One event loop may run severa
 first of them installs the handlers, and the last one removes them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Lets the threads that share one lock object use it one after the other, in order of arrival."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -7,8 +7,6 @@ The number is the id of the key's lease, so a dead client's key expires. The key
 determines its position in the queue; revisions are unique.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from typing import NamedTuple

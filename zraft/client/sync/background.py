@@ -14,8 +14,6 @@ end, since the program's `atexit` handlers may still hold locks. A fork has a co
 but no thread, so there it does nothing, and the client makes another.
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 import selectors

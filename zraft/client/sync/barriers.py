@@ -1,8 +1,6 @@
 # Generated from zraft/client/aio/barriers.py by scripts/unasync.py: edit that file.
 """`client.barrier` and `client.double_barrier`: clients wait for a signal, or for each other."""
 
-from __future__ import annotations
-
 from zraft.client.sync.leases import WHY_LOST
 from zraft.client.sync.prefixes import Wait, Blocked
 from zraft.client.sync.requests import BaseClient

@@ -1,8 +1,6 @@
 # Generated from zraft/client/aio/caller.py by scripts/unasync.py: edit that file.
 """The interface through which `client.kv` sends its requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Protocol
 

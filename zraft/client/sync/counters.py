@@ -1,8 +1,6 @@
 # Generated from zraft/client/aio/counters.py by scripts/unasync.py: edit that file.
 """`client.counter`: a number that all clients share."""
 
-from __future__ import annotations
-
 from zraft.client.sync.requests import BaseClient
 from zraft.client.recipes.wait_queue import recipe_prefix
 

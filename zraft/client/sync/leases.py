@@ -1,8 +1,6 @@
 # Generated from zraft/client/aio/leases.py by scripts/unasync.py: edit that file.
 """`client.lease`: a lease that is kept alive in the background."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from functools import partial

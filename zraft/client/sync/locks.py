@@ -7,8 +7,6 @@ watches only its predecessor, so the lock is granted in order of arrival, and a 
 one waiter.
 """
 
-from __future__ import annotations
-
 from zraft.client.sync.leases import WHY_LOST
 from zraft.client.sync.prefixes import Wait
 from zraft.client.sync.waiter import WaitQueueEntry

@@ -1,8 +1,6 @@
 # Generated from zraft/client/aio/parties.py by scripts/unasync.py: edit that file.
 """`client.party`: group membership."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from zraft.client.sync.prefixes import Wait

@@ -5,8 +5,6 @@ Each recipe supplies one attempt, which returns a result or says what blocks it.
 the attempt, and is the only place that decides about deadlines and outages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple

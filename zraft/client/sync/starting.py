@@ -1,7 +1,5 @@
 """A watch begins when it is made, and not with its loop."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain, islice
 

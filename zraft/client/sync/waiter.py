@@ -6,8 +6,6 @@ recipe only defines when that is. It does not matter whether the put is applied 
 answered at all: the key is unique, and it expires with its lease.
 """
 
-from __future__ import annotations
-
 import threading
 import warnings
 from abc import ABC, abstractmethod

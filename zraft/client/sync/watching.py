@@ -1,8 +1,6 @@
 # Generated from zraft/client/aio/watching.py by scripts/unasync.py: edit that file.
 """The loop behind `kv.watch` and `kv.changes`: one watch request after another."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from zraft import clock

@@ -1,7 +1,5 @@
 """`queue.work` of the blocking client: a thread for each consumer, unless the caller's will do."""
 
-from __future__ import annotations
-
 import atexit
 import inspect
 import logging

@@ -1,7 +1,5 @@
 """Validation of client arguments, and their conversion to request fields."""
 
-from __future__ import annotations
-
 import math
 import operator
 from typing import Literal, NamedTuple, Protocol, SupportsFloat, SupportsIndex, TypedDict

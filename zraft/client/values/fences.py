@@ -1,7 +1,5 @@
 """The `fence` of a proxy: which turn of which lock its commands depend on."""
 
-from __future__ import annotations
-
 from zraft.client.values.arguments import FenceSource, HeldLease
 from zraft.errors import LockLost, NotHeld
 from zraft.inputs.text import printable

@@ -3,8 +3,6 @@
 After a lock, a job or any other answer, it may know of commits that it has not read yet.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 
 

@@ -1,7 +1,5 @@
 """Jobs and schedules as JSON, for `zraft queue` and the dashboard."""
 
-from __future__ import annotations
-
 import base64
 import re
 from datetime import datetime

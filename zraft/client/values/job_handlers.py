@@ -1,7 +1,5 @@
 """What `queue.work` takes, and what it reports of each job."""
 
-from __future__ import annotations
-
 import inspect
 from annotationlib import Format
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """What a work queue tells about its jobs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum

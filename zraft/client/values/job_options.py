@@ -1,7 +1,5 @@
 """What a program passes to a work queue: times, delays, and the rules for retries."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from datetime import datetime, timedelta

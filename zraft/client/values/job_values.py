@@ -1,7 +1,5 @@
 """The values of a queue's jobs: their bytes, and the check that a worker gets what was put."""
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 from collections.abc import Iterator, Mapping, Set

@@ -1,7 +1,5 @@
 """The keys that a scan, a watch or a cache covers: those with a prefix, a range, or one key."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft.client.values.arguments import Text, as_bytes

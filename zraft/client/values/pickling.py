@@ -1,7 +1,5 @@
 """The error for a client or a proxy that is pickled, as for a worker process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import WRAPPER_ASSIGNMENTS, partial
 from pickle import PicklingError

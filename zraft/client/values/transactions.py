@@ -5,8 +5,6 @@ t.then.put("b", "2")
 t.otherwise.get("a")
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import SupportsIndex

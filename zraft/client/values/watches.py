@@ -1,7 +1,5 @@
 """The resume position of a watch, which is valid at every node."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from operator import attrgetter
 

@@ -13,8 +13,6 @@ If the log was compacted between the two reads, a newer snapshot has the entries
 again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
 from itertools import chain, repeat

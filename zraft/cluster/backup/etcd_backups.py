@@ -8,8 +8,6 @@ The command has to read the file to check it. It then passes the state to the su
 temporary backup. That only saves time: without it, the supervisor converts the file for each node.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress

@@ -7,8 +7,6 @@ first pass computes that, and the second writes. The digest is a sum, in which o
 share is replaced. The first pass also checks the old share, or the new one would hide damage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from heapq import merge

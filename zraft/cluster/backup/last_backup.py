@@ -7,8 +7,6 @@ sends an age, and each host records a time by its own wall clock. A host that wa
 or joined later, knows only an older backup or none. So the record errs on the old side.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Names the migration in a log entry, and leaves it out of a replay."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft.core.model import Command, EntryType

@@ -10,8 +10,6 @@ Lua's JSON keeps 14 digits. So it is the sum of two parts:
 The backup's own revision is only a lower bound, so restores in a row do not add up their clocks.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft.config import BUILT_IN_MACHINE

@@ -3,8 +3,6 @@
 Tools never open the files of a member's durable machines, only copies of them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The snapshot files in a member's directory, for tools. Its node may be running."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

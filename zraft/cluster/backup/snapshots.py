@@ -1,7 +1,5 @@
 """Taking, listing and checking the snapshots of nodes, on whatever host they are."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path

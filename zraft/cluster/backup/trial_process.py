@@ -1,7 +1,5 @@
 """The child process of `zraft.cluster.code.trial`: it migrates a backup, and discards it."""
 
-from __future__ import annotations
-
 import os
 from contextlib import closing
 from pathlib import Path

@@ -5,8 +5,6 @@ the files are examined after it has refused them. Files that load but that clien
 warnings, because the clients may be set up to accept them.
 """
 
-from __future__ import annotations
-
 import base64
 import codecs
 import json

@@ -4,8 +4,6 @@
 because the cluster file can be edited.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping
 from importlib.util import find_spec

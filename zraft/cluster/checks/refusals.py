@@ -3,8 +3,6 @@
 The supervisor applies the same rules: a client may be older, and two clients may race.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import sys

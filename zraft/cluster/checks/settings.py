@@ -1,7 +1,5 @@
 """The differences between two sets of settings, as data and as text."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 

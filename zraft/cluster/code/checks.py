@@ -4,8 +4,6 @@ A `ClassCheck` precedes a restart or a deploy, and may refuse it. `review_import
 It needs no cluster, and only warns.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import closing, suppress

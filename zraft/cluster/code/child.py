@@ -4,8 +4,6 @@ Only a new process sees what is installed now, and the user's code may crash or 
 in `/`, as a node does. It gets its job as JSON in its argument, and writes its reply into a file.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

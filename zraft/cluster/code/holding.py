@@ -1,7 +1,5 @@
 """Taking and releasing the hold on the commands of the user's code, for both kinds of deploy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Literal
 

@@ -6,8 +6,6 @@ Both run in the new *image*: a process that has the new code, while the hosts ne
 names that build, so the leader ends it once the members have restarted with it.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Mapping
 

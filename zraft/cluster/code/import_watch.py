@@ -3,8 +3,6 @@
 It changes the process until that ends, so only short-lived children use it. They run in `/`.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """The checks of all hosts that precede a restart or a deploy: their classes, and their number."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path

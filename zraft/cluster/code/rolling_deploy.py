@@ -14,8 +14,6 @@ log. It is replaced by a new member if that fails, or if it has diverged: its ow
 be wrong.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection
 

@@ -6,8 +6,6 @@ corrected script converts those rows again. A trial fails instead, and changes n
 It imports the user's code, and so runs in a child process: `zraft.cluster.backup.trial_process`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Mapping

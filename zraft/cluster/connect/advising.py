@@ -1,7 +1,5 @@
 """Lets the errors of a cluster's handle name that cluster in their advice."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from functools import wraps

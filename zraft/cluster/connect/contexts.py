@@ -7,8 +7,6 @@
 Anything that opens a cluster by name can therefore open a context: commands, `Client("prod")`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable, Mapping

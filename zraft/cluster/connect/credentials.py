@@ -6,8 +6,6 @@
 The holder of either has the permissions of its key, until the key is revoked or expires.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from typing import NamedTuple, Self

@@ -4,8 +4,6 @@ The node keeps serving and writing during the copy. That is as safe as reading i
 (`zraft.storage.inspection`): everything committed beforehand is complete in the copy.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

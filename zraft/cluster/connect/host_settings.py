@@ -1,7 +1,5 @@
 """The settings of other hosts, for a backup or a deploy from a machine without a node."""
 
-from __future__ import annotations
-
 import msgspec
 
 from zraft.advice import suggest

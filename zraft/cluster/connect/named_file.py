@@ -5,8 +5,6 @@ and only a cache: each process reads the key from the file, and asks the hosts w
 run. So it also finds one that was restored with the same keys.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import tempfile

@@ -4,8 +4,6 @@ The usual reason is not an outage, but that this machine's list of members is ou
 off, or unused, while the hosts got other keys or addresses. Nothing here changes that list.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ zraft prints contains white space, so all of that can be undone without guessing
 text is never ignored: it could hide a host or change a key.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

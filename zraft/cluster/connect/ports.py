@@ -1,7 +1,5 @@
 """Parsing this machine's addresses, and choosing free ports for a tcp cluster."""
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import re

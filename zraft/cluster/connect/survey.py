@@ -3,8 +3,6 @@
 All requests leave at once. They write no entry, and need no right that the caller's key lacks.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from itertools import combinations

@@ -5,8 +5,6 @@ process table comes from the hosts' supervisors. If none is running on this host
 `state.json` and the locks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence

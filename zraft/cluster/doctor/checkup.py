@@ -1,7 +1,5 @@
 """The check of `zraft doctor` that asks a running cluster, and lists its problems."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path

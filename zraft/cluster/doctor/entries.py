@@ -5,8 +5,6 @@ length and first bytes. An entry that does not decode is shown as such, because 
 log when something is wrong.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ Each check is one line with a verdict: `ok`, `warn` (zraft works, but something 
 measures it and is deleted again. A check that could not run says so, and is never `ok`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os

@@ -8,8 +8,6 @@ Damage is reported with its position and what the next start would do about it. 
 zeroed, because it was never acknowledged. Anything else makes the node refuse to start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Literal

@@ -1,7 +1,5 @@
 """The results of `zraft doctor`: about this machine, and about what is left of a lost cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """The check of `zraft doctor` that reads all files of durable machines, to find damage at rest."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 

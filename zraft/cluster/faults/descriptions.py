@@ -1,7 +1,5 @@
 """A fault as text and as JSON, and the nodes that faults cut off."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from zraft.call_faults import kinds as call_kinds

@@ -6,8 +6,6 @@ The renewer is a separate process, because the program may be busy for longer th
 It exits with the program, or when no host has any of its faults.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os

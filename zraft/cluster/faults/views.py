@@ -1,7 +1,5 @@
 """What every kind of fault shares: how it is shown, and whether the cluster allows it."""
 
-from __future__ import annotations
-
 import msgspec
 
 from zraft.advice import suggest

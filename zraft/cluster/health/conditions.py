@@ -4,8 +4,6 @@ The leader's configuration defines the voters. During a joint configuration, a m
 both sets. A status without a configuration counts every node as a voter.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 

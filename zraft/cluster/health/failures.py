@@ -1,7 +1,5 @@
 """Explanations of why nodes are not serving, for errors such as "there was no leader"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from zraft.advice import Text, joined, suggest

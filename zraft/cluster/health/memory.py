@@ -4,8 +4,6 @@ All nodes hold the same data, so under equal limits they run out of memory toget
 left to take the deletes that would help, which is why the warnings come early.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from zraft.advice import Text, suggest

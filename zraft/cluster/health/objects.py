@@ -1,7 +1,5 @@
 """Which classes are in force, what the others wait for, and what holds their commands up."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

@@ -16,8 +16,6 @@ Links are not transitive, because Raft does not forward messages. But one voter 
 majority is enough, even if those nodes cannot reach each other: it can lead them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compares what the nodes report. The results are parts of the JSON of `cluster status`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Why a node or its supervisor does not answer, in words. Pure functions."""
 
-from __future__ import annotations
-
 from itertools import takewhile
 from typing import Literal
 

@@ -3,8 +3,6 @@
 A value that no node has reported is None, never a guess.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import UNSET, Struct, UnsetType, field
@@ -14,6 +12,7 @@ from zraft.advice import Text
 from zraft.cluster.health import objects, replicas
 from zraft.cluster.health.conditions import backlog, backlog_text
 from zraft.cluster.health.failures import lost_file_text
+from zraft.cluster.health.objects import ObjectState
 from zraft.cluster.health.problems.codes import Problem, State
 from zraft.cluster.health.problems.consensus import OUTDATED, is_alone, is_outdated
 from zraft.cluster.health.problems.evaluate import Unchecked, evaluate
@@ -157,7 +156,7 @@ class Status(Result, tag="zraft.cluster.status/1", kw_only=True):
     state: replicas.StateComparison
     level: replicas.Levels
     class_: replicas.ClassVersions | None = field(name="class")
-    objects: list[objects.ObjectState]
+    objects: list[ObjectState]
     held_ms: int | None
     builds: dict[str, list[str]]
     store: replicas.StoreUsage

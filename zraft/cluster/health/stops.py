@@ -1,7 +1,5 @@
 """Whether stopping nodes would stop the cluster's writes, and what must come back first."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from zraft.cluster.health.conditions import leader_status

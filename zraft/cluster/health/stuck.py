@@ -4,8 +4,6 @@ Such a member answers heartbeats, so it passes every check of contact, but it he
 commit. The nodes measure the time (`zraft.node.admin.stuck`).
 """
 
-from __future__ import annotations
-
 from zraft.protocol.node import NodeStatus
 
 TIMEOUTS = 10

@@ -1,7 +1,5 @@
 """Fault tolerance as text: how many voters may fail, and which host must not."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 

@@ -6,8 +6,6 @@ lost a race. A copy is another directory with the same identity and key: the oth
 they obey the original. Where nothing proves whose the data is, it stays.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

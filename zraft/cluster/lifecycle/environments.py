@@ -5,8 +5,6 @@ replaced, and each node follows at its next start. If the nodes could not run in
 environment, they stay where they are.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """All clusters of one user, as `cluster list` shows them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ concurrently. Then `up` polls every node until a majority follows a leader. If a
 start, the others still do; the failure is raised at the end and lists what is running.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -6,8 +6,6 @@ Parsing a line costs several times as much as decoding its head (`Block.heads`),
 never parsed.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property

@@ -6,8 +6,6 @@ or appear later. Text that is not JSON becomes a line with the event `stderr`. I
 read-only and keeps at most one descriptor per file.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Waiting for new log lines, and having the nodes trace more meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 

@@ -1,7 +1,5 @@
 """Classification of merged log lines into heartbeats and messages that carry entries."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from zraft.cluster.logs.merge import Line, Link, received_link, sent_link

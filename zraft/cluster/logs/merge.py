@@ -10,8 +10,6 @@ will not come, or for a second. If it comes after all, it is dropped and counted
 This module only orders lines; it reads no file and prints nothing.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Finds the log lines about one request, and those around them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from zraft import clock

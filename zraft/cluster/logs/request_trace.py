@@ -9,8 +9,6 @@ swapped here, and their times are wrong by that much; but times never decrease.
 A killed node loses its last lines, because lines reach the file after up to 100 ms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal
 

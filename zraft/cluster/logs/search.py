@@ -1,7 +1,5 @@
 """Finds the last log lines that pass some filters, without reading more than necessary."""
 
-from __future__ import annotations
-
 import fnmatch
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ Nodes outlive their supervisor, so they cannot share its stderr. Their lines are
 files instead. Nothing here waits for the reader: if it stalls, the oldest lines are left out.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

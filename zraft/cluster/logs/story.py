@@ -5,8 +5,6 @@ belongs to it if it is a warning or an error, or if it changes who runs, who vot
 is committed, or what a class has printed, or if it tells of a snapshot or of the end of trouble.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, deque
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 Both choices have one purpose: what is frequent must not hide what is rare.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ and no descriptor, so its size costs nothing. Lines that are deleted before they
 missing, and `Stream.incomplete` is then set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -11,8 +11,6 @@ different kinds are unequal, and none is smaller than the other. `level` is orde
 There is nothing else: no calls, no arithmetic, no way to reach anything but the line.
 """
 
-from __future__ import annotations
-
 import ast
 import operator
 import re

@@ -8,8 +8,6 @@ forwarded it to the dead leader. The sockets last for one measurement. The probe
 retries until its timeout and reads no results.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import deque
 from collections.abc import Callable, Sequence

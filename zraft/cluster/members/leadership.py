@@ -4,8 +4,6 @@ A node answers such a request as soon as it has started. The outcome shows in th
 either a majority follows a leader of a higher term, or the old leader continues in its term.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from zraft import clock

@@ -11,8 +11,6 @@ configuration is checked before each attempt, so a lost reply or a new leader ne
 twice.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path

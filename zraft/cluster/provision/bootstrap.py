@@ -5,8 +5,6 @@ have one. It acts on `cluster up`, or by itself while the file permits that. The
 because empty hosts look the same at their first start and after the loss of all their disks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Mapping, Sequence

@@ -6,8 +6,6 @@ everything. Other provisioners create a root-owned directory with mode 0777. Onl
 such a volume, so neither gives another user access.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

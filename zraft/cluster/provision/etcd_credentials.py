@@ -9,8 +9,6 @@ forever, but a name must be able to return. Gateways before 0.6.0 never compute 
 row gives nothing there.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import ssl

@@ -1,7 +1,5 @@
 """Adding credentials for the etcd API: passwords, certificates and common names."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -5,8 +5,6 @@ only. A marker on the first host says that this is due. Without it, no start tou
 none brings back a key that was revoked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 

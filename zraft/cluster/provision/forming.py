@@ -5,8 +5,6 @@ cluster, it joins through that host. If its key already belongs to a member, it 
 and replaces its former node. `bootstrap` has the rules for creating a cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ It is meant for tools that start machines automatically: Kubernetes, Nomad, Ansi
 the whole file and finds its entry by name. Anyone with the file can impersonate any of the hosts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

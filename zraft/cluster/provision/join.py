@@ -11,8 +11,6 @@ the first step ensure that a retry never adds a second member. They are deleted 
 log certainly does not have them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

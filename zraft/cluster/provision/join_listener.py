@@ -6,8 +6,6 @@ over. It also connects to its own address: if another process answers, the addre
 directory is a copy of another host's.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -4,8 +4,6 @@ The keys are stored in the log. A change is resent until the leader has applied 
 a new leader is harmless, because adding and revoking a key are idempotent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

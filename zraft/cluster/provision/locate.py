@@ -6,8 +6,6 @@ trusted: a member must prove its host's key. A member that is found learns this 
 passes on those that it knows. One that exchanges addresses with no other has to be named.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

@@ -11,8 +11,6 @@ It may be interrupted at any point; repeating the call resumes it. The host is c
 new key: see `Announcement`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

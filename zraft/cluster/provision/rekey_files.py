@@ -4,8 +4,6 @@ With `--dir`, the user may have a directory of that name, and so may a node. So 
 ever replaced or deleted there.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path

@@ -3,8 +3,6 @@
 The same jobs run at a cluster's first start, when no host may answer yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 

@@ -9,8 +9,6 @@ The node there must prove that key, and accept this machine's own. Its list of m
 ours. A code holds no secret and grants nothing.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Mapping

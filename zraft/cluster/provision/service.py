@@ -11,8 +11,6 @@ process before the old one retires.
 The rules for quoting are those of systemd.syntax(7), systemd.service(5) and systemd.exec(5).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

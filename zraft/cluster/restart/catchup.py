@@ -4,8 +4,6 @@ A node takes part in elections before it has applied its log, but serves no requ
 a state machine that no longer fits its log stops its node only during that replay.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Sequence
 

@@ -1,7 +1,5 @@
 """Finding the nodes that could not start again, before they are stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from zraft import clock

@@ -12,8 +12,6 @@ quorum can spare, and a node that it cannot spare restarts too, unless another v
 Simultaneous: every node gets SIGKILL, then all are started. Every acknowledged write must survive.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial

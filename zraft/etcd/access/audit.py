@@ -1,7 +1,5 @@
 """Reports the refusals that a gateway decides itself. Those of a node are in the node's log."""
 
-from __future__ import annotations
-
 from zraft import clock
 from zraft.events.spec import EventReporter
 from zraft.events.throttle import Throttle

@@ -8,8 +8,6 @@ The gateway has its host's key, so the node believes whom it names. A caller is 
                              `etcd.insecure`. Nodes refuse it once authentication is enabled
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import binascii

@@ -1,7 +1,5 @@
 """Tells the supervisor, through a file, while a gateway's TLS handshakes all fail."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import deque

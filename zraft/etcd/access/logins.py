@@ -7,8 +7,6 @@ Passwords are verified in one thread, at which the names take turns. A flood of 
 takes one core at most, and holds up only the name that it uses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import re

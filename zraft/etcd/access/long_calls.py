@@ -6,8 +6,6 @@ back until the gateway has read both tables, and every long call has been checke
 has ended. No call therefore gets a value that was written after the entry that took its right away.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator

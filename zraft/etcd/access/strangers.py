@@ -5,8 +5,6 @@ probes are in it too. So that these go on, it evicts at once whatever waits for 
 admission.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """The TLS of a gateway's port: it follows renewed files, and reports failed handshakes."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """What HTTP/1.1 and HTTP/2 have in common: a connection, and the exchanges on it."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Sequence

@@ -4,8 +4,6 @@
 request's fields and its table are ours: those of `hpack` take longer than all the rest of HTTP/2.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from functools import lru_cache

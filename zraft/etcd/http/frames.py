@@ -1,7 +1,5 @@
 """HTTP/2's frames as bytes (RFC 9113 §4, §6): what can be checked without knowing streams."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import IntEnum
 from struct import Struct

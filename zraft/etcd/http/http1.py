@@ -1,7 +1,5 @@
 """HTTP/1.1 on `h11`: one exchange at a time, for JSON and the health routes."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

@@ -12,8 +12,6 @@ An error that concerns one stream ends only that stream, because a proxy may car
 programs. It counts like a reset by the client, so that it offers no way around the limit on those.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 

@@ -1,7 +1,5 @@
 """The listener: accepts connections, and tells HTTP/2 from HTTP/1.1 by their first bytes."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

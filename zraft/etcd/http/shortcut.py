@@ -6,8 +6,6 @@ request, such as a reset or a closed window, it gets its stream object after all
 the protocol stay in `http2`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Container
 from typing import NamedTuple, Protocol

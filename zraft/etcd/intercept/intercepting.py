@@ -4,8 +4,6 @@ Calls pass it after their credentials were checked. The errors are etcd's own, a
 looks exactly like a lost reply.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Awaitable, Callable

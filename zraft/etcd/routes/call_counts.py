@@ -3,8 +3,6 @@
 Labels come from the table of methods and from the status codes, never from a client.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The plain HTTP routes: /version, /health, /livez and /readyz. They need no credentials."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial

@@ -3,8 +3,6 @@
 A metric that has no counterpart in zraft is left out, and never reported as 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """One call of etcd's API as the services see it, whether it came as gRPC or as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from math import inf
 from typing import Protocol

@@ -4,8 +4,6 @@ Clients compare both the code and the text, so neither may change. An outcome th
 always `request timed out`, never a refusal.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from zraft._pickling import PicklableError

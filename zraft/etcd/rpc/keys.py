@@ -1,7 +1,5 @@
 """Keys, ranges and lease ids, between etcd's spelling and the store's."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from operator import itemgetter
 

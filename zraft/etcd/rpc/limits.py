@@ -1,7 +1,5 @@
 """The gateway's limits, and the memory budget that all its connections share."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import NamedTuple, Protocol
 

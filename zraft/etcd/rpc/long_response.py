@@ -4,8 +4,6 @@ Their long fields are kept in protobuf's encoding, in blocks of about a page. A 
 stand anywhere in its message, so a response is its other fields followed by those blocks.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from mmap import MAP_PRIVATE, PAGESIZE, mmap

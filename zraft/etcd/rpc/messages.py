@@ -5,8 +5,6 @@ same process. Only numbers and types go over gRPC, and only field names appear i
 package holds all messages. A test compares the table with the descriptors of a client library.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from types import SimpleNamespace
 from typing import Any

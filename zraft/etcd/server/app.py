@@ -1,7 +1,5 @@
 """Routes each HTTP exchange: to a method as gRPC or as JSON, or to a plain route like /health."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import re

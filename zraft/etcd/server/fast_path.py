@@ -5,8 +5,6 @@ a call that may not begin at once, for whatever reason, is left to `zraft.etcd.s
 all calls while a fault of calls is armed or calls are recorded. See ADR 31.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from google.protobuf.message import DecodeError

@@ -3,8 +3,6 @@
 All calls share one timer, so that a deadline costs a fast-path call next to nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from math import inf
 

@@ -1,7 +1,5 @@
 """Describes etcd's requests and responses for the faults and the record (`zraft.call_faults`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from zraft.call_faults.call import LeasedKey, ProgramCall

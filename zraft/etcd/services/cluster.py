@@ -1,7 +1,5 @@
 """The Cluster service: MemberList."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from zraft.etcd.rpc.call import Call

@@ -1,7 +1,5 @@
 """The memory of a response that is being collected."""
 
-from __future__ import annotations
-
 import asyncio
 
 from zraft.etcd.rpc.call import Call

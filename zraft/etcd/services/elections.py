@@ -1,7 +1,5 @@
 """The Election service: Campaign, Proclaim, Leader, Observe and Resign."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 

@@ -10,8 +10,6 @@ read yet, within a limit for all feeds together. A watch that comes too late eve
 the node's history instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from bisect import bisect_left, bisect_right

@@ -4,8 +4,6 @@ As in etcd, the server as a whole (the empty name) also serves without a leader,
 that restarted it would not help. A load balancer asks for `readiness`.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import NoReturn
 

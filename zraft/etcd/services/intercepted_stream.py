@@ -5,8 +5,6 @@ faults and recording, its messages go straight through. Otherwise responses queu
 their order: no progress notification overtakes events that a fault holds back.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

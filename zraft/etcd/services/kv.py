@@ -1,7 +1,5 @@
 """The KV service: Range, Put, DeleteRange, Txn and Compact."""
 
-from __future__ import annotations
-
 from zraft.etcd.rpc.call import Call
 from zraft.etcd.rpc.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, TOO_LARGE, RpcError
 from zraft.etcd.rpc.long_response import LongResponse

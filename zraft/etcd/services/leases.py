@@ -1,7 +1,5 @@
 """The Lease service: Grant, Revoke, KeepAlive, TimeToLive and Leases."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from array import array

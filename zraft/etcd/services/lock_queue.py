@@ -4,8 +4,6 @@ Each contender has the key `NAME/LEASE-IN-HEX`, attached to its lease. The oldes
 A waiter watches only the key just before its own, so a release wakes one waiter.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress

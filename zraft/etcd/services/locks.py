@@ -1,7 +1,5 @@
 """The Lock service: Lock and Unlock."""
 
-from __future__ import annotations
-
 from zraft.etcd.rpc.call import Call
 from zraft.etcd.rpc.errors import Code
 from zraft.etcd.rpc.messages import Message, pb

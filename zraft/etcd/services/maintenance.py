@@ -1,7 +1,5 @@
 """The Maintenance service: Status, Alarm, Defragment, Hash, HashKV and MoveLeader."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import zlib

@@ -4,8 +4,6 @@ Each is a `KeyPlan`, which does no I/O. A task runs it with `run_plan`, and
 `zraft.etcd.server.fast_path` without one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

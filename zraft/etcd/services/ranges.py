@@ -4,8 +4,6 @@ A page that leaves more to read pins its range at the node (`zraft.machine.kv.pi
 compaction does not fail the following ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, contextmanager, suppress

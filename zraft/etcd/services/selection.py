@@ -1,7 +1,5 @@
 """What a range request returns: etcd's filters, sorting and limit, applied to the store's pages."""
 
-from __future__ import annotations
-
 from operator import attrgetter
 
 from zraft.etcd.rpc.errors import INVALID_SORT, RpcError

@@ -5,8 +5,6 @@ and leases are of one moment, whatever is written or compacted meanwhile. A chil
 (`zraft.etcd.store.export`) converts that file, and the gateway only passes its output on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

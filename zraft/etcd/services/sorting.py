@@ -1,7 +1,5 @@
 """A merge sort of encoded items, in steps, that needs little more memory than its result."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice

@@ -1,7 +1,5 @@
 """Transactions: etcd's request as one command of the store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from zraft.etcd.rpc import errors

@@ -5,8 +5,6 @@ afterwards. A transaction changes a key at most once, so a range within it sees 
 earlier operations changed as of its own revision, and all others as of the revision before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import NamedTuple

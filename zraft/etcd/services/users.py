@@ -1,7 +1,5 @@
 """The Auth service, except Authenticate: users, roles and their rights. The node checks callers."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import secrets

@@ -12,8 +12,6 @@ A progress notification promises that all events up to its revision were sent, a
 after it. So the stream first brings every watch up to that revision, and none beyond it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from contextlib import suppress

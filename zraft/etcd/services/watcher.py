@@ -1,7 +1,5 @@
 """One watch: its position in the history, and its events as etcd's responses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import groupby, zip_longest
 

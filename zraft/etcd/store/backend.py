@@ -11,8 +11,6 @@ of the newest state waits longer. The leader's answer to a read is never ahead o
 (`zraft.client.engine.home`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, nullcontext

@@ -4,8 +4,6 @@ The decoders are typed, so they check a whole page in C. What they reject, such 
 later version has made longer, goes to the store's own decoders.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, NamedTuple
 

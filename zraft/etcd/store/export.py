@@ -5,8 +5,6 @@ anything, so a slow client needs nothing more of the node. Meanwhile the state w
 without a name, which the kernel frees however this process ends.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import fcntl

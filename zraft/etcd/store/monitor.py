@@ -1,7 +1,5 @@
 """The gateway's connection to its node's control socket: status, leader and admin requests."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import NamedTuple, NoReturn

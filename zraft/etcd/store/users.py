@@ -8,8 +8,6 @@ it may lag a moment. Before it decides about a call, it catches up:
     to refuse a call   it needs a read index, because the node may lag behind a grant or a password
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reading a request's body within the limits, for gRPC and JSON alike."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from zraft import clock

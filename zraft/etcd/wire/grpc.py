@@ -1,7 +1,5 @@
 """gRPC over an HTTP/2 exchange: length-prefixed messages, and the status in the trailers."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """etcd's JSON form of the API: protobuf's JSON mapping, with a line for each streamed response."""
 
-from __future__ import annotations
-
 import json
 import re
 from http import HTTPStatus

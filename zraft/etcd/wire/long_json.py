@@ -1,7 +1,5 @@
 """A long response in JSON, part by part."""
 
-from __future__ import annotations
-
 import json
 from binascii import b2a_base64
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Sending a long response as fast as its client reads, for gRPC and JSON alike."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

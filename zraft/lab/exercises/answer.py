@@ -1,7 +1,5 @@
 """A learner's file, run in a process of its own, so that none of its mistakes can become ours."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import subprocess

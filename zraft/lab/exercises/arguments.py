@@ -3,8 +3,6 @@
 The tasks in `texts/` describe each field. Learners' files depend on them, so none may be renamed.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 

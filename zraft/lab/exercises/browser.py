@@ -1,7 +1,5 @@
 """The exercises as the playground takes them. The judge is that of `zraft lab check`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The exercises. Each searches only the kinds of moves that bear on its rule, to take seconds."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from typing import NamedTuple

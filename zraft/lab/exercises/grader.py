@@ -1,7 +1,5 @@
 """Judges an answer by what the core does with it. There is no model answer (ADR 33)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from enum import StrEnum

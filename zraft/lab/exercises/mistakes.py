@@ -4,8 +4,6 @@ These checks only point a learner to the mistake in a run that has already faile
 a verdict (ADR 33). Each accepts the bolder rules that are known to be safe.
 """
 
-from __future__ import annotations
-
 from zraft.lab.exercises.arguments import (
     AppendRequest,
     Entry,

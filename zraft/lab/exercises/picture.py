@@ -1,7 +1,5 @@
 """The run of a wrong answer, as a recording that the dashboard's page plays."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from zraft.lab.exercises.grader import Grade

@@ -6,8 +6,6 @@ assert says why, and `texts/harms.toml` has its plain words. The clusters of exe
 pre-votes, snapshots or changes of members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import pairwise
 

@@ -4,8 +4,6 @@ The explorer knows nothing of progress, and a rule that always says no is safe. 
 something that the cluster must have achieved once a step's messages have arrived.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import NamedTuple
 

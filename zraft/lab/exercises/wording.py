@@ -1,7 +1,5 @@
 """Plain words, in both languages, for what the explorer reports in the terms of the core."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from pathlib import Path

@@ -5,8 +5,6 @@ signal prints the stack instead, and ends the process. No handler in Python is i
 code cannot catch it, and it also works when the parent is gone.
 """
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import faulthandler

@@ -1,7 +1,5 @@
 """The clients of a run, and what their answers prove, whatever the nodes' messages mean."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Any

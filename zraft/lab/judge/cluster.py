@@ -4,8 +4,6 @@ The network has no queue for the messages that it withholds. They are in the rec
 delivers them late, or a second time, with `deliver`.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import re

@@ -4,8 +4,6 @@ A wrong reading would blame a sound node. So whatever is doubtful stays unknown 
 rules assume the best about it.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ that only one node can win, or gives out the parts once it has seen who did. It 
 only where Raft promises it: from a majority whose links all work.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Raft's rules for terms and votes (§5.1, §5.2), checked on the messages alone."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Index and term identify an entry together with all before it (Raft §5.3). So th
 tree, and a log is known by its last entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """What a run can prove about a node, and the words for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 from pathlib import Path

@@ -5,8 +5,6 @@ that were delivered to it. It has at least those that it acknowledged, until it 
 of a later term. Each rule uses the bound that favours the node.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple

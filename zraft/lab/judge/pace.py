@@ -1,7 +1,5 @@
 """A program's election timeout. It may be 100 ms or 5 s, so every wait scales with it."""
 
-from __future__ import annotations
-
 from collections import deque
 from statistics import median_high
 

@@ -4,8 +4,6 @@ The page draws each node's role, term and log. A foreign node tells none of them
 its messages have shown: a follower's log grows when it acknowledges entries.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

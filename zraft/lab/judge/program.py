@@ -1,7 +1,5 @@
 """One process of a learner's program. It can neither block the judge nor fill its memory."""
 
-from __future__ import annotations
-
 import array
 import fcntl
 import os

@@ -6,8 +6,6 @@ comes from a later state than that message. Two messages of one node prove no or
 threads may overtake each other.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The messages of a run as text: the few that prove a fault, and all of them for a file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

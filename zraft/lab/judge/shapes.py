@@ -1,7 +1,5 @@
 """Tells votes from pre-votes, by what the requests that have won elections have in common."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -1,7 +1,5 @@
 """The stages, in teaching order. Each has scenes, and each scene gets a new cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple

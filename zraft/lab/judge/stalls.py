@@ -4,8 +4,6 @@ A sound node may put any of these steps off. So a cause only explains a stall, a
 itself.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 

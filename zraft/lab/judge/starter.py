@@ -1,7 +1,5 @@
 """The file that a learner begins with."""
 
-from __future__ import annotations
-
 import re
 
 from zraft.lab.judge.faults import TEXTS

@@ -1,7 +1,5 @@
 """Plays the stages, and decides what their runs prove."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator

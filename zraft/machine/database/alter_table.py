@@ -1,7 +1,5 @@
 """The forms of ALTER TABLE whose effect depends on the build of SQLite. Level 8 evens them out."""
 
-from __future__ import annotations
-
 import re
 
 from zraft.machine.database.functions import REFUSED

@@ -1,7 +1,5 @@
 """The public API of replicated databases."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property

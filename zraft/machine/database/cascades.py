@@ -4,8 +4,6 @@ A script with DROP TABLE runs without foreign keys, and SQLite can switch them o
 transactions. These triggers give the other scripts of the same migration their actions back.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -9,8 +9,6 @@ new level, because digests guard the one result that depends on it
 (`zraft.node.server.user_code.verification.early_commands`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from zraft.machine.base import CommandError

@@ -6,8 +6,6 @@ the handler can interrupt. A count reads the same pages as the walk, and does le
 that was quick, the count is quick too.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Any
 

@@ -9,8 +9,6 @@ long query defers checkpoints, within limits (`file_pins`).
 https://sqlite.org/fileformat2.html#the_write_ahead_log has the format of the WAL.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

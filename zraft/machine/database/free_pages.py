@@ -6,8 +6,6 @@ count, and so many numbers of other free pages: https://sqlite.org/fileformat2.h
 the table had, and the pages that are free already would stay as they are.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 

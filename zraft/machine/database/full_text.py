@@ -7,8 +7,6 @@ FTS5 prepares its statements for these tables whenever it needs them, and the au
 them from those of the class. So the class's statements are judged by their words.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache

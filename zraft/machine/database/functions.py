@@ -3,8 +3,6 @@
 They are replaced, and not left to the authorizer, because that is not asked about a DEFAULT.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from functools import lru_cache, partial
 from typing import Any, NoReturn

@@ -1,7 +1,5 @@
 """The tables of a local object, such as `Orders()` in a unit test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any

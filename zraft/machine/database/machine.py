@@ -6,8 +6,6 @@ The entry that raises the version holds the statements of `schema`, and each nod
 log. So a migration that failed does so again in a replay, even after the class has been corrected.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sqlite3

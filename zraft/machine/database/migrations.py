@@ -5,8 +5,6 @@ if it may change the rows of an existing one, as ALTER TABLE and DROP TABLE do. 
 rows of new and altered tables are not summed one by one, but in one scan at the end.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress

@@ -4,8 +4,6 @@ Most common is a trigger that sets `updated_at`. Its own UPDATE fires it again, 
 recurse here. Whether a WHEN or a WHERE ends that shows only in a run, so each is tried on a row.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterator, Mapping

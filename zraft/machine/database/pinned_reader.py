@@ -1,7 +1,5 @@
 """Runs queries on a file that a node has pinned (`file_pins`). This is the worker's side."""
 
-from __future__ import annotations
-
 import os
 from contextlib import closing
 from pathlib import Path

@@ -7,8 +7,6 @@ such an error ends with a *recount*: a scan that replaces the sum. On a node wit
 gives another digest than on the others, so the damage is noticed all the same.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from itertools import chain, pairwise

@@ -5,8 +5,6 @@ command that it undoes. Except for `recounts`, a scan never replaces the sum, or
 become part of it. Snapshots store the sum: never change the hash.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from hashlib import blake2b
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Whatever could differ between two nodes with equal tables is refused. The refusa
 results: never change one.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@ A node scans a copy of its file, so that commands go on meanwhile
 (`zraft.node.server.user_code.databases.scans`).
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Reads the scripts of a `schema`, as people write them and as SQLite's tools print them."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Container, Iterator

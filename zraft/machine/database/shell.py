@@ -1,7 +1,5 @@
 """A node's answer to `zraft sql`: one statement, under the rules of every query of the class."""
 
-from __future__ import annotations
-
 import sqlite3
 
 import msgspec

@@ -8,8 +8,6 @@ another build has computed would miss rows. So a file with another stamp, or wit
 indexes anew when it is opened. No command can read the stamp, and no digest covers an index.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from functools import cache

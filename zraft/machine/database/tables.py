@@ -1,7 +1,5 @@
 """One open database. A group of commands is a transaction, and each command a savepoint in it."""
 
-from __future__ import annotations
-
 import sqlite3
 import weakref
 from collections.abc import Iterator

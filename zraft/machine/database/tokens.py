@@ -1,7 +1,5 @@
 """Reads SQL as far as zraft must: names, keywords and their places. SQLite does the parsing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

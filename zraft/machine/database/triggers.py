@@ -4,8 +4,6 @@ SQLite leaves the outcome undefined. In practice `OLD` keeps the values from bef
 the sum of the rows would go wrong, and every copy and backup would count as damaged.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The contract of a state machine that keeps its state in files."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from pathlib import Path

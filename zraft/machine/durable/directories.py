@@ -1,7 +1,5 @@
 """Where durable machines keep their files. A node's are in `zraft.storage.state_directories`."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import weakref

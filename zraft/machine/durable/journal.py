@@ -7,8 +7,6 @@ Each commit adds one *note* to it, as `DurableMachine.commit` calls these bytes:
 `previous` is the index of the commit before, so a missing note leaves a visible gap.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 from zlib import crc32
 

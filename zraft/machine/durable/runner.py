@@ -19,8 +19,6 @@ These rules make the files safe without a sync for each write:
    wrong rows would be stored, the journal would vouch for them, and undoing an edit would not help.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

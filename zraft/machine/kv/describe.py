@@ -6,8 +6,6 @@ The label is empty for an entry that is not a command of the built-in store. Of 
 or an election it gives only that word, because read-only links and exports show labels too.
 """
 
-from __future__ import annotations
-
 import re
 
 from zraft.core.model import EntryType

@@ -4,8 +4,6 @@ It is built from the history once, in steps, and then follows the new changes. W
 its count cost what they cost at the current revision, and need no history.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterator

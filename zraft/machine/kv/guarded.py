@@ -5,8 +5,6 @@ If the guard holds, such a transaction is a put with another result, so it can j
 (ADR 20). Everything else, including each conflict and each refusal, is left to `txn`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated, Literal
 

@@ -19,8 +19,6 @@ They do not count against the retention, or a long gap would compact everything 
 after a restore counts as compacted: an earlier restore of the same backup may have used it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ takes about 60. An item with a large value stays a tuple: packing would save lit
 value with each write and read.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from zraft.machine.table import PARTS

@@ -5,8 +5,6 @@ moves only its neighbours. A range of keys is cut out run by run, so that 10,000
 less than a millisecond.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator, Sequence
 from itertools import islice

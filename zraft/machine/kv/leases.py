@@ -7,8 +7,6 @@ the deadline. So a lease never expires early, whichever node leads, and time wit
 not count.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

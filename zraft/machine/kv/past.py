@@ -5,8 +5,6 @@ is pinned, and read through its `Difference`. Until that is complete, each page 
 towards it, and comes from the history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -12,8 +12,6 @@ leases that were granted with `reserve`, and for their keys: a worker has to cla
 can delete it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import islice
 

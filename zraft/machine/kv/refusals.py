@@ -9,8 +9,6 @@ wording needs a new level (`zraft.machine.levels`). Released clients also match 
 queries.
 """
 
-from __future__ import annotations
-
 # The command or query is malformed
 
 NOT_A_COMMAND = "not a command of the key-value store"

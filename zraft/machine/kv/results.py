@@ -26,8 +26,6 @@ The client returns these classes, after recording which node answered (`Answer`)
 means "no" or "nothing" is false.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal, NamedTuple
 
 import msgpack

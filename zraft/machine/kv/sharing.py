@@ -5,8 +5,6 @@ Keys, items and changes are immutable, so both can hold the same object. Only an
 reused: the old state never affects the content of the new one, and is only read.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 

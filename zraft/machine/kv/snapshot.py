@@ -20,8 +20,6 @@ has already written that key. So a view only uses memory for what changes while 
 history's blocks are append-only, and the view lets go of each one once it has written it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import chain

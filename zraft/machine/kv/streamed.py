@@ -1,7 +1,5 @@
 """Makes the store's snapshot from items that come from elsewhere, without holding them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 

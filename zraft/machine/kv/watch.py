@@ -8,8 +8,6 @@ some of its changes, and says how many. These two numbers are a watch's whole st
 resume at any node.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import islice

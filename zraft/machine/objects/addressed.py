@@ -10,8 +10,6 @@ refuses it with the same words.
 The refusals of commands are replicated results: never change one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

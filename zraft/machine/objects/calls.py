@@ -24,8 +24,6 @@ its libraries: see `error_names`. The caller usually gets more than the result: 
 `explain_error`.
 """
 
-from __future__ import annotations
-
 import reprlib
 import warnings
 from contextlib import suppress

@@ -6,8 +6,6 @@ value that level 5 accepts keeps its bytes, and whatever reads level 5 can read 
 needs neither the cluster's level nor its version, and no node needs the library that made a value.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, MutableSequence, Set
 from contextlib import suppress

@@ -8,8 +8,6 @@ Releases up to 0.7.0 took the first name that is *visible* in the replicated cla
 among the builtins. Programs catch that class, so the chosen one always derives from it.
 """
 
-from __future__ import annotations
-
 import builtins
 import sys
 from collections.abc import Iterator

@@ -12,8 +12,6 @@ From level 9 on, the same holds for the exceptions of msgspec and msgpack, becau
 zraft may bring other versions of those. Below, results have what the installed versions define.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import DecodeError, MsgspecError

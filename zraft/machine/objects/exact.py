@@ -10,8 +10,6 @@ The format extends that of `values.Codec`, so whatever an earlier level stored c
 - An array-like Struct leaves out the fields at its end that have their default.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Sized

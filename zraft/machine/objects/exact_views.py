@@ -1,7 +1,5 @@
 """The views from level 5 on: they compare keys as Python does, and have all its operators."""
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, ValuesView
 from typing import Any, Self
 

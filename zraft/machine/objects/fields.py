@@ -3,8 +3,6 @@
 A dict, a set or a list has one row for each item. Any other field is a single row.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import sys

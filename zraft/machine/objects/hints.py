@@ -8,8 +8,6 @@ Under `from __future__ import annotations`, nothing has an `__annotate__` functi
 changes nothing.
 """
 
-from __future__ import annotations
-
 import builtins
 import inspect
 from collections import ChainMap

@@ -4,8 +4,6 @@ Each node computes them by constructing the class, and `uuid4()` in a constructo
 different one. So from level 5 on they are in the schema, and all nodes take those of the leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from zlib import crc32
 

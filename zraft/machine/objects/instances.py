@@ -1,7 +1,5 @@
 """The `self` of a call: an empty instance, which loads a field when the method first uses it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from copy import deepcopy

@@ -7,8 +7,6 @@ rows are also found by Python's `hash` and `==`. That index exists only in memor
 a snapshot is restored, or else when it is first needed.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from numbers import Number
 from operator import is_

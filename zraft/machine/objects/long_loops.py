@@ -9,8 +9,6 @@ that iteration. It is interrupted only where it uses a field, because its own co
 global cache.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from traceback import walk_stack

@@ -24,8 +24,6 @@ command, or with other signatures during a hold (`zraft.machine.holds`). From le
 signature needs no hold: like another body, it shows in the digest if it changes a result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import chain

@@ -9,8 +9,6 @@
 These are replicated results, down to the depth at which a command overflows: never change one.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ arguments can then be encoded or decoded in one pass. Any other call takes the p
 which give the same bytes and values for a plain one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from inspect import Parameter
 from typing import Any, TypedDict

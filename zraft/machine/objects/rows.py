@@ -5,8 +5,6 @@ first write to a page after that copies it. So neither freezing nor growing take
 collector has nothing to visit, because everything is bytes.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import chain

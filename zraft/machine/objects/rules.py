@@ -3,8 +3,6 @@
 `ObjectMachine` chooses its rules when the level changes, and asks for no level during a call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """Strict equality of values. `==` is too weak: 1 == 1.0 == True, and 0.0 == -0.0."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import KeysView
 from contextlib import suppress

@@ -9,8 +9,6 @@ Types are compared by structure, so classes can be renamed and moved. They may r
 so a schema is a list of nodes that name each other by position.
 """
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The answers to `zraft call`. Only a node has the class, and so the types of its methods."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ Only the depth of the stack differs, which is why commands of earlier levels can
 same reason, the choice of a path depends on the value alone, and never on a cache.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from functools import reduce
 from inspect import getattr_static, isdatadescriptor

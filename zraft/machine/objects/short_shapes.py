@@ -3,8 +3,6 @@
 See `short` for the rules of such paths.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

@@ -4,8 +4,6 @@ A key is *plain* if it is exactly the `str`, `int` or `bytes` that its field dec
 then named by its own bytes, so there is nothing to search. See `short` for the rules of such paths.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from operator import itemgetter

@@ -1,7 +1,5 @@
 """A set inside a value, from level 8 on. It has the order of `StableSet`, but sorts only once."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Mapping, MutableSequence, Set
 from functools import wraps

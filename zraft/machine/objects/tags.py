@@ -3,8 +3,6 @@
 Such a value is written as a MessagePack extension that holds `[name of the type, content]`.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, time, timedelta, timezone, tzinfo
 from typing import Any
 from zoneinfo import ZoneInfo

@@ -1,7 +1,5 @@
 """The traceback of an exception on a node, as text for the caller, with only the user's frames."""
 
-from __future__ import annotations
-
 import linecache
 import traceback
 

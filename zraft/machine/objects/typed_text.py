@@ -1,7 +1,5 @@
 """Values as a person types and reads them. The declared type decides what a text means."""
 
-from __future__ import annotations
-
 import math
 import re
 from base64 import b64encode

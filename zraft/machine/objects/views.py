@@ -4,8 +4,6 @@ A view decodes the items that the method asks for, and keeps what the method doe
 rows stay untouched until the method has returned and all its changes are encoded.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, MutableMapping, MutableSequence, MutableSet
 from copy import deepcopy

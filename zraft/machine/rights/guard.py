@@ -4,8 +4,6 @@ A refusal is the text of a result, and empty if the request may run. A limited u
 cannot be decoded gets the decoder's refusal, so it never reaches the store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import groupby
 from operator import attrgetter, itemgetter

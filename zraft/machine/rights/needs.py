@@ -4,8 +4,6 @@ A range counts as a whole, and a transaction with both of its branches. So a ref
 about the keys. Whatever `needs_of` does not list is for admins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

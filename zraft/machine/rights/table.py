@@ -6,8 +6,6 @@ Its hash is a sum over the records, so a change pays only for those that it touc
 was never changed has the hash 0 and no chunks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from zlib import crc32
 

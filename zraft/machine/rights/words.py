@@ -4,8 +4,6 @@ None of these texts is replicated. They name only keys that a request itself has
 value, a password or a hash.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

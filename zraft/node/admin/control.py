@@ -9,8 +9,6 @@ stopped.
 A request that does not decode is counted and answered with a ControlFailure. No input raises.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple, assert_never

@@ -11,8 +11,6 @@ about them.
 A node that was started with `testing.faults = "refused"` refuses all faults.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal

@@ -10,8 +10,6 @@ not change the key of its own host. A configuration is in force as soon as it is
 neither request is accepted unless the members that it relies on are answering.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ is applied, because only one such change is in flight at a time, and because the
 log time that the entry will have.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec

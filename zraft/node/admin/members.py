@@ -1,7 +1,5 @@
 """The `ChangeMembers` request: maps names to member ids, and the core's refusals to errors."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import assert_never
 

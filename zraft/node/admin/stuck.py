@@ -9,8 +9,6 @@ leader nor a member that returns should begin with a debt. The state is sampled 
 so replication pays nothing for it. `zraft.cluster.health.stuck` decides how long is too long.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ The table reflects only what this node has applied, which is little right after 
 `known.json` is used until the applied index has caught up with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.core.model import MemberId

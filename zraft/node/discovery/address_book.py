@@ -16,8 +16,6 @@ A candidate that a committed configuration does not include is told that it was 
 campaigning, unless its own log has a newer configuration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 

@@ -5,8 +5,6 @@ docs/internals/protocol.md specifies the messages. The leader updates every addr
 in the log, or missing from it. That is also how addresses first enter the log after bootstrap.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from zraft.core.model import NOBODY, ChangeKind, MemberChange, MemberId

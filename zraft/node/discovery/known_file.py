@@ -5,8 +5,6 @@ authenticate callers. All nodes of a host write the same file. It changes rarely
 file that was only renamed can be empty after a power cut. A start rebuilds one that is unreadable.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

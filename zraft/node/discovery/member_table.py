@@ -9,8 +9,6 @@
 peers. Which members vote is decided by this node's own log alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 

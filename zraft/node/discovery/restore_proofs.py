@@ -14,8 +14,6 @@ No sound node stops:
     no other host can derive a token                  and after a rekey, not with the old key either
 """
 
-from __future__ import annotations
-
 import hmac
 import secrets
 from functools import cache

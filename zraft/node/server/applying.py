@@ -6,8 +6,6 @@ With the user's code, entries may have to wait until earlier ones are settled (`
 While a crash point is armed, each entry is a batch of its own.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable
 from itertools import accumulate

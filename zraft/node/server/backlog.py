@@ -11,8 +11,6 @@ snapshot. A new leader can give those only once it knows what is committed, whic
 its own term. So nothing is withheld before that commit, and the wait always ends.
 """
 
-from __future__ import annotations
-
 from zraft.core.raft import Raft
 from zraft.events.spec import EventReporter
 from zraft.node.server.snapshots.snapshotter import Snapshotter

@@ -8,8 +8,6 @@ them from its log, so the follower gets that snapshot. Until then the read is re
 because the snapshot may fail too. If entries that are not applied cannot be read, the node stops.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from zraft.core.model import Fetch, MemberId

@@ -31,8 +31,6 @@ flush applies nothing.
 Nothing here blocks, and all sockets, files and clocks are injected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.core.state import FAR_MS

@@ -1,7 +1,5 @@
 """The tables in which requests wait. A ticket's state says which of them has it."""
 
-from __future__ import annotations
-
 from zraft.machine.replica import Replica
 from zraft.node.server.environment import Environment
 from zraft.node.server.ports import RunInWorker

@@ -1,7 +1,5 @@
 """Persists a `Ready` with one sync: hard state, a received snapshot's position, and entries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.core.ready import Ready

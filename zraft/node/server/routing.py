@@ -10,8 +10,6 @@ Each step handles a batch of writes as one (`requests/tickets`), and gives each 
 that it would get alone. `requests/outcomes` ends the requests, and replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import attrgetter
 

@@ -4,8 +4,6 @@ Upkeep can wait while the term, the leader, the members, the level and the acces
 same, nothing that follows from their last change is left to do, and no deadline has come.
 """
 
-from __future__ import annotations
-
 from zraft.core.model import NOBODY, Configuration, MemberId
 from zraft.core.state import FAR_MS, RaftState
 from zraft.machine.replica import Replica

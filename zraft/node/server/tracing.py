@@ -4,8 +4,6 @@ It is on the hot path. So the sockets first ask whether a line would be written,
 built for one that would not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 

@@ -6,8 +6,6 @@ but forks for each. So a query sees what it would after a restart, and no cache 
 Every node with a `Database` pays for its start, so it imports nothing of the node or of ZeroMQ.
 """
 
-from __future__ import annotations
-
 import gc
 
 if __name__ == "__main__":

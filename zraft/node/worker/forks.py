@@ -1,7 +1,5 @@
 """Gives each of the worker's jobs a process that has run nothing else, and ends it afterwards."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select

@@ -14,8 +14,6 @@ The worker is *retired*, until the node's next start, if the user's code does wh
 process: it changes a variable of its modules, or uses the signal that interrupts a query.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Runs one job in a process of its own, within the memory that the node can spare."""
 
-from __future__ import annotations
-
 import os
 
 from zraft import clock

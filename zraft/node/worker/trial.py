@@ -16,8 +16,6 @@ A query may be filling a cache in a global variable, and its next run would take
 whole. So a query that changes a variable between two of its ticks runs to its end.
 """
 
-from __future__ import annotations
-
 from _signal import getsignal  # type: ignore[import-not-found]  # that of `signal` is far slower
 from collections.abc import Callable
 from contextlib import suppress

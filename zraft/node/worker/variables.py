@@ -8,8 +8,6 @@ libraries are left out, unless they are mappings: their own caches change all th
 waits for each comparison, so that reads all objects of one kind in a single loop in C.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 from collections import defaultdict, deque

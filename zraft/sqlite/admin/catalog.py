@@ -1,7 +1,5 @@
 """Which databases there are, and their drop. Each takes a few small requests, whatever its size."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 

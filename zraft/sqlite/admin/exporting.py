@@ -1,7 +1,5 @@
 """A database becomes a file. The export reads one snapshot, so it delays no writer."""
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """SQLite's errors as zraft's, with advice and an exit code."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager

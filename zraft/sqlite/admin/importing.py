@@ -1,7 +1,5 @@
 """A file becomes a database, in one large commit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path

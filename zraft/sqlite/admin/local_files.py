@@ -1,7 +1,5 @@
 """Opens and checks an SQLite file on this machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import apsw

@@ -4,8 +4,6 @@
 https://www.sqlite.org/fileformat.html describes the pages.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import closing

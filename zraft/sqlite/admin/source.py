@@ -1,7 +1,5 @@
 """Checks the file of an import, and reads its blocks."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import stat

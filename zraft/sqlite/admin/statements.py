@@ -1,7 +1,5 @@
 """Runs the SQL of the shell. As in `sqlite3`'s, each statement commits unless BEGIN came first."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """`dbshell`. Django's own would open a new, empty file of the database's name."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

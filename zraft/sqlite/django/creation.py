@@ -7,8 +7,6 @@ another name    in the cluster
 The base class serves the first two. In the third case it would look for files, and delete them.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

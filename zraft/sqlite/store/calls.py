@@ -7,8 +7,6 @@ A signal's exception can strike before the first line of a function, where no `t
 counts the calls that begin, and Python counts those that end well.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Any

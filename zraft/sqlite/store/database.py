@@ -1,7 +1,5 @@
 """One database in the store: where its keys are, and what its newest snapshot is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from zraft.client.values.key_ranges import KeyRange

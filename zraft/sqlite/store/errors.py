@@ -1,7 +1,5 @@
 """The errors of a database in the store, as APSW's exceptions, which carry SQLite's codes."""
 
-from __future__ import annotations
-
 import apsw
 
 from zraft.advice import Text, commands_of

@@ -5,8 +5,6 @@ and the first to close the file drops them all. It may then delete a WAL that th
 writes to, whose commits are lost. https://www.sqlite.org/howtocorrupt.html describes that.
 """
 
-from __future__ import annotations
-
 import functools
 import gc
 import io

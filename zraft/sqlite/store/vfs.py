@@ -4,8 +4,6 @@ Every other name is a local file, as in `sqlite3`: temporary tables, and the tar
 `VACUUM INTO`. https://www.sqlite.org/c3ref/vfs.html describes the methods.
 """
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Users and roles as etcd stores them: the messages of authpb."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft.errors import DecodeError

@@ -7,8 +7,6 @@ meta pages come first, yet name the root and the size. So each tree is laid out 
 sizes of its values alone, and again while it is written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from operator import itemgetter
 from typing import NamedTuple

@@ -5,8 +5,6 @@ a page is trusted: each page is read at most once, and its elements may not over
 time and memory by the size of the file, whatever it holds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -12,8 +12,6 @@ bbolt uses the byte order of its machine; these structures are little-endian. et
 big-endian, so that they sort, and its values are protocol buffers.
 """
 
-from __future__ import annotations
-
 import struct
 
 MAGIC = 0xED0C_DAED

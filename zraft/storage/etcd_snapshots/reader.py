@@ -5,8 +5,6 @@ item of each key. Only the keys and the places of their values stay in memory, a
 values again, in key order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from struct import Struct

@@ -1,7 +1,5 @@
 """The protocol buffers in etcd's buckets, so that reading a snapshot needs no extra."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from zraft.errors import DecodeError

@@ -4,8 +4,6 @@ A value is written once, and stays where it is. Only the rows that point to the 
 in runs, which are written in blocks, and merged while they are read.
 """
 
-from __future__ import annotations
-
 import os
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ The file is marked as compacted at its own revision, so etcd starts there. etcd 
 that starts at the compacted revision itself, so the file also holds the deletions of that revision.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Sequence
 from itertools import repeat, starmap

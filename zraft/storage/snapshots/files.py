@@ -4,8 +4,6 @@ A failed operation raises a StorageError and aborts only the file that was being
 log, such a file holds nothing that was acknowledged.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterator

@@ -17,8 +17,6 @@ A snapshot gets its name only after all of it was synced. So unlike the end of a
 torn: whatever is wrong is damage.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

@@ -1,7 +1,5 @@
 """Incremental reading and verification of snapshot files."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterator

@@ -13,8 +13,6 @@ Layout of the file: `storage.snapshots.format`. How snapshot and log are combine
 `storage.recovery`. See also docs/internals/protocol.md, "Snapshots".
 """
 
-from __future__ import annotations
-
 import contextlib
 import zlib
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ The node program has no option for that, and must never get one. Instead, the ru
 module patches only nodes whose data is in that directory too, and is deleted with it.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ The checker gets only what the clients saw, as in any `check run`. The run's dir
 form too, so `zraft dashboard export --from` opens it at the violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass

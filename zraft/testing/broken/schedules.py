@@ -5,8 +5,6 @@ and it judges nothing. It ends with a read that a true majority serves, so that 
 nodes has something to check too. The patches are those of `zraft.testing.planted_bugs.catalog`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

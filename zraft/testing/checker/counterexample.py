@@ -12,8 +12,6 @@ value that was never written.) `is_minimal` is true if no operation of the core 
 further; otherwise the time for shrinking ran out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

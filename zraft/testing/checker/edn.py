@@ -6,8 +6,6 @@ other values, so they stay text: a `Symbol`. That includes what Clojure prints a
 define, such as `#object[...]`, because errors in histories hold such things.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

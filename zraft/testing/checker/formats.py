@@ -1,7 +1,5 @@
 """Detects the format of a history from its first lines, and reads it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

@@ -14,8 +14,6 @@ value is a string or a number. A key that was never written reads as null. Other
 This module reads, validates and writes the format. The checker is in `linearizability`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

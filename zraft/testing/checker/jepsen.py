@@ -12,8 +12,6 @@ With `jepsen.independent`, each value is [key value]. A file does not say which 
 and Knossos and Porcupine read a register's history differently: see `MODELS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 

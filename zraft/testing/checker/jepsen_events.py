@@ -7,8 +7,6 @@
 Porcupine's test data uses the first and the last. `jepsen` gives the events their meaning.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple

@@ -10,8 +10,6 @@ one hard key cannot hide a violation on another. `undecided` means that a limit 
 that something is wrong. If there is no order, `counterexample` shrinks and explains the violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 

@@ -14,8 +14,6 @@ after all writes that returned before it was invoked, and before all that were i
 returned. An earlier point only leaves more room for later operations.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from heapq import heappop, heappush

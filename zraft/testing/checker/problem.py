@@ -23,8 +23,6 @@ be placed, ordered by return time. It takes these steps, none of which changes t
 Two events in the same nanosecond count as concurrent: invocations come before returns.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -13,8 +13,6 @@ A leader whose clock runs fast ends leases early, while their holders still trus
 allows for that: it drops "two holders", and keeps what makes a write safe, tokens and the fence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 from operator import attrgetter

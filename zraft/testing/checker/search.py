@@ -13,8 +13,6 @@ reaches a limit is undecided. If there is no order, the furthest level that was 
 operation that cannot be placed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal

@@ -20,8 +20,6 @@ outcome is known only from watch events. If no watcher covered all keys of the h
 later revisions cannot be checked. So a history needs such a watcher from beginning to end.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

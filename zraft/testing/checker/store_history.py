@@ -28,8 +28,6 @@ write's revision. An *enqueue* line is the put of the job `name`, which no other
 `status`, `invoke` and `return` are those of `zraft.testing.checker.history`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Literal, get_args
 

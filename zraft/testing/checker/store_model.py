@@ -1,7 +1,5 @@
 """A small reference model of the store's transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -15,8 +15,6 @@ string also counts if it is the beginning of one that is looked for, because app
 complete it. If the history has incrs, every number counts.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 

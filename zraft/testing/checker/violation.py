@@ -1,7 +1,5 @@
 """The violations that the checkers of the store, of locks and of queues report."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft.testing.checker.store_history import Answer, Item

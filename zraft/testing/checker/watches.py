@@ -9,8 +9,6 @@
 Each response must continue where the last one ended, so these rules also cover reconnections.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from itertools import groupby, pairwise

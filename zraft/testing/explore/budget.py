@@ -1,7 +1,5 @@
 """The kinds of moves, and how many of each a run has left."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from functools import cache
 

@@ -4,8 +4,6 @@ That cluster is the one of the golden tests, and shares no table with the search
 counterexample has been reproduced before it is shown.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -7,8 +7,6 @@ A frozen object is a tuple: its `Shape`, and then its parts. A search spends muc
 so a shape works out once which parts are mutable, and the others are never looked at.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """What can happen to a member, apart from messages, as commands of the interaction language."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from zraft.core.model import NOBODY, Configuration, MemberId, Settings

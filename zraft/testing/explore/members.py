@@ -4,8 +4,6 @@ A step is a pure function of a state and an input. So states, inputs and what th
 become small numbers, and a search spends most of its time in tables.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Sequence
 from enum import IntEnum

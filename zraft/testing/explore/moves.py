@@ -10,8 +10,6 @@ Each lost message can be the input of a later move. So longer runs cover more an
 single messages, while the usual ones take only a few moves.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ there. *Mixed* ones combine two features. The window, withheld acknowledgements 
 quorums have small profiles of their own. The numbers of moves are as high as the time allows.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -5,8 +5,6 @@ Wide ones are searched one profile after another, so that only one of them is in
 finding, the other profiles go on only as far as they could find a shorter one.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ of which may still arrive late. They are a set of bits. While at most one more m
 the sets of all ways to the same world are merged: each message has a way of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from typing import NamedTuple

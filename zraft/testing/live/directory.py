@@ -1,7 +1,5 @@
 """The directory that remains of a run. `zraft dashboard export --from` reads it."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Iterator

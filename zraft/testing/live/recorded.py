@@ -5,8 +5,6 @@ single keys of the key-value store, which is what `zraft.testing.checker.lineari
 Any other kind of write is listed in `unjudged`, because it makes a verdict on the rest meaningless.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from zraft import clock

@@ -5,8 +5,6 @@ They are generous, because a leader holds more than a follower, and a node that 
 holds more than one that does not. A leak of one descriptor or one message per fault exceeds them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple, Self
 

@@ -12,8 +12,6 @@ something was wrong: `zraft dashboard export --from` shows them.
 hardly ever happened, or there was no traffic after the healing. A violation is reported regardless.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import re

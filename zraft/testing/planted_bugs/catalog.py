@@ -6,8 +6,6 @@ in a separate process, or leave `planted`, which restores the originals, before 
 else. Every experiment needs a control: the same seeds without a bug.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import count

@@ -1,7 +1,5 @@
 """Planted bugs in what a member remembers of commits. `catalog` names them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from zraft.core.log import NOTHING

@@ -3,8 +3,6 @@
 `zraft.testing.planted_bugs.catalog` names them.
 """
 
-from __future__ import annotations
-
 from zraft.client.engine.pending import Inquiry, Node
 from zraft.client.engine.read_confirmation import ReadConfirmation, Verdict
 from zraft.core.model import Configuration

@@ -1,7 +1,5 @@
 """Planted bugs around changes of a user's class. `catalog` names them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NoReturn
 

@@ -3,8 +3,6 @@
 `zraft.testing.planted_bugs.catalog` names them.
 """
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 from zraft.core.model import MemberId

@@ -3,8 +3,6 @@
 `zraft.testing.planted_bugs.catalog` names them and lists the systems that had them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 

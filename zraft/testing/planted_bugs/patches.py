@@ -1,7 +1,5 @@
 """Replaces production functions for a while: with a planted bug, or with a learner's rule."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any, NamedTuple

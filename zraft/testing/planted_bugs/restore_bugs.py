@@ -1,7 +1,5 @@
 """Planted bugs around restored and damaged disks. `catalog` names them."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from zraft.node.discovery.restore_proofs import TokenLedger

@@ -3,8 +3,6 @@
 `zraft.testing.planted_bugs.catalog` names them.
 """
 
-from __future__ import annotations
-
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.nodes import SILENCE_MS
 from zraft.client.engine.pending import Node, Pending

@@ -1,7 +1,5 @@
 """Planted bugs around users and rights. `catalog` names them."""
 
-from __future__ import annotations
-
 from zraft.machine.rights.table import FORMAT, UserTable
 from zraft.node.server.requests.user_changes import UnappliedChanges
 from zraft.protocol.client import ANONYMOUS

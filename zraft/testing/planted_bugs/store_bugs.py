@@ -5,8 +5,6 @@ does, or the last phase of a simulation (`zraft.testing.sim.checks.store`).
 `zraft.testing.planted_bugs.catalog` names them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush
 

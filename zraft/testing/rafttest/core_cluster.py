@@ -10,8 +10,6 @@ runs. After every call the safety properties of the whole cluster are checked
 What an advanced Ready had to persist is durable; a crash loses everything else.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """The in-memory disk of a bare core."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -12,8 +12,6 @@ clock stands still: a wrong pre-vote, lease or CheckQuorum, and a decision that 
 `lemmas` and `history` check votes, commits and reads against what the other members really did.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from copy import deepcopy
 

@@ -4,8 +4,6 @@
 AssertionError that names it. `zraft.testing.rafttest.lemmas` has the checks of the present.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft.core.model import Configuration, MemberId

@@ -32,8 +32,6 @@ returns it with the current output. A test compares the two, and a person reads 
     log [3] · status [1] · invariants
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any

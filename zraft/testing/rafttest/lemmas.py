@@ -5,8 +5,6 @@ safety rests (Raft §5.4.3). A bug breaks one of them some elections before a cl
 so a search within fixed bounds finds more. A broken one is an AssertionError that names it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from itertools import combinations

@@ -3,8 +3,6 @@
 Golden files, simulator traces and test failures use it. `index/term` identifies an entry.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import fields

@@ -1,7 +1,5 @@
 """Plays a script of the interaction language, and tells a violation from a mistake in it."""
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Iterator
 from pathlib import Path

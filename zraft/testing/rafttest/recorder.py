@@ -3,8 +3,6 @@
 A script's steps take no time. So each arrival, crash and start gets a moment of its own.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from zraft.cluster.logs.merge import Line

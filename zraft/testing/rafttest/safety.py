@@ -5,8 +5,6 @@ Safety. An implementation adds one: committed entries are on the disks of a majo
 property is an AssertionError that names it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ These are the simulator's rules (`Invariants.on_send`), as far as one member can
 they say about the receiver's disk follows from `lemmas`, which checks each match index.
 """
 
-from __future__ import annotations
-
 from zraft.core.messages import (
     AppendEntriesResponse,
     InstallSnapshotResponse,

@@ -4,8 +4,6 @@ These checks assume that every message was sent by a member, and that every entr
 Tests that inject messages or write disks use a plain `CoreCluster`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from zraft.core.model import MemberId

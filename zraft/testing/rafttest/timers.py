@@ -4,8 +4,6 @@ Without leases, Raft must be safe under any timing. So instead of counting milli
 search may pick any running timer and move its deadline to the present.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from zraft.core import leases, membership, reads

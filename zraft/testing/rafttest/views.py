@@ -3,8 +3,6 @@
 A bare core's snapshot holds every entry that it covers, so a view has the whole log from index 1.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Turns a call into the core that never returns into a failed check, with its place."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ campaign fails if a seed fails, or if no seed reaches one of the required marks.
 it runs 200 seeds, and then searches for the marks that those have missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import select

@@ -1,7 +1,5 @@
 """What a campaign keeps, here or on Dask: its totals, and the file from which it resumes."""
 
-from __future__ import annotations
-
 import platform
 import sys
 from collections import Counter

@@ -5,8 +5,6 @@ marks of its seeds, and fails if one was never reached. A campaign in a named wo
 marks of the features that it names.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

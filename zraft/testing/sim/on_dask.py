@@ -5,8 +5,6 @@ starts the same subprocess as a local campaign does. So seeds do not share a pro
 worker's threads, and a long-running worker uses the zraft that is currently installed.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterable

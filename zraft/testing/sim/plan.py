@@ -7,8 +7,6 @@ windows, batches and segments make rare paths common.
 This module draws what every world has; `zraft.testing.sim.features` adds the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from dataclasses import dataclass
 

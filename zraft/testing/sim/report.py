@@ -1,7 +1,5 @@
 """The outcome of a seed as JSON or as text."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from zraft.testing.sim.features import PLAIN

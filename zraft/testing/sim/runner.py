@@ -12,8 +12,6 @@ A world with `Plan.restores` has phases of its own: see `zraft.testing.sim.fault
 One with `Plan.progress` checks only its clients' progress and history after the faults.
 """
 
-from __future__ import annotations
-
 import gc
 import platform
 import shlex

@@ -1,7 +1,5 @@
 """The state that all parts of one simulated world share."""
 
-from __future__ import annotations
-
 from zraft.core.model import Configuration, MemberId
 from zraft.testing.rng import RandomStream
 from zraft.testing.sim.checks.committed_log import CommittedLog

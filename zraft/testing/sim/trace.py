@@ -5,8 +5,6 @@ kept as values. They are turned into bytes for the hash many at a time, and into
 needed.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from hashlib import blake2b

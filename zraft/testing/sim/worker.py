@@ -6,8 +6,6 @@ to use several cores, because there are no threads here. If a seed crashes its p
 seed fails.
 """
 
-from __future__ import annotations
-
 import gc
 import hashlib
 import platform

@@ -4,8 +4,6 @@ It also routes forwarded requests and replies, and schedules the effects of a pr
 the peers, lost connections for forwarding nodes and clients, and a restart some time later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.core.model import MemberId

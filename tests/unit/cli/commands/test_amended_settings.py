@@ -1,7 +1,5 @@
 """Flags and variables amend the settings, a file replaces them, and status compares them."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Completion: what may come next, and the bash script as bash runs it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`config init` and `config validate`: a file that explains itself, and what is wrong with one."""
 
-from __future__ import annotations
-
 import io
 import json
 import tomllib

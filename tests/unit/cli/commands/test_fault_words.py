@@ -1,7 +1,5 @@
 """Faults in words: what is asked for, and what it means for those who lead and follow."""
 
-from __future__ import annotations
-
 import random
 import typing
 from typing import Any

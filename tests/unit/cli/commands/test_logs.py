@@ -1,7 +1,5 @@
 """`logs tail`: files that grow, are rotated, appear and lie; filters; heartbeats."""
 
-from __future__ import annotations
-
 import fnmatch
 import json
 import os

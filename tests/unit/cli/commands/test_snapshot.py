@@ -1,7 +1,5 @@
 """`zraft snapshot list` and `show` on files that no process made: sound, damaged, newer."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """What `cluster status` says, from canned answers: document, exit state, table and lines."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """How a request ends: retries of what is safe, unknown outcomes, late answers, deadlines."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Where the client sends a request: leaders, connections, silence, targets, bare endpoints."""
 
-from __future__ import annotations
-
 import random
 from itertools import pairwise
 

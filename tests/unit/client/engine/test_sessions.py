@@ -1,7 +1,5 @@
 """Writes with a name: repeated until that is sure, and never executed twice in silence."""
 
-from __future__ import annotations
-
 import random
 from typing import cast
 

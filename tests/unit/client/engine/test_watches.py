@@ -1,7 +1,5 @@
 """Questions that wait, in the client core: which node has them, and what its silence means."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.client_shell import CLUSTER, READ, Shell

@@ -1,7 +1,5 @@
 """Reads with witnesses, between a real client core and real servers (ADR 18)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.server_bench import CLUSTER

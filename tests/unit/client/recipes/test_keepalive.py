@@ -1,7 +1,5 @@
 """How long a holder may count on its lease: by its own clock, from when it sent the renewal."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """What a program does wrong with a client: an error at once, and nobody hangs."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

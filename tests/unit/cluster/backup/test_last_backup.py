@@ -1,7 +1,5 @@
 """A host's record of the last backup, and the metric of its age."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """The differences between two sets of settings."""
 
-from __future__ import annotations
-
 from zraft.cluster.checks.settings import Difference, differences
 from zraft.config import Config, to_jsonable, to_recorded
 

@@ -1,7 +1,5 @@
 """Join codes and access files: what is printed is read back, what is cut off is refused."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

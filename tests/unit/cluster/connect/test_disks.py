@@ -1,7 +1,5 @@
 """Copies of nodes' disks on other hosts: what a host may make its askers write."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import cast
 

@@ -1,7 +1,5 @@
 """A backup from a machine without a node learns the state machine, or is refused."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 

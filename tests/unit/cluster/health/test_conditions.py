@@ -1,7 +1,5 @@
 """What the nodes' views add up to: tables of views, no process."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """What status, /ready, metrics and `doctor` say of stuck nodes, and of checks that did not run."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The order of merged lines: time, but never a receive before its send."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any

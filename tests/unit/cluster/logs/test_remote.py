@@ -1,7 +1,5 @@
 """Log files of another host: the same lines as there, whatever is rotated, silent or in between."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

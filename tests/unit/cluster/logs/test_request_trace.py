@@ -1,7 +1,5 @@
 """One request across all nodes: events of a simulated cluster in, the picture for people out."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`--where`: conditions on fields, and nothing but conditions."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A command cleans up only what is its own, also if another one runs at the same time."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Hosts files: what is printed is read back, and each machine finds itself."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

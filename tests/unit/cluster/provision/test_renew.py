@@ -1,7 +1,5 @@
 """Host codes, and which list of members may replace a machine's own."""
 
-from __future__ import annotations
-
 import textwrap
 
 import msgspec

@@ -1,7 +1,5 @@
 """The systemd unit: what it says, and what happens with a systemd that refuses, or none."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """What the gateway asks of its node, and how long it waits."""
 
-from __future__ import annotations
-
 import asyncio
 from math import inf
 from types import SimpleNamespace

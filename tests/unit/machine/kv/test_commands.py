@@ -1,7 +1,5 @@
 """The store's codec: everything that fits is kept, everything else is refused with a reason."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

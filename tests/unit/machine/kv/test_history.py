@@ -1,7 +1,5 @@
 """How much past the store keeps, and who decides that."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.kv_store import Store

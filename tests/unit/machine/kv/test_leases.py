@@ -1,7 +1,5 @@
 """Leases: keys end together, never early, and hardly late, whoever leads."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.kv_store import Store

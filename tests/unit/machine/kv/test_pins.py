@@ -1,7 +1,5 @@
 """A range that is read in pages: its cost at earlier revisions, and automatic compaction."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Raising the revision: it leaves a gap in the history, and changes nothing else."""
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_right
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Snapshots of the key-value store: frozen, in steps of bounded time; and its table."""
 
-from __future__ import annotations
-
 import random
 
 import msgpack

@@ -1,7 +1,5 @@
 """What a snapshot frees in one step, and what a restore adds to the memory of the old state."""
 
-from __future__ import annotations
-
 import gc
 import random
 import tracemalloc

@@ -1,7 +1,5 @@
 """The key-value store: revisions, transactions, pages, digest."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

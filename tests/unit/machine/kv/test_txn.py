@@ -1,7 +1,5 @@
 """Transactions of level 4: more to compare, keys with leases, transactions in transactions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What the store says to those who watch it, against a list of everything that ever happened."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A node's part in the cluster's faults: whole lists in, rules in force out."""
 
-from __future__ import annotations
-
 import os
 from typing import Any, Literal
 

@@ -1,7 +1,5 @@
 """Keys and new hosts, as the leader takes them: what it refuses, and what can be repeated."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import pytest

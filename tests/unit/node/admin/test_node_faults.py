@@ -1,7 +1,5 @@
 """The faults of one node's disk and clocks, in this process and on a clock that the test moves."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

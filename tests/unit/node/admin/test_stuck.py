@@ -1,7 +1,5 @@
 """The timers of members that take no entries, on real servers with a fake network and clock."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.server_bench import ServerBench

@@ -1,7 +1,5 @@
 """Whose key may do what, as one node knows it: by its log, and before that by `known.json`."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Whom a node connects to, and whom it tells that it left."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast

@@ -1,7 +1,5 @@
 """Members that move and members that slept, without sockets: who says what to whom."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.server_bench import ServerBench

@@ -1,7 +1,5 @@
 """`known.json`: when a node writes it, and when it leaves that to one that knows more."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

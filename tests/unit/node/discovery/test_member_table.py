@@ -1,7 +1,5 @@
 """What a node makes of all that it hears about where the members are."""
 
-from __future__ import annotations
-
 from zraft.core.model import Configuration, MemberInfo
 from zraft.node.discovery.member_table import MemberTable, from_known, to_known
 from zraft.topology.addresses import KnownMembers

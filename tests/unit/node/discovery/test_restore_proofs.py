@@ -1,7 +1,5 @@
 """The ledger of tokens: only a record that was put back disowns a token."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

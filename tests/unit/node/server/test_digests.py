@@ -1,7 +1,5 @@
 """Comparing states: who is wrong, since which index, and that a lost message changes nothing."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from types import SimpleNamespace

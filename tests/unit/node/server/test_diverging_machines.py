@@ -1,7 +1,5 @@
 """Whole servers whose machines disagree: a clock in `apply`, a flipped bit, a wrong leader."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

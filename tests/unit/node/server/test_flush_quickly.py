@@ -1,7 +1,5 @@
 """What a quick turn does in a server, what it leaves to a full one, and that nothing is left."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.server_bench import ServerBench

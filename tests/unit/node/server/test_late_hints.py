@@ -1,7 +1,5 @@
 """A peer-down hint is about one process of a member, and says nothing about the next one."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from tests.support.server_bench import FakeBulk, FakePeers, ServerBench

@@ -1,7 +1,5 @@
 """A follower's promise counts from when it has the append, not from the start of its turn."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Who answers which read, what a bound refuses, and what waits while leadership moves."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import SimpleNamespace
 from typing import cast

@@ -1,7 +1,5 @@
 """What the traces of the nodes tell of a client's request: where it waited, and how it ended."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

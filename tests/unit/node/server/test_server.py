@@ -1,7 +1,5 @@
 """The server: where requests go, what clients are told, what is applied when."""
 
-from __future__ import annotations
-
 from typing import cast
 
 import pytest

@@ -1,7 +1,5 @@
 """The server and sessions: repeated writes, and what is too much."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.server_bench import ServerBench

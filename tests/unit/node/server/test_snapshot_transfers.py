@@ -1,7 +1,5 @@
 """Sending snapshots: a small rate is no reason to give up, and followers take turns."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from types import SimpleNamespace

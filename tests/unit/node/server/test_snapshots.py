@@ -1,7 +1,5 @@
 """What an installed snapshot does to those who wait, and to what was being applied."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterator
 from itertools import repeat

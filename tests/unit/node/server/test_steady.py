@@ -1,7 +1,5 @@
 """Servers that take quick turns say what they would say in full turns, at the same time."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

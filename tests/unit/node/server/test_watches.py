@@ -1,7 +1,5 @@
 """Questions that wait for a change: who is answered, when, and by which node."""
 
-from __future__ import annotations
-
 import pytest
 
 from examples.bank import Bank

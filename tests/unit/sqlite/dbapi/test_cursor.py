@@ -9,6 +9,8 @@ from decimal import Decimal
 import apsw
 import pytest
 
+from zraft.sqlite.dbapi.connection import Connection
+
 
 def names(cursor):
     return [column[0] for column in cursor.description]
@@ -122,6 +124,7 @@ def test_executemany_of_a_list_counts_its_rows_and_stops_at_an_error(db):
     assert db.execute("SELECT group_concat(a) FROM log").fetchone() == ("1,2,3,4,5,6",)
 
 
+@pytest.mark.parametrize("connect", [Connection], indirect=True)  # sqlite3 raises InterfaceError
 def test_executemany_stores_all_rows_although_each_write_returns_one(db):
     db.executescript("PRAGMA count_changes = 1; CREATE TABLE u (a)")
     db.executemany("INSERT INTO u VALUES (?)", [(1,), (2,), (3,), (4,)])

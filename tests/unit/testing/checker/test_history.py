@@ -1,7 +1,5 @@
 """The history format: what is read, what is refused and why, and that writing gives it back."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

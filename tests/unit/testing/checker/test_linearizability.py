@@ -1,7 +1,5 @@
 """The judge on histories that a person can follow: each operation, unknown outcomes, bounds."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The judge against a checker that tries every order, on thousands of small random histories."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import Any

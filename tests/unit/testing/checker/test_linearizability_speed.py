@@ -1,7 +1,5 @@
 """How fast the judge is: a big history of a correct store, and the same with one wrong answer."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The judge of locks and queues finds each planted error, and none in histories that can be."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

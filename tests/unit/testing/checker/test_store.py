@@ -1,7 +1,5 @@
 """The judge of transactions, watches and leases catches each planted error, and nothing else."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What may not grow in a run: descriptors and memory of a node."""
 
-from __future__ import annotations
-
 import os
 
 from zraft.testing.live.resources import MORE_BYTES, MORE_DESCRIPTORS, Resources, grown

@@ -1,7 +1,5 @@
 """`zraft check run`: real processes under random faults, or with the planted bug of `--break`."""
 
-from __future__ import annotations
-
 import textwrap
 from functools import partial
 from pathlib import Path

@@ -4,8 +4,6 @@ The diagram shows the contradicting operations as bars over time (in order, not 
 that cannot be linearized, and the values that the key could have had.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import fields
 from typing import Any

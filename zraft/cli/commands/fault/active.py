@@ -1,7 +1,5 @@
 """`zraft fault list` and `zraft fault heal`."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 from zraft.advice import suggest

@@ -1,7 +1,5 @@
 """The commands that disturb the calls of programs, through etcd's API or zraft's own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Annotated, NamedTuple
 

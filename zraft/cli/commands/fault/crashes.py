@@ -1,7 +1,5 @@
 """`zraft fault crash-at` and `zraft fault crash-points`."""
 
-from __future__ import annotations
-
 from zraft.advice import suggest
 from zraft.cli.commands.fault.group import app, resolve_running
 from zraft.cli.options import CommandContext, command

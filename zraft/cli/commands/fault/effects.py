@@ -1,7 +1,5 @@
 """What to expect of a cluster under a fault, given its members and its leader."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The `zraft fault` command group, and the options and the report that its commands share."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Annotated, NamedTuple, cast

@@ -4,8 +4,6 @@ They act in the nodes' transport, so they cannot show what tcp itself would do, 
 retransmissions and reset connections.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The commands that break the disks and the clocks of nodes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, get_args

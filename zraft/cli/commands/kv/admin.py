@@ -1,7 +1,5 @@
 """`zraft kv compact` and `zraft kv resolve`: the store's history, and writes of unknown outcome."""
 
-from __future__ import annotations
-
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, RequestId, verb_group
 from zraft.cli.options import CommandContext, command

@@ -1,7 +1,5 @@
 """The flags with which scan, count, export and watch take one key or a range for their prefix."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Annotated, Any, NamedTuple

@@ -1,7 +1,5 @@
 """`zraft kv export`: write the keys with a prefix as JSON Lines."""
 
-from __future__ import annotations
-
 import contextlib
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`zraft kv import`: put the keys of an export into the store."""
 
-from __future__ import annotations
-
 import tempfile
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The verbs of `zraft kv` for all keys with a prefix: scan, ls, count and delete --prefix."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`zraft kv ttl`: the remaining time to live of a key."""
 
-from __future__ import annotations
-
 from zraft.cli.commands.kv.options import At, Key, verb_group
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import document_of

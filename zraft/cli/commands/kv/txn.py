@@ -1,7 +1,5 @@
 """`zraft kv txn`: runs a transaction that is written as text, and prints what it did."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The verdict on a learner's answer, as text and as a document."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """`zraft lab judge`: take a learner's node through the stages, and keep the files of each."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from contextlib import suppress

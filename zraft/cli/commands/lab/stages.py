@@ -1,7 +1,5 @@
 """The verdict on one stage of `zraft lab judge`, as text and as a document."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator
 from pathlib import Path

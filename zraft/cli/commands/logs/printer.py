@@ -1,7 +1,5 @@
 """Log lines as `zraft logs` prints them, with heartbeats folded into a count."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from datetime import UTC, date, datetime

@@ -1,7 +1,5 @@
 """Prints Raft's story for plain `zraft logs tail`; `zraft.cluster.logs.story` says what it has."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Iterator
 

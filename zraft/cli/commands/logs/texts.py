@@ -4,8 +4,6 @@ Most lines show their own `event` and `msg`. Pre-votes and messages get sentence
 so that the files stay as they are, and older files read the same way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ A terminal gets dead jobs first, and one line for each job. A pipe gets whole id
 order of the JSON document, because scripts read those rows.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Mapping
 from typing import Any

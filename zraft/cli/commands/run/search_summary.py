@@ -1,7 +1,5 @@
 """The verdict of `zraft run --exhaustive`. It claims only what its runs have shown."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """The statements of a script, or of a person at a prompt with history."""
 
-from __future__ import annotations
-
 import os
 import re
 import sqlite3

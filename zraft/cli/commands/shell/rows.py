@@ -1,7 +1,5 @@
 """A statement's rows as a table, as JSON or as CSV. In each form, a text stays a text."""
 
-from __future__ import annotations
-
 import csv
 import math
 import re

@@ -1,7 +1,5 @@
 """Runs a script or a prompt, and prints the rows: for `zraft sql` and `zraft sqlite shell`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Annotated, NamedTuple
 

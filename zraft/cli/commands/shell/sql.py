@@ -1,7 +1,5 @@
 """`zraft sql`: run read-only SQL on a replicated database, as an administrator."""
 
-from __future__ import annotations
-
 import typer
 
 from zraft.advice import suggest

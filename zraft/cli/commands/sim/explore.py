@@ -1,7 +1,5 @@
 """`zraft sim explore` and `zraft sim play`: search the core's runs, and play what was found."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any

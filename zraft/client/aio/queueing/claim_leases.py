@@ -1,7 +1,5 @@
 """A lease that serves the claims of several jobs, one after another."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -14,8 +14,6 @@ Workers that only poll must write nothing while the queue is empty, so they cann
 They look at the queue after a random delay instead (`Stagger`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from math import sqrt

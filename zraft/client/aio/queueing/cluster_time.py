@@ -7,8 +7,6 @@ starts from the upper bound. So an imprecise answer can make a job late, but not
 Each query makes the node read those clocks again, so the next answer has closer bounds.
 """
 
-from __future__ import annotations
-
 from zraft import clock
 from zraft.advice import suggest
 from zraft.client.aio.requests import AsyncBaseClient

@@ -1,7 +1,5 @@
 """A job that a worker has claimed, as the worker's block sees it."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import datetime
 from functools import cached_property

@@ -13,8 +13,6 @@ A move has the job's value and several keys, so the largest jobs that `put` acce
 Such a job is hidden in its slot instead.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

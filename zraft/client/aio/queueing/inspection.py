@@ -4,8 +4,6 @@ The store counts a range without reading it. So the cost of `counts` grows only 
 are running, and with the delayed jobs that are not timed or whose claims have outlasted their time.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ A worker's transactions check only its claim. So a job and its claim are always 
 and a worker can never bring back a job that was removed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

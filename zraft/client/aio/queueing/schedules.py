@@ -1,7 +1,5 @@
 """The requests of schedules: putting the job of a period, and listing their records."""
 
-from __future__ import annotations
-
 from zraft import clock
 from zraft.client.aio.queueing.cluster_time import known_time
 from zraft.client.aio.queueing.inspection import queue_names

@@ -1,8 +1,6 @@
 # Generated from zraft/client/aio/queueing/claim_leases.py by scripts/unasync.py: edit that file.
 """A lease that serves the claims of several jobs, one after another."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 

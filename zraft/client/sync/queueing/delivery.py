@@ -1,8 +1,6 @@
 # Generated from zraft/client/aio/queueing/delivery.py by scripts/unasync.py: edit that file.
 """A job that a worker has claimed, as the worker's block sees it."""
 
-from __future__ import annotations
-
 import threading
 from datetime import datetime
 from functools import cached_property

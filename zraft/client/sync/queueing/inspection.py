@@ -5,8 +5,6 @@ The store counts a range without reading it. So the cost of `counts` grows only 
 are running, and with the delayed jobs that are not timed or whose claims have outlasted their time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Callable, Iterable
 from contextlib import suppress
 from functools import partial

@@ -1,8 +1,6 @@
 # Generated from zraft/client/aio/queueing/schedules.py by scripts/unasync.py: edit that file.
 """The requests of schedules: putting the job of a period, and listing their records."""
 
-from __future__ import annotations
-
 from zraft import clock
 from zraft.client.sync.queueing.cluster_time import known_time
 from zraft.client.sync.queueing.inspection import queue_names

@@ -6,8 +6,6 @@ values. It reads further only past jobs that workers have, and where `DueIndex` 
 job. Among the jobs that are not timed, it also reads past delay claims that outlast later ones.
 """
 
-from __future__ import annotations
-
 from itertools import count
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ Each such key gets a lease that ends with the key, so deleting a queue's keys le
 a plain put can create that kind of lease. So a temporary key carries it until the transaction.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft import clock

@@ -6,8 +6,6 @@
 A file has nothing that was written after its time. Files with other names are never touched.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Where chains are kept. Paths are relative to the destination, and errors are `StorageError`s."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence

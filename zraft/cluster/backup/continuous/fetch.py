@@ -1,7 +1,5 @@
 """Turning a chain into an ordinary backup. It is exactly the state of one file's time, or none."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass

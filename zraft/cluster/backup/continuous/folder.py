@@ -1,7 +1,5 @@
 """A destination in the file system, such as a mounted share."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ All formats keep that frame, so damage is never taken for a newer format. The bo
 `Record` as a MessagePack array, compressed by zlib.
 """
 
-from __future__ import annotations
-
 import zlib
 
 import msgspec

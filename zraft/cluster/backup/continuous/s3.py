@@ -4,8 +4,6 @@ obstore signs the requests, pages through listings, uploads in parts, and takes 
 region and a session token from the variables `AWS_*`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -11,8 +11,6 @@ With `--skip-entry`, it leaves out commands and migrations that stop every node
 disagree about what was skipped.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

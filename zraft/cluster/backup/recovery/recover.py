@@ -5,8 +5,6 @@ new cluster starts from it. It gets new ids, so no member of the old cluster tha
 taken for one of the new. The old directories are only read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.cluster.backup.backups import save_backup

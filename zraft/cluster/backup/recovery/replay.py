@@ -9,8 +9,6 @@ skips that entry. Only the child knows which scripts of a migration are due, so 
 The replay also shows whether the installed code gives the results that the node has recorded.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal

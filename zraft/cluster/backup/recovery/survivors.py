@@ -1,7 +1,5 @@
 """Reading the data directories that are left of a lost cluster. Nothing is changed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

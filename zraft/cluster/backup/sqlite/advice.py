@@ -1,7 +1,5 @@
 """What to do after an import has been refused. Each piece of advice must lead to an import."""
 
-from __future__ import annotations
-
 import sqlite3
 
 from zraft.advice import quoted

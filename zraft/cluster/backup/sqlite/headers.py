@@ -4,8 +4,6 @@ A node's file has zraft's own values there. So the import keeps the application'
 counts in the digest like any other, and `backup verify --extract` puts them back.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -4,8 +4,6 @@ A replica outside any node applies the entry that puts the class in force, which
 They are filled while they are closed. The same entry again then records their new digest.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager

@@ -4,8 +4,6 @@ The file's pages are never used. So its page size, its encoding, its free pages 
 do not reach the cluster, and the class's own constraints have checked every row.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing

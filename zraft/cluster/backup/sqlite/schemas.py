@@ -4,8 +4,6 @@ The cluster gets the class's schema. So a difference is fatal if it would lose o
 or invent one. Any other is only reported. Case, quotes, comments and white space make none.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Container, Iterator

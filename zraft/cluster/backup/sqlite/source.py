@@ -5,8 +5,6 @@ Only an `immutable` one leaves everything alone, but it ignores a WAL and a jour
 has one of those, SQLite recovers a copy. No lock is taken, so a change meanwhile is detected.
 """
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Iterator

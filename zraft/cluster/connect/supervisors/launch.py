@@ -6,8 +6,6 @@ alone; the operation reports its pid and fails with exit code 75. An older super
 retire: it exits without touching its nodes, and the new one adopts them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

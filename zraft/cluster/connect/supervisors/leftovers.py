@@ -5,8 +5,6 @@ No supervisor starts there while they run. If their directory was deleted, they 
 was moved, or if there is any doubt, they get no signal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -5,8 +5,6 @@ locks show what is running; `NodeRow` combines both. Only a running supervisor h
 instance the time of a node's next restart.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import NamedTuple

@@ -9,8 +9,6 @@ host that did not answer the `Hello` was sent no request, so nothing happened th
 stopped answering afterwards may have executed it. Only the renewal of faults needs no `Hello`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

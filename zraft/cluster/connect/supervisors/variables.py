@@ -1,7 +1,5 @@
 """The environment variables with which a supervisor starts, and which its nodes inherit."""
 
-from __future__ import annotations
-
 import os
 import site
 import sysconfig

@@ -1,7 +1,5 @@
 """The checks of the quorum, the network and replication."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

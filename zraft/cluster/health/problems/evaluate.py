@@ -4,8 +4,6 @@ Each check reports all that it finds. A finding that another one explains is the
 *effect*, so that one cause gives one problem.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, get_args
 
 from msgspec import Struct

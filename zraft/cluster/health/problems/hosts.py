@@ -3,8 +3,6 @@
 What a host's nodes share, such as its disk, gives one finding for all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime
 

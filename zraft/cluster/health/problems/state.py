@@ -1,7 +1,5 @@
 """The checks of the store, the user's code, versions and settings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from zraft.advice import suggest

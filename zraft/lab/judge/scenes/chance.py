@@ -1,7 +1,5 @@
 """The scene with random faults."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from zraft.lab.judge.director import Director

@@ -1,7 +1,5 @@
 """What the scenes share: tests for messages, and what a scene needs to know of a node."""
 
-from __future__ import annotations
-
 from zraft.lab.judge.dialect import Append, VoteRequest
 from zraft.lab.judge.director import Director, Test
 from zraft.lab.judge.faults import NotReached

@@ -1,7 +1,5 @@
 """The scenes in which the network splits, and logs must be repaired."""
 
-from __future__ import annotations
-
 from zraft.lab.judge.dialect import Append, VoteReply, VoteRequest
 from zraft.lab.judge.director import Director
 from zraft.lab.judge.entries import ids_in

@@ -1,7 +1,5 @@
 """The scenes in which nodes are killed, and must have stored what they have said."""
 
-from __future__ import annotations
-
 from zraft.lab.judge.dialect import VoteReply, VoteRequest
 from zraft.lab.judge.director import Director
 from zraft.lab.judge.scenes.common import of_kind, term_of

@@ -1,7 +1,5 @@
 """The scenes in which appends and their answers arrive late, or twice."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The scenes about clients' requests on a calm network."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from zraft.lab.judge.clients import NO_KEY, OTHER_VALUE, Call

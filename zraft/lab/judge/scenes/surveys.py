@@ -1,7 +1,5 @@
 """The scenes that teach the judge a node's names, its timeout and its numbering."""
 
-from __future__ import annotations
-
 from zraft.lab.judge.dialect import Append, AppendReply, Numbering, VoteRequest
 from zraft.lab.judge.director import Director
 from zraft.lab.judge.entries import EntryId

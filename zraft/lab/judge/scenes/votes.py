@@ -1,7 +1,5 @@
 """The scenes about elections: rivals in one term, and requests and votes that come late."""
 
-from __future__ import annotations
-
 from zraft.lab.judge.dialect import Append, AppendReply, VoteReply, VoteRequest
 from zraft.lab.judge.director import Director
 from zraft.lab.judge.faults import NotReached

@@ -4,8 +4,6 @@ In each AppendEntriesResponse, a follower announces the highest level that it ca
 version or the fingerprint of its classes (`Settings.level` and `Settings.class_version`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import attrgetter
 from typing import NamedTuple

@@ -16,8 +16,6 @@ before. So members also remember where the last terms start in the committed log
 and a leader names the starts of its own log. Two histories part where one of them starts a term.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from zraft.core.log import NOTHING

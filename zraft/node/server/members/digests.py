@@ -29,8 +29,6 @@ node for every 1,024 entries.
 sends what `flush` returns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

@@ -9,8 +9,6 @@ Until then, commands of the next level are refused before they reach the log, be
 an older version could not apply them.
 """
 
-from __future__ import annotations
-
 from zraft.core.model import Command, EntryType
 from zraft.core.raft import Raft
 from zraft.events.spec import EventReporter

@@ -22,8 +22,6 @@ If no member was there to stop it, it may have helped elect a leader that lacks 
     who was told     votes for no other log that ends before them. It never stops for that
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import NoReturn

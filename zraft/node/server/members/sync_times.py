@@ -5,8 +5,6 @@ only as far as an earlier stall has shown that it recurs. So one stall is forgot
 disk that stalls again and again stays slow in between.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

@@ -19,8 +19,6 @@ theirs. This growth only keeps a leader: a node that has lost its leader elects 
 timeouts.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from typing import NamedTuple

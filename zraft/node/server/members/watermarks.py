@@ -15,8 +15,6 @@ The member's own watermark, its commit point, is saved with them. It is not sent
 Nothing here runs for a write: the marks are read off the core's state in each full iteration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from zraft.core.membership import is_member

@@ -8,8 +8,6 @@ Only a read whose client confirms the leader itself is answered elsewhere
 (`zraft.node.server.reads.client_confirmed`).
 """
 
-from __future__ import annotations
-
 from zraft.core.raft import Raft
 from zraft.machine.apply import LONG_ANSWER
 from zraft.machine.replica import Replica

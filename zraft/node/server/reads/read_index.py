@@ -18,8 +18,6 @@ not be confused:
                 a leader that had committed an entry of its term. Only for display and status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

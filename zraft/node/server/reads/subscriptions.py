@@ -7,8 +7,6 @@ that a client has cancelled end with its next keep-alive, and those of a client 
 `KEPT_MS` after its last one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from zraft.node.server.requests.tickets import Ticket

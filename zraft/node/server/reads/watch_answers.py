@@ -4,8 +4,6 @@ Both kinds have a table of their own (`zraft.node.server.reads.watches` and
 `zraft.node.server.reads.watched_queries`). They share what is here: rights, limits and replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.core.model import NOBODY

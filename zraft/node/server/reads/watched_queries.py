@@ -17,8 +17,6 @@ A query of a database that is too long for the node runs in its worker, while en
 Its result may then be too old for the watchers that have come meanwhile, so they get another run.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field

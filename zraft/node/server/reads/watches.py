@@ -19,8 +19,6 @@ Watches are indexed by the common prefix of their key range. There are few disti
 and each costs one lookup per changed key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import islice, takewhile
 from typing import NamedTuple

@@ -9,8 +9,6 @@ backlog should be done. Lease renewals have a reserve, because writers that are 
 node at its limits, and would cost other clients their locks.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft.errors import DecodeError

@@ -5,8 +5,6 @@ node that decides a refusal reports it. The text of a refusal is replicated and 
 reply gets a note beside it that names the missing right, or the limit that was reached.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from zraft.core.state import RaftState

@@ -4,8 +4,6 @@ A client sends no copy of a request that is held here (ADR 37). A forwarded requ
 held: this node cannot know whether the leader has it, or whether the reply was lost.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """How requests end: they leave the table in which they wait, and their clients get a reply."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Protocol
 

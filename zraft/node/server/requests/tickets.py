@@ -11,8 +11,6 @@ batch of one. If the requests of a batch come to differ, its ticket is split in 
 ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
 from itertools import chain, groupby

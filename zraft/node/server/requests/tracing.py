@@ -4,8 +4,6 @@ These hooks are on the hot path. They first check whether a line would be writte
 is built for one that would not, and use only values at hand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import repeat
 from operator import attrgetter, is_not

@@ -7,8 +7,6 @@ is committed, so it must assume that the entry is, and that the table is outdate
 The log is searched only when a caller asks, and each entry only once. So writes pay nothing.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from operator import attrgetter

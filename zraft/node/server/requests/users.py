@@ -7,8 +7,6 @@ While the log holds a change of users that is not applied, the table is outdated
 new watches then wait for a read index, as linearizable reads do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from zraft.core.raft import Raft

@@ -8,8 +8,6 @@ The core decides which entries stay. Then, in this order:
     4  older snapshots are deleted, and then the log's old segments
 """
 
-from __future__ import annotations
-
 from zraft.errors import StorageError
 from zraft.faults import crashpoints
 from zraft.node.server.environment import Environment

@@ -1,7 +1,5 @@
 """Decides how long to pause between two slices of a snapshot: only while clients are active."""
 
-from __future__ import annotations
-
 from zraft.core.messages import AppendEntries, Message, ReadIndex
 from zraft.core.state import RaftState
 

@@ -4,8 +4,6 @@ At start-up that is one step. A leader's snapshot is restored in time slices, wh
 appends, votes and keeps its old state, which is then freed in slices too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.core.model import SnapshotMeta

@@ -26,8 +26,6 @@ Nothing was promised and the log still has everything, so the node tries again a
 much again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import Enum, auto
 from pathlib import Path

@@ -6,8 +6,6 @@ So the leader refuses other writes before those followers are full. While no quo
 entry, it counts its own entries as not applied.
 """
 
-from __future__ import annotations
-
 from zraft.core.messages import LatencyProbe
 from zraft.core.model import MemberId
 from zraft.core.quorum import holds_quorum

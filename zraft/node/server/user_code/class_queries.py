@@ -4,8 +4,6 @@ One runs at the end of each iteration, with inner iterations. It answers all equ
 were waiting.
 """
 
-from __future__ import annotations
-
 from zraft.machine.limits import query_timer
 from zraft.machine.objects.long_loops import long_loops
 from zraft.machine.replica import Replica

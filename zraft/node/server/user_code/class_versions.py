@@ -15,8 +15,6 @@ From level 8 on, the leader also records the version in force again, if the clas
 command, or has changed its commands (`zraft.node.server.user_code.holds`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 

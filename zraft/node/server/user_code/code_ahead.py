@@ -8,8 +8,6 @@ That also holds after the migration has failed. `verification.early_commands` de
 commands that are in the log when the old nodes stop.
 """
 
-from __future__ import annotations
-
 from zraft.core.messages import NeededVersions
 from zraft.core.quorum import holds_quorum
 from zraft.core.raft import Raft

@@ -18,8 +18,6 @@ which may be older than that of its entry. It also lists the leases' TTLs, which
 could not read now.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from zraft.core.model import EntryType

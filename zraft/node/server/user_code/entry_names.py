@@ -1,7 +1,5 @@
 """Names an entry of the user's code for status and the log."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import msgspec

@@ -10,8 +10,6 @@
 Each method that takes the `Dispatcher` returns the requests that go on, and disposes of the others.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 
 from zraft.core.model import Command

@@ -4,8 +4,6 @@ It votes, replicates, accepts writes and sends snapshots. **It neither applies n
 never call SQLite,** because the state is half changed.
 """
 
-from __future__ import annotations
-
 from zraft.events.spec import EventReporter
 from zraft.machine.replica import Replica
 from zraft.node.server.applying import Applier

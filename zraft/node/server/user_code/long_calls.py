@@ -9,8 +9,6 @@ Whatever the machine has made of the interruption is never a result, because the
 commit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.core.raft import Raft

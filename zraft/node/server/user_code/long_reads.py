@@ -4,8 +4,6 @@ Only a failed send shows that a connection has closed. So a client whose follow-
 after a Ctrl-C, its query would otherwise keep the only worker until its deadline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 

@@ -12,8 +12,6 @@ query is always about to expire, and its answer would come too late. So a query 
 than recent ones took is *late*, and runs only when no other one waits.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from itertools import chain

@@ -8,8 +8,6 @@ a check              of a low-level machine's snapshot, if that is empty, repair
                      start with other code
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Adds the leader's wall clock to the entries for the user's code, which reads its dates there."""
 
-from __future__ import annotations
-
 from itertools import repeat
 from operator import attrgetter
 

@@ -5,8 +5,6 @@ node then has nothing to hold, but a deploy waits for its compaction, and as a l
 able to end the hold. It gets this part when it first applies a hold, or an operator asks for one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -7,8 +7,6 @@ A leader that is heard in Raft, but answers no forwarded request, may be behind 
 load balancer has forgotten. So that connection is replaced. Its replies still count if they come.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count, repeat
 from operator import attrgetter, eq

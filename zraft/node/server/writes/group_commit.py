@@ -8,8 +8,6 @@ They wait as whole frames, in order, before the server has seen them. To everyth
 node they have only arrived later, so this cannot affect safety (ADR 20).
 """
 
-from __future__ import annotations
-
 from operator import attrgetter
 
 from zraft.core.model import Entries

@@ -14,8 +14,6 @@ Every state change must be a log entry, including those that no client requests.
 The state machine builds each command, and validates it again when it is applied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.core.model import Command, EntryId, EntryType

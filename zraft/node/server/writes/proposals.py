@@ -7,8 +7,6 @@ such writes, and the count of unapplied bytes, are valid for one term. They are 
 not by entry, so none of them can leak into the next term.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from itertools import chain, repeat

@@ -1,7 +1,5 @@
 """Merges clients' renewals of leases, so that all that arrive within 100 ms share an entry."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from itertools import repeat
 

@@ -10,8 +10,6 @@ If a leadership ends, its proposals stay undecided until an entry is applied at 
 same term means ok, another term means failed. Only the deadline makes such a proposal unknown.
 """
 
-from __future__ import annotations
-
 from zraft.events.spec import EventReporter
 from zraft.machine.replica import BatchOutcome
 from zraft.node.server.requests.admission import Admission

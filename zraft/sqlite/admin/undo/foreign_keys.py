@@ -4,8 +4,6 @@ SQLite's own enforcement would cascade, and its `foreign_key_check` reads whole 
 a child, `p` its parent, and `k` the key of a changed row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import groupby
 from typing import NamedTuple

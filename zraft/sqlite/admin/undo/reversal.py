@@ -1,7 +1,5 @@
 """Makes copies from both sides of a commit, and reverses their difference in one transaction."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from itertools import zip_longest

@@ -4,8 +4,6 @@ In the SQL, `o` is a row as it was before the commit (old), `n` as it was after 
 it is now (live).
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress

@@ -4,8 +4,6 @@ The rows of those make sense only together. So they are put back only if none ha
 commit, which works for any module. Otherwise the reverse goes through the virtual table.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Faults of disks, power and clocks for a check run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft import clock

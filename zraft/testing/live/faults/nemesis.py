@@ -5,8 +5,6 @@ run's random generator, and reports only what really happened: a kill that found
 None. To add a kind, write a class with these two methods and list it in `NEMESES`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

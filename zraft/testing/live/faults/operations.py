@@ -4,8 +4,6 @@ They run as nemeses, concurrently with real faults. So a refusal or a timeout is
 operation is not counted.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 from zraft import clock

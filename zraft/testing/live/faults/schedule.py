@@ -1,7 +1,5 @@
 """When faults begin and end. The choice adapts to the run, so that each kind has an effect."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path

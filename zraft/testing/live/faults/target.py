@@ -1,7 +1,5 @@
 """The cluster under test, as the nemeses use it."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Starts, monitors and stops the load processes of a check run."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

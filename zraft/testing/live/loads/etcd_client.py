@@ -5,8 +5,6 @@ no connection could be made, or if the gateway refused it, as with `no leader`. 
 out`, a lost connection or any answer that is not known here, the outcome is unknown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import AsyncGenerator, Mapping

@@ -3,8 +3,6 @@
 A gRPC library would hide what a history needs: it connects and repeats calls by itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from typing import Any

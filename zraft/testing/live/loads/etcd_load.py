@@ -8,8 +8,6 @@ One that is applied twice skips a number, which no order of the operations expla
 Operations, input and output are those of `zraft.testing.live.loads.load`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import closing

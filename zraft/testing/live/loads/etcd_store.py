@@ -1,7 +1,5 @@
 """The store of `store_load`, through the etcd gateways."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncGenerator
 from contextlib import aclosing

@@ -7,8 +7,6 @@ Other threads make stale reads and calls with short timeouts. Slow commits are i
 replies: disks or links that slow would leave a cluster with default timeouts without a leader.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import suppress

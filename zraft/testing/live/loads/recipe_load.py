@@ -5,8 +5,6 @@ was paused. Its write or its acknowledgement must be refused if another client g
 job meanwhile.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The store as the clients of `store_load` use it, and its implementation by zraft's client."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Any, NamedTuple, Protocol
 

@@ -14,8 +14,6 @@ everything that this process wrote.
 Input and output are those of `zraft.testing.live.loads.load`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

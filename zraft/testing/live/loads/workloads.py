@@ -1,7 +1,5 @@
 """The workloads of `zraft check run`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import accumulate, pairwise

@@ -1,7 +1,5 @@
 """The calls of the command under test, as the directory of a `zraft run` keeps them."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Sequence

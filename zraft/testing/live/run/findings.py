@@ -4,8 +4,6 @@ Which fault caused a failure is not known here; `zraft run --shrink` finds that 
 ordered by what they let a program get wrong without noticing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from enum import IntEnum

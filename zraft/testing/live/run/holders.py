@@ -5,8 +5,6 @@ its lease, and it wakes up in the middle of its work, beside its successor. This
 without waiting for the ttl. Each lock has a plan of its own, in which the distances double.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import suppress

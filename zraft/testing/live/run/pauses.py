@@ -4,8 +4,6 @@ A pause begins after a planned number of calls. The distances grow, and so do th
 a short run keeps its time for other faults, and a long one gets pauses that outlast usual leases.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Which places `zraft run --exhaustive` tries, in which order, and what they are called."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

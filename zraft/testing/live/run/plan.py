@@ -4,8 +4,6 @@ Each fault has random generators of its own, so nothing that the cluster does sh
 A fault that is not possible yet waits for its turn. Only the victims follow the cluster's state.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """All faults of one `zraft run`: those in the cluster, those of calls, and the command's pauses."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from contextlib import suppress

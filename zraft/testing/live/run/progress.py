@@ -1,7 +1,5 @@
 """How far a series of runs has come, and how long the rest will take."""
 
-from __future__ import annotations
-
 from zraft import clock
 from zraft.inputs.units import format_ms
 

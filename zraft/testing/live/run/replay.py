@@ -3,8 +3,6 @@
 The command is not saved, because its arguments may hold credentials.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

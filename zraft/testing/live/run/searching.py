@@ -1,7 +1,5 @@
 """The runs of `zraft run --exhaustive`: one for each place, and those that check a failure."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -5,8 +5,6 @@ each run leaves out the least likely ones. If the command still fails, they are 
 Bayes' rule makes them more likely, but not certain: a failure need not come every time.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 import random

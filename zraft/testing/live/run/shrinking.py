@@ -1,7 +1,5 @@
 """The runs of `zraft run --shrink`: their order, their budget, and which recording is kept."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 

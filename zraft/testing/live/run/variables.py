@@ -5,8 +5,6 @@ user's real cluster. So a variable that does not fit gives a warning, and the co
 The command itself gets all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from zraft.config import KEYS

@@ -1,7 +1,5 @@
 """The command of `zraft run`: waiting for it, forwarding signals, injecting faults meanwhile."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable, Mapping, Sequence

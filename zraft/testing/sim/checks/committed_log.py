@@ -3,8 +3,6 @@
 It extends to the highest commit index that any node has reached.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 
 

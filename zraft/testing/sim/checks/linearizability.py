@@ -5,8 +5,6 @@ ignores the indices, so the checker has to search for a linearization. Only wher
 up does it try the log's order, which it verifies against what the clients saw.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ That is the only way in which a result may change (docs/build/deploying-code.md)
 what the simulator has done itself, and never asks a node what it has recorded.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass
 

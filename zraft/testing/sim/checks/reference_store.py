@@ -4,8 +4,6 @@ It applies the committed log directly, so no fault affects it. The checker needs
 transactions whose outcome is unknown; it replays acknowledged ones on its own model.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from zraft.machine.base import CommandError, Ctx

@@ -3,8 +3,6 @@
 It learns the user of a write from the client, not from the entry, so it notices one that is lost.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from operator import attrgetter
 from typing import NamedTuple

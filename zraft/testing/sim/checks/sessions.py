@@ -6,8 +6,6 @@ that has not been executed is withdrawn and never will be. The model has no snap
 limits, because the optimizations of the production table must not change its answers.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

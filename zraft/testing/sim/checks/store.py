@@ -9,8 +9,6 @@
 A history cannot reveal these bugs: every reply is correct, but something never happens.
 """
 
-from __future__ import annotations
-
 import gc
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ returned is used again. Any other machine must have a static method `random_comm
 bytes`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A backlog on one direction of a connection, as on a slow TCP link: late, in order, complete."""
 
-from __future__ import annotations
-
 
 class Backlog:
     """Delays all frames by `delay_us`. When that is 0 again, new frames wait for the old ones."""

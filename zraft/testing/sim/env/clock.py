@@ -3,8 +3,6 @@
 CLOCK_BOOTTIME, which production reads, behaves the same way: after sleep, it has jumped ahead.
 """
 
-from __future__ import annotations
-
 MILLION = 1_000_000
 
 

@@ -4,8 +4,6 @@ Every call returns all those fees, one letter each. So no result has changed as 
 is a prefix of the longest one, which a check can tell without zraft's digests.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import NamedTuple
 

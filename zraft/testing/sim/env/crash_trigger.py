@@ -1,7 +1,5 @@
 """Crashes a simulated process within an iteration, after a number of disk or send steps."""
 
-from __future__ import annotations
-
 import errno
 import os
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ and a response inherits the origin of its request. Messages are looked up by ide
 ones may have different origins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ The world appends incoming frames, and the production iteration takes a limited 
 The queues are lost when the process ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from zraft.core.messages import InstallSnapshot, Message

@@ -3,8 +3,6 @@
 Time is the world's true time in whole microseconds. It jumps from one event to the next.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Any

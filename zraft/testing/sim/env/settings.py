@@ -1,7 +1,5 @@
 """The settings of a node's processes, in worlds whose hosts differ in what leases rest on."""
 
-from __future__ import annotations
-
 from zraft.core.leases import promise_ms
 from zraft.core.model import Settings
 from zraft.testing.rng import RandomStream

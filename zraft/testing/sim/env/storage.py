@@ -8,8 +8,6 @@ The shadow is never compacted, and entries that a snapshot replaced are filled i
 log. So a list position always corresponds to a log index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

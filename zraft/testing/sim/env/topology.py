@@ -3,8 +3,6 @@
 These are the true values. What the nodes have learned of them is in `discovery`.
 """
 
-from __future__ import annotations
-
 from zraft.core.model import MemberId, MemberInfo
 from zraft.topology.paths import ClusterFile, MemberRecord
 

@@ -1,7 +1,5 @@
 """A node's worker, which runs real jobs on the real file, but at a simulated time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.machine.apply import LONG_QUERY

@@ -1,7 +1,5 @@
 """What a backup records besides the data, and what a restore refuses. No process is started."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

@@ -1,7 +1,5 @@
 """What the backup commands say about a snapshot of etcd, and what they refuse."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

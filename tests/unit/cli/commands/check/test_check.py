@@ -1,7 +1,5 @@
 """`zraft check file`: exit codes, the picture for people, the document for programs."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

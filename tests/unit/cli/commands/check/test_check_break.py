@@ -1,7 +1,5 @@
 """`zraft check run --break`: what it refuses, and which processes can get a bug."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`zraft doctor`: every check has a verdict; and what is left of a lost cluster."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """What `doctor --new-cluster` takes from directories that their nodes would refuse."""
 
-from __future__ import annotations
-
 import cProfile
 import json
 import shutil

@@ -1,7 +1,5 @@
 """`zraft node inspect` on directories that no process holds: words, JSON, exit codes, no change."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`zraft run --repeat` and `--replay`: which runs they make, and what they keep."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The calls of a `zraft run`: which are kept, the summary, and the exported page."""
 
-from __future__ import annotations
-
 import io
 import json
 

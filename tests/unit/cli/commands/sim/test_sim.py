@@ -1,7 +1,5 @@
 """`zraft sim`: one document for machines, a line to replay for people, no accidental success."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Which kind of fault a run draws next."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The faults that pause: which process they stop, when, and that it always continues."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A seed gives `zraft run` the same faults, whatever the cluster does meanwhile."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import re

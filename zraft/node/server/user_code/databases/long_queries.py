@@ -13,8 +13,6 @@ If too much is written during a run, further entries wait until it ends. On a le
 writes, so there the query first gives way, and its client tries another node.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress

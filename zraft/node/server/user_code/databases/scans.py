@@ -13,8 +13,6 @@ A damaged node refuses clients, loses ties, and hands over whenever it leads. It
 the others are a quorum, because a replacement that is under way may need that vote. Then it stops.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Generator, Iterable, Iterator
 from enum import Enum, auto

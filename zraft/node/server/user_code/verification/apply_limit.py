@@ -5,8 +5,6 @@ gives snapshots and commits a moment at which all of the state is settled. If a 
 further, the node goes on up to that member's claim instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from zraft.core.model import EntryType

@@ -5,8 +5,6 @@ for the digests before that claim, which show the command. It waits a second if 
 wrong itself: a follower of 0.14.0 settles alone, and so does any member for the store's entries.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zraft.core.model import MemberId

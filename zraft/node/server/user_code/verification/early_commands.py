@@ -13,8 +13,6 @@ when the old nodes stop. So a node that is ahead
 Both a refusal and a result of the old code may be settled, so the node records what it refuses.
 """
 
-from __future__ import annotations
-
 from zraft.core.model import EntryType
 from zraft.core.state import RaftState
 from zraft.machine.objects.addressed import class_in

@@ -1,7 +1,5 @@
 """Tells the operator which command differs between the nodes, and what could not be checked."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zraft.core.model import EntryType, MemberId

@@ -11,8 +11,6 @@ the deploy:
     it was down, and has the wanted build    it runs
 """
 
-from __future__ import annotations
-
 from zraft.advice import suggest
 from zraft.core.model import NOBODY, EntryId, MemberId
 from zraft.core.raft import Raft

@@ -4,8 +4,6 @@ Both are written before a reply or a report tells of them, so they survive the p
 synced every few seconds, like the end mark, so no write waits for that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """The errors with which a node stops if its code computes other results than those that stand."""
 
-from __future__ import annotations
-
 from zraft.advice import suggest
 from zraft.errors import ChangedResultError, ZraftError
 from zraft.machine.build import Build

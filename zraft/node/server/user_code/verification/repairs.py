@@ -10,8 +10,6 @@ its start do not count for that, because the first snapshot may end before they 
 for which no quorum has computed one result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from zraft.core.model import NOBODY, MemberId

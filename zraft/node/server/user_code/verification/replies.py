@@ -1,7 +1,5 @@
 """Defers the replies that rest on unsettled state. Every reply of a node passes through here."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple

@@ -5,8 +5,6 @@ A leader sends one with each proposal and claim, and a follower with each vote (
 node reports when it is asked, and when its term, its need of a repair or a build is news.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -11,8 +11,6 @@ edited code, or of a command that has failed on its host. None of this bears on 
 promise binds like any other vote. But a promise must not replace a vote that may have counted.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from typing import NamedTuple

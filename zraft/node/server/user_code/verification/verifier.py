@@ -10,8 +10,6 @@ of the settled ones (`apply_limit`). A node whose digest differs from a claim ge
 stops (`repairs`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple

@@ -13,8 +13,6 @@ The quorums before and after a change of voters need not share one. So a joint c
 until its quorum has settled the commands before it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from zraft.core.messages import DigestReport
