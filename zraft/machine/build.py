@@ -37,6 +37,11 @@ class Build(NamedTuple):
         return int(_hash(f"{name}={part}" for name, part in sorted(self.parts.items())), 16) + 1
 
     @property
+    def python(self) -> str:
+        """Python's minor version; empty for a node without classes."""
+        return self.parts.get("Python", "")
+
+    @property
     def modules(self) -> list[str]:
         """The names of the user's modules, and of the packages that those import."""
         return [name.removeprefix(_MODULE) for name in self.parts if name.startswith(_MODULE)]

@@ -1,6 +1,7 @@
 """The upgrade that the manual describes: install this version over the last one, then restart."""
 
 import contextlib
+import copy
 import json
 import subprocess
 import sys
@@ -119,6 +120,51 @@ def test_a_rolling_upgrade_with_a_class_and_a_database_raises_no_alarm(tmp_path)
                 assert told.items() <= client.proxy(kind).booked().items()
         project.write(careless.Release(signature=1, columns=2).source)
         assert "warning" not in project.run("cluster deploy")
+
+
+SUMS = """
+import zraft
+
+class Sums(zraft.Replicated):
+    sums: list[float]
+
+    @zraft.command
+    def add(self) -> list[float]:
+        self.sums.append(sum([0.1] * 10))  # Python 3.12 has changed this sum
+        return list(self.sums)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.needs("python-3.11")
+def test_classes_reach_a_newer_python_only_by_a_deploy(tmp_path):
+    before = with_oldest_libraries(unpack(LAST, tmp_path / "before"), LAST)
+    with home() as place:
+        old = Project(place)
+        new = copy.copy(old)
+        old.environ = new.environ | {"PYTHONPATH": f"{before}:{before}/supervisor"}
+        old.write(SUMS)
+        on_3_11 = {"python": before / "venv/bin/python"}
+        old.run("cluster up -n 3 --object bank:Sums", **on_3_11)
+        old.run("call Sums.add", **on_3_11)
+
+        # After a crash, the new Python would replay the command.
+        old.run("cluster down --now", **on_3_11)
+        refused = new.run("cluster up", exits=78)
+        assert "zraft -C t cluster down --here, and up from the old environment" in refused
+        new.run("cluster down --here")
+        old.run("cluster up", **on_3_11)
+
+        new.run("cluster up")
+        pids = [node["pid"] for node in new.json("cluster status")["nodes"]]
+        refused = new.run("cluster restart --rolling", exits=78)
+        assert "with Python 3.15 instead of 3.11; nothing was changed" in refused
+        assert "try: zraft -C t cluster deploy" in refused
+        assert [node["pid"] for node in new.json("cluster status")["nodes"]] == pids
+
+        new.run("cluster deploy")
+        assert new.json("call Sums.add")["result"] == [0.9999999999999999, 1.0]
+        new.run("cluster restart --rolling")
 
 
 @pytest.mark.thorough

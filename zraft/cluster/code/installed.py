@@ -24,6 +24,7 @@ from zraft.config import Machine
 from zraft.errors import ConfigError, LevelError
 from zraft.inputs.text import printable
 from zraft.machine.base import StateMachine
+from zraft.machine.build import Build
 from zraft.machine.durable.contract import DurableMachine
 from zraft.machine.levels import NEWEST, ClassVersion
 from zraft.machine.load import directory_of, make_machine
@@ -74,11 +75,13 @@ def check_installed(
             if isinstance(one, ObjectMachine):
                 one.refuse_plain_dicts()
     versions = []
-    if request.against and classes:
+    if request.against and (classes or not request.held):
         load_access_file(cluster.name, os.environ)
         with closing(ClusterView(directory, cluster, os.environ)) as view:
             reply = view.ask(request.against, GetClasses())
         assert isinstance(reply, LoggedClasses), f"not an answer about classes: {reply}"
+        if not request.held:
+            check_same_python(build, Build(reply.build))
         versions = [
             ClassVersion(logged.version, logged.commands, logged.schema, logged.name)
             for logged in reply.classes
@@ -115,6 +118,17 @@ def _borrowed(machines: Iterable[StateMachine], own_path: Container[str]) -> dic
             kind = machine.kind if isinstance(machine, ObjectMachine) else type(machine)
             found[kind.__module__] = directory
     return found
+
+
+def check_same_python(installed: Build, running: Build) -> None:
+    """Refuse to restart nodes on another Python while commands run."""
+    if running.python and running.python != installed.python:
+        raise ConfigError(
+            f"the nodes would restart with Python {installed.python} instead of {running.python}",
+            why="it may give a command another result, and all writes would stop while the old "
+            "and the new nodes disagree",
+            try_=suggest("cluster deploy", note="holds the commands meanwhile"),
+        )
 
 
 def check_all_fit(

@@ -5,6 +5,9 @@ from zraft.errors import ChangedResultError, ZraftError
 from zraft.machine.build import Build
 
 _UNDO = "to go back, undo the change, then: " + suggest("cluster up")
+_OLD_PYTHON = (  # the `up` of an older zraft would keep this node's supervisor
+    "to go back: " + suggest("cluster down --here") + ", and up from the old environment"
+)
 _DEPLOY = "to keep the change, while a majority of the nodes runs: " + suggest("cluster deploy")
 _VARIABLE = (
     "no deploy changes a variable: "
@@ -24,12 +27,13 @@ _UNSEEN = (
 def against_record(entries: str, build: Build, earlier: Build | None) -> ChangedResultError:
     """Return the error for a replay that differs from this node's own verified digest."""
     changes = "" if earlier is None else build.changes_since(earlier)
+    undo = _OLD_PYTHON if earlier and earlier.python != build.python else _UNDO
     return ChangedResultError(
         f"the installed code would change the result of {entries}",
         why="this node ran them before with another outcome, which clients may have seen. "
         + (f"Since then, {changes}" if changes else _UNSEEN)
         + ". No data was lost",
-        try_=(_UNDO, _DEPLOY, _ACCEPT) if changes else (_UNDO, _VARIABLE, _DEPLOY, _ACCEPT),
+        try_=(undo, _DEPLOY, _ACCEPT) if changes else (_UNDO, _VARIABLE, _DEPLOY, _ACCEPT),
     )
 
 
