@@ -45,6 +45,7 @@ SAMPLE = (
     "tests/cluster/state/test_databases.py::test_it_is_added_to_a_running_store_",
     "tests/cluster/tools/test_tutorial.py::test_the_everyday_calls_",
     "tests/cluster/versions/test_upgrade.py::test_a_rolling_upgrade_with_a_class_",
+    "tests/cluster/versions/test_wheel.py::test_the_four_ways_in[wheel]",
     "tests/deploy/test_containers.py::test_three_pods_are_a_cluster_",
     (
         "tests/explore/test_planted_bugs.py"
