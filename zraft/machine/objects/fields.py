@@ -11,7 +11,7 @@ from functools import partial
 from types import GenericAlias, SimpleNamespace
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
-from msgspec.inspect import Metadata, Type, TypedDictType, UnionType, type_info
+from msgspec.inspect import Metadata, Type, TypedDictType, UnionType
 
 from zraft.errors import ConfigError
 from zraft.machine.objects.equal import REFUSALS, EqualCodec, as_builtin
@@ -22,7 +22,6 @@ from zraft.machine.objects.exact_views import (
     ExactListView,
     ExactSetView,
 )
-from zraft.machine.objects.hints import evaluate_classes_in
 from zraft.machine.objects.keys import EqualKeyFinder, KeyFinder
 from zraft.machine.objects.rows import Rows
 from zraft.machine.objects.sameness import type_of
@@ -33,7 +32,7 @@ from zraft.machine.objects.short_views import (
     ShortListView,
     ShortSetView,
 )
-from zraft.machine.objects.values import MISFITS, SCALARS, Codec, ValueCodec, advice_for
+from zraft.machine.objects.values import MISFITS, SCALARS, Codec, ValueCodec, advice_for, info_of
 from zraft.machine.objects.views import Changes, DictView, Draft, ListView, SetView, View
 
 VIEWS: dict[Any, Any] = {dict: DictView, set: SetView, list: ListView}
@@ -48,8 +47,7 @@ class Field:
     def __init__(self, name: str, hint: Any, value: object) -> None:
         """Raise one of MISFITS if the type cannot be stored, or the value does not have it."""
         self.name = name
-        evaluate_classes_in(hint)
-        self.info = type_info(hint)
+        self.info = info_of(hint)
         self.kind = kind = get_origin(hint) or hint
         self._view: Any = VIEWS.get(kind)
         inner = get_args(hint) or (Any, Any)
@@ -88,6 +86,18 @@ class Field:
 
     def _takes(self, collection: object) -> bool:
         return isinstance(collection, self.kind | self._view)
+
+    def changed_layout(self, initial: Changes) -> str | None:
+        """Say how the field would misread these initial rows, if it would.
+
+        The schema cannot tell: it describes an alias of `dict`, which has one row, as a dict.
+        """
+        was_whole = [key for key, _ in initial] == [WHOLE]
+        if was_whole == (self._view is None):
+            return None
+        plain, other = "a plain dict, list or set", "an alias or another wrapper of its type"
+        was, now = (other, plain) if was_whole else (plain, other)
+        return f"field {self.name}: it was {was}, and is now {now}, which is stored differently"
 
 
 class ExactField(Field):

@@ -485,10 +485,13 @@ class ObjectMachine:
         return f"the class on this host has changed: {change}" if change else ""
 
     def _lost_value(self, schema: Schema) -> str | None:
-        """Name an initial value that was too large for the log, and that this class lacks."""
+        """Name an initial value that this class would misread, or that the log and it lack."""
         for name, recorded in schema.initial.items():
-            if recorded.rows is None and self._own_rows(name, recorded) is None:
-                return f"field {name} has another initial value"
+            if recorded.rows is None:
+                if self._own_rows(name, recorded) is None:
+                    return f"field {name} has another initial value"
+            elif change := self._book.exact_fields[name].changed_layout(recorded.rows):
+                return change
         return None
 
     # The state

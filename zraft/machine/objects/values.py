@@ -69,8 +69,7 @@ class Codec:
 
     def __init__(self, hint: Any) -> None:
         """TypeError if msgspec cannot decode this type."""
-        evaluate_classes_in(hint)
-        self.info = inspect.type_info(hint)
+        self.info = info_of(hint)
         parts = list(parts_of(self.info, set()))
         for part in parts:
             if isinstance(part, inspect.CustomType):
@@ -110,14 +109,21 @@ class ModelError(PicklableError, TypeError):
         )
 
 
+def info_of(hint: Any) -> inspect.Type:
+    """Return msgspec's description of a type; TypeError if it has none."""
+    evaluate_classes_in(hint)
+    try:
+        return inspect.type_info(hint)
+    except RecursionError:
+        raise TypeError("a type alias cannot contain itself; use Any, or a dataclass") from None
+
+
 def advice_for(error: Exception, otherwise: str) -> tuple[str, ...]:
     """Return what to try after a type was refused."""
     if isinstance(error, ModelError):
         return error.advice
     if isinstance(error, NameError):
         return ("import that name in the module at run time, not only under `if TYPE_CHECKING:`",)
-    if msgspec.__version__.startswith(("0.19.", "0.20.", "0.21.")):
-        return otherwise, "some types, such as Literal[1, None], need msgspec 0.22 or newer"
     return (otherwise,)
 
 

@@ -98,6 +98,27 @@ def test_a_class_that_no_longer_fits_stops_and_names_the_change(old, new, why):
             start(kind)
 
 
+@pytest.mark.parametrize("level", [5, 9])
+@pytest.mark.parametrize(
+    ("plain", "wrapped"),
+    [
+        ("items: dict[str, Item]", "items: Items = {}"),
+        ("items: dict[str, Item]", "items: Annotated[dict[str, Item], 'a'] = {}"),
+        ("items: dict[str, Item]", "items: collections.abc.MutableMapping[str, Item] = {}"),
+        ("table: list[int]", "table: Table"),
+    ],
+)
+def test_a_collection_cannot_change_between_many_rows_and_one(plain, wrapped, level):
+    aliases = "import collections.abc\ntype Items = dict[str, Item]\ntype Table = list[int]\n"
+    sources = [aliases + SHOP, aliases + SHOP.replace(plain, wrapped)]
+    for old, new in (sources, sources[::-1]):
+        logged = filled(old, level)
+        for start in (logged.replayed, logged.restored):
+            start(class_from(old))
+            with pytest.raises(LevelError, match=f"field {plain[:5]}: .* stored differently"):
+                start(class_from(new))
+
+
 @pytest.mark.parametrize(
     ("old", "new"),
     [
