@@ -22,6 +22,7 @@ hashing           the constants of all digests
 build             the code and the environment that decide what a user's commands compute
 own_modules       which modules are the user's own
 load              imports a machine by its name
+lazy_imports      completes the lazy imports of a user's classes
 locate            finds the importable name of a machine's class
 object_settings   names and loads the classes beside the store
 table             a dict that grows without long pauses

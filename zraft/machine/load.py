@@ -18,6 +18,7 @@ from zraft.advice import Advice, quoted, suggest
 from zraft.errors import ConfigError, NotRunning, Unavailable, ZraftError
 from zraft.inputs.text import pip_install
 from zraft.machine.base import StateMachine
+from zraft.machine.lazy_imports import completing_lazy_imports
 from zraft.machine.objects.calls import BECOMES_DICT
 from zraft.machine.objects.classes import Replicated
 from zraft.machine.objects.machine import ObjectMachine
@@ -83,7 +84,7 @@ def directory_above(module: ModuleType, module_name: str) -> str:
 def _import(module_name: str, directory: str, start: Advice) -> object:
     importing.append(module_name)
     try:
-        with guard.importing():
+        with guard.importing(), completing_lazy_imports(module_name):
             return importlib.import_module(module_name)
     except SystemExit as error:
         if not guard.is_command or (isinstance(error.code, int) and error.code > _BY_SIGNAL):

@@ -500,6 +500,8 @@ class _Any(Shape):
             return tag(name, value)
         if name in _SEQUENCES or name in _MAPPINGS:
             return (self._list if name in _SEQUENCES else self._dict).dump(value, depth)
+        if name == "frozendict":  # a declared one counts as `Any`
+            raise TypeError("a frozendict cannot be stored; use a dict")
         raise TypeError(f"a {name} would not come back from `Any`; declare its type")
 
     def load(self, data: Any, depth: int) -> Any:

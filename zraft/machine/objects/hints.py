@@ -90,5 +90,7 @@ def _value_of(cell: CellType) -> Any:
 
 def _is_type(value: object) -> bool:
     """Return whether a value is a type, or a module as in `datetime.date`."""
+    if type(value).__name__ == "lazy_import":  # the playground's Python has no such type yet
+        return True
     is_alias = get_origin(value) is not None or type(value).__module__ == "typing"
     return is_alias or isinstance(value, type | ModuleType)

@@ -32,7 +32,16 @@ def handlers():
     class Sender:
         async def __call__(self, job: zraft.AsyncDelivery[Mail]) -> Decimal: ...
 
+    type Job = zraft.Delivery[Mail]
+    type JobOf[T] = zraft.Delivery[T]
+
+    def aliased(job: Job): ...
+
+    def generic(job: JobOf[Mail]): ...
+
     return [
+        (aliased, Mail),
+        (generic, Mail),
         (hidden_delivery, dict),
         (hidden_option, Mail),
         (wraps(hidden_first)(lambda job: None), Mail),

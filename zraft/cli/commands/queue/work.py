@@ -20,7 +20,7 @@ from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Annotated, Any, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, TypeAliasType, get_args, get_origin, get_type_hints
 lazy import asyncio
 lazy from concurrent.futures import ThreadPoolExecutor
 
@@ -246,6 +246,8 @@ def job_type(handler: Handler) -> Any:
     except (NameError, AttributeError, SyntaxError) as error:
         advice = "the jobs' type must be imported, and not only under TYPE_CHECKING"
         raise TypeError(f"{error}; {advice}") from None
+    while isinstance(alias := get_origin(hint) or hint, TypeAliasType):
+        hint = alias.__value__[get_args(hint)] if get_args(hint) else alias.__value__
     if get_origin(hint) is Annotated:
         hint = get_args(hint)[0]
     if (get_origin(hint) or hint) not in (zraft.Delivery, zraft.AsyncDelivery, Any, object):
