@@ -33,16 +33,19 @@ def completing_lazy_imports(class_module: str) -> Iterator[None]:
         yield
         for importer, name, names in pending:  # it grows meanwhile
             file = file_of(sys.modules.get(importer))
-            if file and is_own_module(importer, str(file), {package}):
-                _import_if_installed(name, names or (), package)
+            # What the packages above the class offer is for the rest of the application.
+            is_above = class_module.startswith(f"{importer}.")
+            if file and not is_above and is_own_module(importer, str(file), {package}):
+                _try_import(name, names or ())
     finally:
         if sys.get_lazy_imports_filter() is record:  # otherwise the module has set its own
             sys.set_lazy_imports_filter(earlier)
 
 
-def _import_if_installed(name: str, names: tuple[str, ...], own_package: str) -> None:
+def _try_import(name: str, names: tuple[str, ...]) -> None:
     try:
         __import__(name, fromlist=names)
-    except ModuleNotFoundError as error:  # a library that only the application needs
-        if (error.name or "").partition(".")[0] == own_package:
-            raise
+    except SyntaxError:
+        raise
+    except Exception, SystemExit:  # noqa: BLE001
+        return  # it may be lazy because only the application can import it

@@ -61,13 +61,33 @@ def test_the_build_covers_a_module_that_is_imported_lazily(build_of, name):
     assert new.changes_since(old) == f"module lazy_app.{name} has other source code"
 
 
-@pytest.mark.parametrize(
-    ("source", "why"), [("TAX =", "SyntaxError"), ("lazy import lazy_app.gone", "lazy_app.gone")]
-)
-def test_a_lazy_module_that_cannot_be_imported_is_refused_at_the_start(build_of, source, why):
-    with pytest.raises(ConfigError, match="cannot be imported") as refused:
-        build_of({"taxes.py": source})
-    assert why in refused.value.why
+def test_a_lazy_module_with_a_syntax_error_is_refused_at_the_start(build_of):
+    with pytest.raises(ConfigError, match=r"SyntaxError.*taxes\.py"):
+        build_of({"taxes.py": "TAX ="})
+
+
+@pytest.mark.parametrize("source", ["import lazy_app.gone", "1 / 0", "raise SystemExit"])
+def test_a_lazy_module_that_only_the_application_can_import_stops_no_node(build_of, source):
+    assert "lazy_app.taxes" not in build_of({"taxes.py": source}).modules
+
+
+def test_what_the_package_offers_lazily_stays_out_of_the_nodes(build_of):
+    build = build_of({"__init__.py": "lazy from . import views", "views.py": ""})
+    assert "lazy_app.views" not in build.modules
+
+
+def test_a_lazy_constant_does_not_replace_that_of_the_class():
+    source = """
+    lazy from errno import EPERM
+
+    class Shop(Replicated):
+        EPERM = 5
+        count: Annotated[int, msgspec.Meta(le=EPERM)] = 0
+
+        @command
+        def add(self) -> None: ...
+    """
+    assert b"int(le=5)" in ObjectMachine(class_from(source)).shape()
 
 
 SHOP = """

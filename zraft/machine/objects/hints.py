@@ -69,7 +69,7 @@ def _uncovered(annotate: Any) -> Any:
     hiding = {
         name
         for name in members.keys() & {*annotate.__code__.co_names, *variables}
-        if _is_type(outside.get(name)) and not _is_type(members[name])
+        if not _is_type(members[name]) and _is_type(_resolved(outside.get(name)))
     }
     wrapped = variables.get(_WRAPPED)
     if hiding:
@@ -88,9 +88,14 @@ def _value_of(cell: CellType) -> Any:
     return None
 
 
+def _resolved(value: Any) -> Any:
+    is_lazy = type(value).__name__ == "lazy_import"  # the playground's Python lacks that type
+    with suppress(ImportError):
+        return value.resolve() if is_lazy else value
+    return None
+
+
 def _is_type(value: object) -> bool:
     """Return whether a value is a type, or a module as in `datetime.date`."""
-    if type(value).__name__ == "lazy_import":  # the playground's Python has no such type yet
-        return True
     is_alias = get_origin(value) is not None or type(value).__module__ == "typing"
     return is_alias or isinstance(value, type | ModuleType)
