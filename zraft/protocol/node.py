@@ -444,12 +444,13 @@ class KnownReply(msgspec.Struct, tag="known-reply", frozen=True):
 
 
 class LoggedClass(msgspec.Struct, frozen=True):
-    """The fields of `zraft.machine.levels.ClassVersion`."""
+    """The fields of `zraft.machine.levels.ClassVersion`, and how the node stores the class."""
 
     version: int
     commands: dict[str, int]
     schema: bytes
     name: str
+    layouts: dict[str, bool] = {}  # see `ObjectMachine.layouts`; 0.14.0 sends none
 
 
 class LoggedClasses(msgspec.Struct, tag="classes-reply", frozen=True):

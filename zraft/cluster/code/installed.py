@@ -29,6 +29,7 @@ from zraft.machine.durable.contract import DurableMachine
 from zraft.machine.levels import NEWEST, ClassVersion
 from zraft.machine.load import directory_of, make_machine
 from zraft.machine.object_settings import load_with_build
+from zraft.machine.objects.fields import changed_layout
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.objects.schema import Initial, Node, decode_schema
 from zraft.machine.objects.table import fingerprint_of
@@ -87,6 +88,8 @@ def check_installed(
             for logged in reply.classes
         ]
         check_all_fit(classes, versions, held=request.held)
+        for logged in reply.classes:
+            check_layouts(classes[logged.name], logged.layouts)
     due = [
         (cast("DatabaseMachine", classes[logged.name]), logged.number)
         for logged in versions
@@ -179,6 +182,17 @@ def check_fit(classes: Mapping[str, ObjectMachine], logged: ClassVersion, *, hel
         raise LevelError(
             f"the commands of {name} have changed", why=error.why, try_=suggest("cluster deploy")
         ) from error
+
+
+def check_layouts(machine: ObjectMachine, running: Mapping[str, bool]) -> None:
+    """Raise LevelError if a field would be stored otherwise than by the class that runs."""
+    for name, is_whole in machine.layouts.items():
+        if running.get(name, is_whole) != is_whole:
+            raise LevelError(
+                f"{machine.kind.__name__} does not fit the cluster's data",
+                why=changed_layout(name, was_whole=not is_whole),
+                try_="undo that change; add a new field instead",
+            )
 
 
 def drop_stale_bytecode(module_names: Iterable[str]) -> None:

@@ -110,6 +110,11 @@ class VersionedRunner(DurableRunner):
         return self._class.logged
 
     @property
+    def layouts(self) -> dict[str, bool]:
+        """See `ObjectMachine.layouts`. A database has no fields."""
+        return {}
+
+    @property
     def added_commands(self) -> set[str]:
         """The commands that the class has at that version, and the log does not."""
         return self._class.added_commands

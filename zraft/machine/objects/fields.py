@@ -11,7 +11,8 @@ from functools import partial
 from types import GenericAlias, SimpleNamespace
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
-from msgspec.inspect import Metadata, Type, TypedDictType, UnionType
+from msgspec.inspect import ListType, Metadata, Type, TypedDictType, UnionType
+from msgspec.msgpack import decode
 
 from zraft.errors import ConfigError
 from zraft.machine.objects.equal import REFUSALS, EqualCodec, as_builtin
@@ -87,17 +88,33 @@ class Field:
     def _takes(self, collection: object) -> bool:
         return isinstance(collection, self.kind | self._view)
 
-    def changed_layout(self, initial: Changes) -> str | None:
-        """Say how the field would misread these initial rows, if it would.
+    @property
+    def is_whole(self) -> bool:
+        """Whether it has a single row. So has an alias of a dict, which the schema calls a dict."""
+        return self._view is None
 
-        The schema cannot tell: it describes an alias of `dict`, which has one row, as a dict.
-        """
-        was_whole = [key for key, _ in initial] == [WHOLE]
-        if was_whole == (self._view is None):
-            return None
-        plain, other = "a plain dict, list or set", "an alias or another wrapper of its type"
-        was, now = (other, plain) if was_whole else (plain, other)
-        return f"field {self.name}: it was {was}, and is now {now}, which is stored differently"
+    def can_read(self, rows: Rows) -> bool:
+        """Return False for the rows of a collection that was declared in the other way."""
+        data = rows.get(WHOLE)
+        # A list may have a row with that key too, for the number of its first item.
+        is_whole = data is not None and not (_is_list(self.info) and _is_number(data))
+        # Releases up to 0.14.0 may have left rows of both kinds, and read them in either way.
+        return is_whole == self.is_whole or (is_whole and rows.count > 1)
+
+
+def _is_list(info: Type) -> bool:
+    return isinstance(info.type if isinstance(info, Metadata) else info, ListType)
+
+
+def _is_number(data: bytes) -> bool:
+    return len(data) <= 9 and isinstance(decode(data), int)
+
+
+def changed_layout(name: str, *, was_whole: bool) -> str:
+    """Say that a collection is now declared in a way that is stored differently."""
+    plain, other = "a plain dict, list or set", "an alias or another wrapper of its type"
+    was, now = (other, plain) if was_whole else (plain, other)
+    return f"field {name}: it was {was}, and is now {now}, which is stored differently"
 
 
 class ExactField(Field):

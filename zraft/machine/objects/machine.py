@@ -57,7 +57,7 @@ from zraft.machine.objects.classes import (
     newest_version,
 )
 from zraft.machine.objects.exact_views import CallAborted
-from zraft.machine.objects.fields import new_rows, write
+from zraft.machine.objects.fields import changed_layout, new_rows, write
 from zraft.machine.objects.initial import own_rows, record_initial
 from zraft.machine.objects.instances import touched
 from zraft.machine.objects.long_loops import long_loops
@@ -485,14 +485,29 @@ class ObjectMachine:
         return f"the class on this host has changed: {change}" if change else ""
 
     def _lost_value(self, schema: Schema) -> str | None:
-        """Name an initial value that this class would misread, or that the log and it lack."""
+        """Name an initial value that was too large for the log, and that this class lacks."""
         for name, recorded in schema.initial.items():
-            if recorded.rows is None:
-                if self._own_rows(name, recorded) is None:
-                    return f"field {name} has another initial value"
-            elif change := self._book.exact_fields[name].changed_layout(recorded.rows):
-                return change
+            if recorded.rows is None and self._own_rows(name, recorded) is None:
+                return f"field {name} has another initial value"
         return None
+
+    @property
+    def layouts(self) -> dict[str, bool]:
+        """Whether each field has a single row."""
+        return {name: field.is_whole for name, field in self._book.exact_fields.items()}
+
+    def _check_layouts(self, changed: dict[str, Rows], recorded: dict[str, Initial]) -> None:
+        """Raise LevelError if this class would misread the rows of a field."""
+        for name, field in self._book.exact_fields.items():
+            rows, initial = changed.get(name), recorded.get(name)
+            if rows is None and initial is not None and initial.rows is not None:
+                rows = new_rows(initial.rows)
+            if rows is not None and not field.can_read(rows):
+                raise LevelError(
+                    f"{self.kind.__name__} does not fit the cluster's data",
+                    why=changed_layout(name, was_whole=not field.is_whole),
+                    try_=(_INSTALL, f"{_UNDO}. Add a new field instead"),
+                )
 
     # The state
 
@@ -532,6 +547,7 @@ class ObjectMachine:
         fields_sum = _sum_of(changed)
         if (header.version + fields_sum) & _MASK != header.digest:
             raise DecodeError("a snapshot's rows do not have the hash of its header")
+        self._check_layouts(changed, recorded)
         old = self.pieces()
         self._changed = changed
         self._fields_sum = fields_sum

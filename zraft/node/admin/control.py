@@ -312,13 +312,12 @@ class Control:
                 assert_never(request)
 
     def _logged_classes(self) -> LoggedClasses:
-        versions = {name: machine.logged for name, machine in self._server.replica.classes.items()}
         user_code = self._server.user_code
         return LoggedClasses(
             [
-                LoggedClass(version.number, version.commands, version.schema, name)
-                for name, version in versions.items()
-                if version.number
+                LoggedClass(logged.number, logged.commands, logged.schema, name, machine.layouts)
+                for name, machine in self._server.replica.classes.items()
+                if (logged := machine.logged).number
             ],
             build={} if user_code is None else user_code.build_parts(),
         )

@@ -8,8 +8,10 @@ import pytest
 from tests.support.objects import Logged, class_from
 from tests.support.server_bench import ServerBench
 from tests.unit.machine.objects.test_versions import Item, New, Old, call, install
+from zraft.cluster.code.installed import check_layouts
 from zraft.core.model import Settings
 from zraft.errors import LevelError
+from zraft.machine.objects.fields import new_rows
 from zraft.machine.objects.machine import ObjectMachine
 
 SHOP = """
@@ -113,10 +115,59 @@ def test_a_collection_cannot_change_between_many_rows_and_one(plain, wrapped, le
     sources = [aliases + SHOP, aliases + SHOP.replace(plain, wrapped)]
     for old, new in (sources, sources[::-1]):
         logged = filled(old, level)
-        for start in (logged.replayed, logged.restored):
-            start(class_from(old))
-            with pytest.raises(LevelError, match=f"field {plain[:5]}: .* stored differently"):
-                start(class_from(new))
+        logged.restored(class_from(old))
+        why = f"field {plain[:5]}: .* stored differently"
+        with pytest.raises(LevelError, match=why):
+            logged.restored(class_from(new))
+        with pytest.raises(LevelError, match=why):  # before a deploy
+            check_layouts(ObjectMachine(class_from(new)), ObjectMachine(class_from(old)).layouts)
+
+
+REFILL = """
+type Stock = dict[str, int]
+
+class Shop(Replicated):
+    stock: Stock = {}
+    queue: list[int]
+
+    @command
+    def refill(self) -> None:
+        self.stock = {"a": 1}
+        self.queue += [1, 2]
+        del self.queue[0], self.queue[0]
+
+    @query
+    def left(self) -> int:
+        return self.stock["a"]
+"""
+
+
+def test_a_field_opens_after_such_an_edit_was_undone():
+    """Under 0.14.0, the edited class could add rows beside the single one."""
+    plain = changed("stock: Stock", "stock: dict[str, int]", REFILL)
+    whole, items = (ObjectMachine(one)._book.exact_fields for one in (class_from(REFILL), plain))
+    mixed = new_rows([(b"", b"\x80"), (b"\xa1z", b"\x01")])
+    assert whole["stock"].can_read(mixed)
+    assert items["stock"].can_read(mixed)
+
+
+def test_a_list_whose_first_items_are_gone_is_not_taken_for_a_single_row():
+    logged = Logged(class_from(REFILL), 9)
+    logged.proxy.refill()
+    logged.restored(class_from(REFILL))
+    with pytest.raises(LevelError, match="field queue: it was a plain"):
+        logged.restored(changed("queue: list[int]", "queue: Sequence[int] = []", REFILL))
+
+
+def test_a_field_that_was_written_anew_after_such_an_edit_opens():
+    """0.14.0 accepted the edit, and the log still records the initial value in the old way."""
+    plain = changed("stock: Stock", "stock: dict[str, int]", REFILL)
+    logged = Logged(class_from(REFILL), 9)
+    logged.proxy.refill()
+    edited = logged.replayed(plain).machine
+    ObjectMachine(plain).restore(edited.snapshot())
+    with pytest.raises(LevelError, match="stored differently"):
+        ObjectMachine(class_from(REFILL)).restore(edited.snapshot())
 
 
 @pytest.mark.parametrize(
