@@ -13,7 +13,7 @@ if not hasattr(_os, "pidfd_open"):
             raise OSError(_ctypes.get_errno(), _os.strerror(_ctypes.get_errno()))
         return result
 
-    _os.pidfd_open = lambda pid: _call(434, pid, 0)
+    _os.pidfd_open = lambda pid, flags=0: _call(434, pid, flags)
     _signal.pidfd_send_signal = lambda pidfd, number: _call(424, pidfd, number, 0, 0)
 """
 """Source to run at the start of a process."""

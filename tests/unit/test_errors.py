@@ -5,6 +5,7 @@ import copy
 import inspect
 import pickle
 import re
+from annotationlib import Format
 from importlib import import_module
 from pathlib import Path
 
@@ -46,7 +47,8 @@ def example_of(kind):
         return kind("text")
     if kind.__name__ == "NotReached":
         return kind("busy")  # the name of a text
-    _, *parameters = inspect.signature(kind.__init__).parameters.values()
+    signature = inspect.signature(kind.__init__, annotation_format=Format.STRING)
+    _, *parameters = signature.parameters.values()
     return kind(
         **{p.name: SAMPLES.get(p.name) or SAMPLES.get(p.annotation, p.name) for p in parameters}
     )

@@ -29,7 +29,8 @@ class Sorter(zraft.Database):
         for descriptor in Path("/proc/self/fd").iterdir():
             with suppress(FileNotFoundError):  # that of the listing itself
                 paths.append(descriptor.readlink())
-        return [os.fspath(path.parent) for path in paths if path.name.startswith("etilqs")]
+        names = ("etilqs", "#")  # a newer SQLite opens them without a name
+        return [os.fspath(path.parent) for path in paths if path.name.startswith(names)]
 
 
 def test_they_are_in_the_nodes_directory():
