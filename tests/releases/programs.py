@@ -79,6 +79,9 @@ def unpack(version, directory, *more):
     The program uses today's libraries. All tests share its files, so none may change them.
     """
     _link_program(_extracted(version), directory)
+    if version.version == "0.5.0":  # it imports a private module that later versions lack
+        (typer,) = _environment(sys.executable, "typer==0.28.0").glob("lib/*/site-packages/typer")
+        (directory / "typer").symlink_to(typer)
     extract(version, directory, "examples", *more)
     return directory
 
