@@ -235,7 +235,8 @@ def test_what_a_release_stored_opens_whole(release, kind, libraries, tmp_path):
         new.zraft("cluster up")
         with contextlib.closing(place.cluster()) as cluster:
             if held:
-                assert any(status and status.hold for status in cluster.statuses().values())
+                if libraries == "installed":  # a new Python is a new build, which ends the hold
+                    assert any(status and status.hold for status in cluster.statuses().values())
                 ended = new.zraft("cluster deploy")
                 assert release != LAST or {*key_paths(held)} <= {*key_paths(ended)}
 
