@@ -16,7 +16,7 @@ from tests.cluster.recipe_fixtures import client, cluster, shared  # noqa: F401
 # ruff: noqa: F811
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
-EXAMPLE = Path(__file__).parents[2] / "examples/zraft_tasks"
+EXAMPLE = Path(__file__).parents[3] / "examples/zraft_tasks"
 SETTINGS = """
 SECRET_KEY = "test"
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes"]
