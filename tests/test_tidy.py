@@ -102,7 +102,7 @@ CLOCK_FILE = "zraft/clock.py"
 CATCH_ALL = {
     "zraft/machine/snapshot_checks.py": "what a user's machine raises in a check is its verdict",
     "zraft/cluster/lifecycle/class_check.py": "the top of the check: its parent must get a reply",
-    "zraft/machine/lazy_imports.py": "a module that nodes cannot import stays lazy",
+    "zraft/machine/lazy_imports.py": "what a user's import raises becomes a ConfigError",
     "zraft/node/loop.py": "the top of the node's loop",
     "zraft/node/__main__.py": "the top of the node's loop, before and after it runs",
     "supervisor/zraft_supervisor/supervisor.py": "the top of the supervisor's loop",

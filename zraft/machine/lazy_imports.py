@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from zraft.errors import ConfigError
 from zraft.machine.own_modules import file_of, is_own_module
 
 
@@ -36,16 +37,22 @@ def completing_lazy_imports(class_module: str) -> Iterator[None]:
             # What the packages above the class offer is for the rest of the application.
             is_above = class_module.startswith(f"{importer}.")
             if file and not is_above and is_own_module(importer, str(file), {package}):
-                _try_import(name, names or ())
+                _import_if_possible(importer, name, names or ())
     finally:
         if sys.get_lazy_imports_filter() is record:  # otherwise the module has set its own
             sys.set_lazy_imports_filter(earlier)
 
 
-def _try_import(name: str, names: tuple[str, ...]) -> None:
+def _import_if_possible(importer: str, name: str, names: tuple[str, ...]) -> None:
     try:
         __import__(name, fromlist=names)
+    except ImportError:
+        return  # it may be lazy because only the application has that library
     except SyntaxError:
-        raise
-    except Exception, SystemExit:  # noqa: BLE001
-        return  # it may be lazy because only the application can import it
+        raise  # the caller names its file and line
+    except (Exception, SystemExit) as error:
+        raise ConfigError(
+            f"a lazy import of {name} in {importer} fails",
+            why=f"nodes complete such imports at their start, and this one raised {error!r}",
+            try_="if nodes do not need it, move that import into the function that uses it",
+        ) from error

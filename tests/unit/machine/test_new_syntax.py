@@ -66,9 +66,17 @@ def test_a_lazy_module_with_a_syntax_error_is_refused_at_the_start(build_of):
         build_of({"taxes.py": "TAX ="})
 
 
-@pytest.mark.parametrize("source", ["import lazy_app.gone", "1 / 0", "raise SystemExit"])
-def test_a_lazy_module_that_only_the_application_can_import_stops_no_node(build_of, source):
-    assert "lazy_app.taxes" not in build_of({"taxes.py": source}).modules
+def test_a_lazy_module_without_its_library_stops_no_node(build_of):
+    assert "lazy_app.taxes" not in build_of({"taxes.py": "import absent_library"}).modules
+
+
+@pytest.mark.parametrize("source", ["1 / 0", "raise SystemExit"])
+def test_a_lazy_module_that_fails_is_refused_with_advice_that_helps(build_of, source):
+    with pytest.raises(ConfigError, match=r"lazy import of lazy_app\.taxes in lazy_app\.shop"):
+        build_of({"taxes.py": source})
+    moved = FILES["shop.py"].replace("lazy import lazy_app.taxes\n", "")
+    moved += "\ndef tax():\n    import lazy_app.taxes\n"
+    assert "lazy_app.shop" in build_of({"taxes.py": source, "shop.py": moved}).modules
 
 
 def test_what_the_package_offers_lazily_stays_out_of_the_nodes(build_of):
