@@ -12,7 +12,6 @@ from types import GenericAlias, SimpleNamespace
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
 from msgspec.inspect import ListType, Metadata, Type, TypedDictType, UnionType
-from msgspec.msgpack import decode
 
 from zraft.errors import ConfigError
 from zraft.machine.objects.equal import REFUSALS, EqualCodec, as_builtin
@@ -107,7 +106,8 @@ def _is_list(info: Type) -> bool:
 
 
 def _is_number(data: bytes) -> bool:
-    return len(data) <= 9 and isinstance(decode(data), int)
+    """Tell by MessagePack's first byte. Decoding could fail, and with it the whole restore."""
+    return data[0] < 0x80 or data[0] >= 0xE0 or 0xCC <= data[0] <= 0xD3
 
 
 def changed_layout(name: str, *, was_whole: bool) -> str:

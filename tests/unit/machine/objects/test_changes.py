@@ -159,6 +159,13 @@ def test_a_list_whose_first_items_are_gone_is_not_taken_for_a_single_row():
         logged.restored(changed("queue: list[int]", "queue: Sequence[int] = []", REFILL))
 
 
+def test_the_check_of_a_layout_decodes_no_value():
+    kind = changed("queue: list[int]", "queue: Sequence[int] = []", REFILL)
+    bad_timestamp = b"\x91\xd4\xffa"
+    field = ObjectMachine(kind)._book.exact_fields["queue"]
+    assert field.can_read(new_rows([(b"", bad_timestamp)]))
+
+
 def test_a_field_that_was_written_anew_after_such_an_edit_opens():
     """0.14.0 accepted the edit, and the log still records the initial value in the old way."""
     plain = changed("stock: Stock", "stock: dict[str, int]", REFILL)
