@@ -183,25 +183,55 @@ def test_a_lost_timeout_now_is_sent_again_with_the_next_heartbeat() -> None:
     assert cluster.leader() == 2
 
 
-def test_timeout_now_is_not_repeated_while_the_target_lacks_the_end_of_a_change() -> None:
-    """A leader takes no proposals during a transfer, but it does leave a joint configuration."""
+def handing_over_amid_a_change(*, is_limited: bool) -> CoreCluster:
+    """Return a cluster whose leader 1 could end a joint configuration, with TimeoutNow under way.
+
+    That becomes possible by a commit, or by `limit_joint`, as on a node with the user's code.
+    """
     cluster = CoreCluster(4)
     cluster.elect(1)
+    raft = cluster.raft(1)
+    if is_limited:
+        raft.limit_joint(0, now_ms=cluster.now_ms)
     cluster.change(1, (ChangeKind.REMOVE, 4))
+    joint_index = raft.last_id.index
     assert cluster.transfer(1, 2) is None
     cluster.flush(1)
     cluster.stabilise([2])
-    cluster.stabilise([1])
-    assert cluster.take(lambda message: isinstance(message, TimeoutNow))
     cluster.stabilise([1, 3, 4])
-    assert cluster.terms(2) != cluster.terms(1)
-    cluster.now_ms += cluster.settings.heartbeat_ms
-    cluster.fire(1)
-    cluster.flush(1)
-    assert not cluster.take(lambda message: isinstance(message, TimeoutNow))
-    assert cluster.next_deadline_ms(1) > cluster.now_ms
-    cluster.run(cluster.settings.heartbeat_ms)
-    assert cluster.leader() == 2
+    assert raft.commit_index >= joint_index
+    if is_limited:
+        raft.limit_joint(joint_index, now_ms=cluster.now_ms)
+        cluster.stabilise([1, 3, 4])
+    return cluster
+
+
+@pytest.mark.parametrize("is_limited", [False, True])
+def test_the_successor_ends_a_joint_configuration(is_limited: bool) -> None:
+    """With an entry that the target lacks, the others would refuse it their votes."""
+    cluster = handing_over_amid_a_change(is_limited=is_limited)
+    assert cluster.terms(1) == cluster.terms(2)
+    cluster.stabilise()
+    assert (cluster.leader(), cluster.raft(2).term) == (2, 2)
+    assert not cluster.raft(2).state.configuration.is_joint
+
+
+@pytest.mark.parametrize("is_limited", [False, True])
+@pytest.mark.parametrize("is_reported", [False, True])
+def test_a_joint_configuration_ends_after_an_aborted_transfer(
+    is_limited: bool, is_reported: bool
+) -> None:
+    """No further commit prompts the leader to end it."""
+    cluster = handing_over_amid_a_change(is_limited=is_limited)
+    assert cluster.take(lambda message: isinstance(message, TimeoutNow))
+    cluster.crash(2)
+    if is_reported:
+        cluster.peer_down(1, 2)
+    cluster.run(cluster.settings.heartbeat_ms if is_reported else cluster.settings.election_max_ms)
+    st = cluster.raft(1).state
+    assert (cluster.leader(), st.term) == (1, 1)
+    assert not st.configuration.is_joint
+    assert st.commit_index == st.configuration.index
 
 
 def test_a_target_that_lags_is_filled_before_it_is_told() -> None:

@@ -86,6 +86,8 @@ def on_committed(st: RaftState) -> None:
     leadership = st.leadership
     if leadership is None or st.commit_index < leadership.noop_index:
         return
+    if leadership.transfer is not None:
+        return  # its target would lack the new entry, and could lose the election
     configuration = st.configuration
     if configuration.index > st.commit_index:
         return  # until then, the old voters alone could still elect a leader

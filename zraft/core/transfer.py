@@ -4,11 +4,11 @@
                   │                                            │              and is elected
                   └──── election_max_ms, or the target is gone ┴──▶ aborted: this node still leads
 
-During a transfer the leader accepts no proposals; otherwise the target would never have the whole
-log. The target's vote requests say that the leader asked for them, so nodes that still hear from
-the leader do not refuse them. Once a TimeoutNow has left, an election may be in progress that no
-promise of the voters prevents. So there is no lease for the rest of this term, even if the transfer
-is aborted.
+During a transfer the leader appends nothing, not even the end of a joint configuration; otherwise
+the target could lack an entry when it campaigns. The target's vote requests say that the leader
+asked for them, so nodes that still hear from the leader do not refuse them. Once a TimeoutNow has
+left, an election may be in progress that no promise of the voters prevents. So there is no lease
+for the rest of this term, even if the transfer is aborted.
 """
 
 from enum import Enum
@@ -78,7 +78,7 @@ def best_target(st: RaftState, leadership: Leadership) -> MemberId:
 
 
 def maybe_hand_over(st: RaftState, leadership: Leadership) -> None:
-    """Send TimeoutNow with each heartbeat, while the target has the whole log.
+    """Send TimeoutNow with each heartbeat, once the target has the whole log.
 
     The target ignores the second one, because it is then in a later term.
     """
@@ -89,17 +89,15 @@ def maybe_hand_over(st: RaftState, leadership: Leadership) -> None:
     if progress is None or transfer.target not in st.configuration.voters:
         end(st, leadership, "target_gone")
         return
-    has_whole_log = progress.match_index == st.log.last_index
     if transfer.resend_ms is None:
-        if not has_whole_log:
+        if progress.match_index < st.log.last_index:
             return  # with a shorter log, it could lose the election
         leadership.sent_timeout_now = True
         st.notices.append(TransferSent(transfer.target, st.now_ms - transfer.started_ms))
     elif st.now_ms < transfer.resend_ms:
         return
     transfer.resend_ms = st.now_ms + st.settings.heartbeat_ms
-    if has_whole_log:  # the log still grows when a joint configuration ends
-        st.send(TimeoutNow(st.me, transfer.target, st.term))
+    st.send(TimeoutNow(st.me, transfer.target, st.term))
 
 
 def deadline_ms(leadership: Leadership) -> int:
