@@ -35,7 +35,14 @@ from zraft.sqlite.store import errors
 from zraft.sqlite.store.cache import Snapshot
 from zraft.sqlite.store.cluster import SharedLease
 from zraft.sqlite.store.database import StoredDatabase
-from zraft.sqlite.store.layout import ID_BYTES, State, decode_blocks, decode_head, queue_of
+from zraft.sqlite.store.layout import (
+    ID_BYTES,
+    State,
+    decode_blocks,
+    decode_head,
+    queue_of,
+    time_of_stamp,
+)
 
 if TYPE_CHECKING:
     from zraft.client.aio.requests import AsyncBaseClient
@@ -67,6 +74,8 @@ class WriteLock:
         self._kept: list[_Place] = []  # shared with the background; who removes it gets it
         self.snapshot = database.cache.newest(database.name)
         """The newest snapshot, as long as the write lock is ours."""
+        self.stamped_us = 0
+        """The time in the newest stamp, for as long."""
 
     @property
     def key(self) -> bytes | None:
@@ -85,7 +94,7 @@ class WriteLock:
             while True:
                 view = self._join()
                 if view.wait_for_turn(deadline_ms):
-                    self.snapshot = view.snapshot()
+                    self.snapshot, self.stamped_us = view.snapshot(), view.stamped_us()
                     return self.snapshot
                 self.release()  # the key has gone with its lease, or with the database
                 if clock.now_ms() >= deadline_ms:
@@ -106,7 +115,7 @@ class WriteLock:
             t.then.put(
                 key, f"pid {os.getpid()} on {socket.gethostname()}", lease=self._place.lease.id
             )
-            t.then.scan(keys.through_turns(keys.head))
+            t.then.scan(keys.through_stamp(keys.head))
             if known.head.commit:  # last, because a long answer is cut short
                 t.then.scan(keys.hints_after(known.head.commit))
             result = database.client.once().kv.transact(t.txn)
@@ -193,7 +202,7 @@ async def _release_later(kept: list[_Place], client: AsyncBaseClient) -> None:
 class _View:
     """What a writer in the queue knows of the database's keys, all as of one revision.
 
-    That is the head, the queue and the new hints, and the blocks that others have put meanwhile.
+    That is the head, the stamp, the queue, the new hints, and the blocks that others put meanwhile.
     """
 
     def __init__(
@@ -229,7 +238,7 @@ class _View:
                     self._next_changes(KeyRange(order[ahead - 2]), deadline_ms)
                 self._follow(deadline_ms)
             except Compacted:
-                page = self._database.first_page(self._keys.through_turns(self._keys.head))
+                page = self._database.first_page(self._keys.through_stamp(self._keys.head))
                 self._items = {item.key: item for item in page.items}
                 self._revision = page.revision
 
@@ -245,7 +254,7 @@ class _View:
             # Skip the blocks of a large commit. It may replace those that we have collected.
             start = self._keys.hints
             self._items = {key: item for key, item in self._items.items() if key >= start}
-        events, self._revision = self._next_changes(self._keys.through_turns(start), deadline_ms)
+        events, self._revision = self._next_changes(self._keys.through_stamp(start), deadline_ms)
         for event in events:
             if event.type == "put":
                 self._items[event.key] = _item_of(event)
@@ -261,6 +270,10 @@ class _View:
                 if batch.events:
                     return batch.events, batch.through
         return [], self._revision
+
+    def stamped_us(self) -> int:
+        """Return the time in the newest stamp."""
+        return time_of_stamp(self._items.get(self._keys.stamp))
 
     def snapshot(self) -> Snapshot:
         """Tell the cache what this view knows, and return the newest snapshot."""

@@ -109,7 +109,22 @@ def test_a_compacted_commit_counts_although_slower_clocks_have_followed_it(story
     assert story.refusal(35, "slower clock") == story.refusal(40, "slower clock") == [(41, NOW)]
     assert story.before(41) == (22, 22, None)
     story.commit(50)
-    assert site.kv.count(KEYS.peaks) == 1
+    story.commit(45)
+    assert [item.key for item in site.kv.scan(KEYS.peaks)] == [KEYS.peak(50)]
+
+
+def test_a_commit_leaves_no_peak_while_the_clocks_agree(story, site):
+    for time_us in (20, 20, 30):
+        story.commit(time_us)
+    assert site.kv.count(KEYS.peaks) == 0
+
+
+def test_a_compacted_stamp_counts_although_a_commit_without_one_has_followed_it(story, site):
+    story.commit(40)
+    story.commit_without_stamp(15)
+    site.compact()
+    story.commit(20)
+    assert story.refusal(35, "no stamp") == [(41, NOW)]
 
 
 def test_a_clock_in_a_wrong_year_spoils_no_time_once_its_commit_has_left_the_history(story, site):

@@ -10,6 +10,7 @@ import greenlet
 import pytest
 
 from tests.support.sqlite_bench import KEYS, LARGE, error_of, lose_reply, lose_request, one
+from zraft import clock
 from zraft.client.net.threads import Process
 from zraft.errors import Compacted, Full, InvalidCommand, PermissionDenied
 from zraft.sqlite.store.database import StoredDatabase
@@ -216,6 +217,20 @@ def test_speed_rule_2_a_waiter_needs_no_read(site):
     db.execute(INCREMENT)
     assert process.kinds() == ["write", "watch", "write"]
     assert site.rows() == [(2,)]
+
+
+def test_a_waiter_with_a_slow_clock_keeps_the_time_of_the_commit_that_it_has_waited_for(site):
+    first, (_, db) = holder(site), warm_beside_holder(site)
+    late_us = clock.wall_time_ns() // 1000 + 10**9
+
+    def commit_with_a_fast_clock():
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(clock, "wall_time_ns", lambda: late_us * 1000)
+            first.commit()
+
+    site.later(100, commit_with_a_fast_clock)
+    db.execute(INCREMENT)
+    assert site.items()[b"sqlite/db/t/%016x" % late_us] == b""
 
 
 def test_speed_rule_2_a_waiter_far_back_watches_one_key(site):
