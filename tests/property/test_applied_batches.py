@@ -188,7 +188,8 @@ def draw_calls(seed):
     ]
     entries = decode_each(draw_log(NEWEST.number, seed, length=1200))
     payloads = []
-    for index, (kind, term, log_time_ms, session, sequence, ack_below, body) in enumerate(entries):
+    for index, entry in enumerate(entries):
+        kind, term, log_time_ms, session, sequence, ack_below, body, *_ = entry
         if kind == EntryType.COMMAND and index % 200 < 170:
             body = rng.choice(refused if rng.random() < 0.03 else bodies)
         if index in {10, 20}:  # the calls before it find no class

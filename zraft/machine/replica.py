@@ -265,11 +265,10 @@ class Replica(ReplicaState):
         stack = BatchStack() if needs_guard else None
         results = self._batch_results = []
         for index, entry in enumerate(batch, first_index):
-            _, term, log_time_ms, session, sequence, ack_below, body = entry
-            user = entry.user
+            _, term, log_time_ms, session, sequence, ack_below, body, user, stamp_ms = entry
             ctx = new_record(Ctx, (index, term, log_time_ms))
             if is_guarded:  # only a user's code has stamps
-                ctx.stamp_ms = entry.stamp_ms
+                ctx.stamp_ms = stamp_ms
             begun = (
                 sessions.begin(session, sequence, ack_below, log_time_ms, user) if session else None
             )
@@ -312,13 +311,12 @@ class Replica(ReplicaState):
         created, store_digest = store.created, store.digest()  # no call changes the store
         results = self._batch_results = []
         for index, entry in enumerate(entries, first_index):
-            entry_type, term, log_time_ms, session, sequence, ack_below, body = entry
-            is_call = entry_type == _COMMAND and body.startswith(CALL_HEAD)  # `is_addressed`
+            kind, term, log_time_ms, session, sequence, ack_below, body, user, stamp_ms = entry
+            is_call = kind == _COMMAND and body.startswith(CALL_HEAD)  # `is_addressed`
             if not is_call or term != batch_term or log_time_ms >= next_sweep_ms:
                 break
-            user = entry.user
             ctx = new_record(Ctx, (index, term, log_time_ms))
-            ctx.stamp_ms = entry.stamp_ms
+            ctx.stamp_ms = stamp_ms
             begun = (
                 sessions.begin(session, sequence, ack_below, log_time_ms, user) if session else None
             )
@@ -383,8 +381,7 @@ class Replica(ReplicaState):
         self, index: int, entry: Entry, batcher: AppliesBatches[Write]
     ) -> Steps[BatchOutcome]:
         """Apply a command of the store that may take long, as a batch of one."""
-        _, term, log_time_ms, session, sequence, ack_below, body = entry
-        user = entry.user
+        _, term, log_time_ms, session, sequence, ack_below, body, user, _ = entry
         ctx = new_record(Ctx, (index, term, log_time_ms))
         if log_time_ms >= self._next_sweep_ms:
             self._sweep(log_time_ms)

@@ -223,8 +223,8 @@ class ReplicaState:
 
     def _change_tables(self, ctx: Ctx, entry: Entry) -> tuple[int, Code, bytes]:
         """Apply an entry that is not a command; return the fields of a `StoredResult`."""
-        entry_type, _, log_time_ms, session, sequence, _, body = entry
-        index, user = ctx.index, entry.user
+        entry_type, _, log_time_ms, session, sequence, _, body, user, stamp_ms = entry
+        index = ctx.index
         ran_at, code, result = index, Code.OK, b""
         if entry_type == _SESSION:
             ran_at, code, result = self.sessions.run(
@@ -232,7 +232,7 @@ class ReplicaState:
             )
         elif entry_type == _LEVEL:
             self._raise_level(index, decode_level(body))
-            ctx.stamp_ms = entry.stamp_ms
+            ctx.stamp_ms = stamp_ms
             self._raise_version(body, ctx)
         elif entry_type == _ACCESS and self.level.number >= WITH_KEYS:
             if self._observer is not None:
@@ -247,8 +247,7 @@ class ReplicaState:
 
     def _change_users(self, index: int, entry: Entry) -> StoredResult:
         """Apply a USERS entry: like a command, once for its request id."""
-        _, _, time_ms, session, sequence, ack_below, body = entry
-        user = entry.user
+        _, _, time_ms, session, sequence, ack_below, body, user, _ = entry
         sessions = self.sessions
         begun = sessions.begin(session, sequence, ack_below, time_ms, user) if session else None
         if isinstance(begun, StoredResult):

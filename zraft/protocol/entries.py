@@ -90,7 +90,9 @@ def open_ended(named: type[tuple[Any, ...]]) -> type[msgspec.Struct]:
     return msgspec.defstruct(named.__name__, fields_of(named), array_like=True)
 
 
-class _EntryFields(NamedTuple):
+class Entry(NamedTuple):
+    """One decoded entry of the log. Its `user` and `stamp_ms` are as in `Command`."""
+
     type: Natural
     term: Natural
     log_time_ms: Natural
@@ -98,18 +100,8 @@ class _EntryFields(NamedTuple):
     sequence: Natural
     ack_below: Natural
     body: bytes
-
-
-class Entry(_EntryFields):
-    """One decoded entry of the log. Its `user` and `stamp_ms` are as in `Command`."""
-
-    __slots__ = ()
-    user = 0
-    stamp_ms = 0
-
-
-class _ExtendedEntry(Entry):
-    """An entry with room for its own `user` and `stamp_ms`."""
+    user: Natural = 0
+    stamp_ms: Natural = 0
 
 
 class _EntryView(NamedTuple):
@@ -141,7 +133,7 @@ _TYPE, _TERM = attrgetter("type"), attrgetter("term")
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 _view_entry = msgspec.msgpack.Decoder(_EntryView).decode
 _LongerEntry = msgspec.defstruct(  # `_STOPS_OLD` stands in the place of the user
-    "Entry", [*fields_of(Entry), ("user", Any, 0), ("stamp_ms", Any, 0)], array_like=True
+    "Entry", [*fields_of(Entry)[:-2], ("user", Any, 0), ("stamp_ms", Any, 0)], array_like=True
 )
 _decode_longer_entry = msgspec.msgpack.Decoder(_LongerEntry).decode
 
@@ -211,26 +203,8 @@ def decode_entry(payload: bytes) -> Entry:
     try:
         return _decode_entry(payload)
     except msgspec.MsgspecError, RecursionError:  # extra fields, or malformed
-        return _decode_longer((payload,))[0]
-
-
-def _decode_longer(payloads: Sequence[bytes]) -> list[Entry]:
-    """Decode entries of any length. Each command of a user's code comes here, for its stamp."""
-    try:
-        rows = [*map(astuple, map(_decode_longer_entry, payloads))]
-    except (msgspec.MsgspecError, RecursionError) as error:
-        raise DecodeError("an entry is malformed", why=str(error)) from None
-    entries: list[Entry] = []
-    for row in rows:
-        user, stamp_ms = row[-2:]
-        if user or stamp_ms:
-            entry = new_record(_ExtendedEntry, row[:-2])
-            entry.user = user if type(user) is int else 0
-            entry.stamp_ms = stamp_ms if type(stamp_ms) is int else 0
-            entries.append(entry)
-        else:
-            entries.append(new_record(Entry, row[:-2]))
-    return entries
+        *fields, user, stamp_ms = astuple(read(_decode_longer_entry, payload, "an entry"))
+    return Entry(*fields, *(value if type(value) is int else 0 for value in (user, stamp_ms)))
 
 
 def decode_each(payloads: Sequence[bytes]) -> list[Entry]:
@@ -238,7 +212,7 @@ def decode_each(payloads: Sequence[bytes]) -> list[Entry]:
     try:
         return [*map(_decode_entry, payloads)]
     except msgspec.MsgspecError, RecursionError:  # extra fields, or malformed
-        return _decode_longer(payloads)
+        return [*map(decode_entry, payloads)]
 
 
 def decode_entries(first_index: int, payloads: list[bytes], limit_term: int) -> Entries:

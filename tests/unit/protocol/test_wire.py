@@ -324,10 +324,10 @@ def test_what_no_member_can_say_is_refused(message: Message) -> None:
 
 
 def test_an_entry_comes_back_as_it_was() -> None:
-    """Each of the seven fields of an entry survives."""
+    """Each field of an entry survives."""
     command = Command(b"body", EntryType.CONFIG, session=3, sequence=4, ack_below=2)
     payload = CODEC.encode(command, term=9, log_time_ms=123)
-    assert wire_entry.decode_entry(payload) == (3, 9, 123, 3, 4, 2, b"body")
+    assert wire_entry.decode_entry(payload) == (3, 9, 123, 3, 4, 2, b"body", 0, 0)
     assert CODEC.log_time_ms(payload) == 123
 
 

@@ -61,7 +61,7 @@ class UserMachineChecks(HistoryChecks):
     def on_committed(self, index: int, entry: Entry) -> None:
         """Apply the next entry three times; Violation unless all agree."""
         first = self._first
-        payload = pack((*entry, 0, entry.stamp_ms) if entry.stamp_ms else entry)
+        payload = pack(entry._replace(user=0))
         self._log.append(payload)
         before = first.applied, first.digest()
         frozen = first.snapshot() if index % RESTORE_EVERY == 0 else None
