@@ -63,8 +63,8 @@ def read_snapshot_meta(
 def read_header(path: Path, *, files: Files = OS_FILES) -> Header:
     """Return the first record, with size and CRC, whatever the file's name and cluster."""
     with _opened(path, files) as fd, _as_corruption(path):
-        size_bytes = files.size(fd)
         header = decode_start(read_exactly(files, fd, MAX_START_BYTES, 0))
+        size_bytes = files.size(fd)
         offset = max(0, size_bytes - END_BYTES)
         crc = decode_end(read_exactly(files, fd, END_BYTES, offset), size_bytes)
     return header._replace(meta=header.meta._replace(size_bytes=size_bytes, crc=crc))
