@@ -27,7 +27,6 @@ RECORDS_PER_COMMAND = 500
 LOOPS = 5
 WARM_UP_SHARE = 0.2
 TIMEOUT_S = 60
-PATIENT = {"timing": {"election_min_ms": 2000, "election_max_ms": 4000}}  # 0.7.0's loop is long
 
 COMMANDS = "a class's commands"
 STATEMENTS = "a database's commands"
@@ -90,6 +89,6 @@ async def _repeat(call: Call, seconds: float) -> int:
 
 if __name__ == "__main__":
     directory, duration_ms, scale = sys.argv[1:]
-    with zraft.start(objects=[Bank, Ledger], directory=Path(directory), settings=PATIENT) as local:
+    with zraft.start(objects=[Bank, Ledger], directory=Path(directory)) as local:
         records = math.ceil(float(scale) * RECORDS)
         say(json.dumps(asyncio.run(measure(local, int(duration_ms) / 1000, records))))
