@@ -12,34 +12,34 @@ PARTS = 251  # a prime: a dict selects slots by the low bits, so they must not s
 class Table[V]:
     """A mapping of bytes to anything. It has no order, so you cannot iterate over it."""
 
-    __slots__ = ("_parts",)
+    __slots__ = ("parts",)
 
     def __init__(self) -> None:
-        self._parts: list[dict[bytes, V]] = [{} for _ in range(PARTS)]
+        self.parts: list[dict[bytes, V]] = [{} for _ in range(PARTS)]
 
     def part(self, key: bytes) -> dict[bytes, V]:
         """Return the dict that holds a key or would hold it, in case you need it more than once."""
-        return self._parts[hash(key) % PARTS]
+        return self.parts[hash(key) % PARTS]
 
     def pieces(self) -> list[dict[bytes, V]]:
         """Return all dicts, so that you can free them one by one after the table is gone."""
-        return [*self._parts]
+        return [*self.parts]
 
     def get(self, key: bytes) -> V | None:
         """Return the value of a key, or None if it does not exist."""
-        return self._parts[hash(key) % PARTS].get(key)
+        return self.parts[hash(key) % PARTS].get(key)
 
     def __getitem__(self, key: bytes) -> V:
-        return self._parts[hash(key) % PARTS][key]
+        return self.parts[hash(key) % PARTS][key]
 
     def __setitem__(self, key: bytes, value: V) -> None:
-        self._parts[hash(key) % PARTS][key] = value
+        self.parts[hash(key) % PARTS][key] = value
 
     def __delitem__(self, key: bytes) -> None:
-        del self._parts[hash(key) % PARTS][key]
+        del self.parts[hash(key) % PARTS][key]
 
     def __contains__(self, key: bytes) -> bool:
-        return key in self._parts[hash(key) % PARTS]
+        return key in self.parts[hash(key) % PARTS]
 
     def __len__(self) -> int:
-        return sum(map(len, self._parts))
+        return sum(map(len, self.parts))

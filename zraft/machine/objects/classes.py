@@ -174,6 +174,11 @@ class Method[**P, R]:
             return partial(self.function, instance, ctx)
         return partial(self.function, instance)
 
+    @cached_property
+    def needs_binding(self) -> bool:
+        """Whether `bind` does more than to pass `self`. Doing without it is faster."""
+        return self.signature.takes_ctx or isinstance(self, Override)
+
     def default_of(self, name: str) -> object:
         """Return the default of an argument, or `inspect.Parameter.empty`."""
         return self.signature.python.parameters[name].default

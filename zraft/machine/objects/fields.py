@@ -179,7 +179,8 @@ class ShortField(EqualField):
     """A field from level 8 on. It stores what an `EqualField` does, by shorter paths."""
 
     def __init__(self, equal: EqualField) -> None:
-        vars(self).update(vars(equal))
+        for name, value in vars(equal).items():
+            setattr(self, name, value)  # after `vars(self)`, each attribute would be slower to read
         self._values = short_codec(equal._values.legacy)
         self._view = _SHORT_VIEWS.get(self.kind)
 

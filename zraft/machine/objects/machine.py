@@ -248,7 +248,10 @@ class ObjectMachine:
         instance: Any = object.__new__(self._rules.instance_class)
         instance._zraft_call = state
         try:
-            value = method.bind(instance, state.ctx)(**arguments)
+            if method.needs_binding:
+                value = method.bind(instance, state.ctx)(**arguments)
+            else:
+                value = method.function(instance, **arguments)
         except CallAborted, QueryTimeout:
             raise
         except BaseException as error:  # it is the result of the call

@@ -11,7 +11,7 @@ from itertools import chain
 from typing import Any
 from zlib import crc32
 
-from zraft.machine.table import Table
+from zraft.machine.table import PARTS, Table
 
 PAGE = 128  # rows
 
@@ -48,14 +48,15 @@ class Rows:
 
     def put(self, key: bytes, value: bytes) -> None:
         """Change a row in place, or add one at the end."""
-        number, seed = self._page_of.get(key), crc32(key)
+        part = self._page_of.parts[hash(key) % PARTS]
+        number, seed = part.get(key), crc32(key)
         if number is None:
             number = self._numbers[-1]
             if len(self._pages[number]) >= PAGE:
                 number += 1
                 self._numbers.append(number)
                 self._pages[number] = {}
-            self._page_of[key] = number
+            part[key] = number
             self.count += 1
             self._note(key)
             self._writable(number)[key] = value

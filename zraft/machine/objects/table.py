@@ -10,6 +10,7 @@ depend on what else a node has loaded. A class is known by its name, without its
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import groupby
 from operator import attrgetter
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
 FORMAT = 1
 
 _MASK = (1 << 64) - 1
+_CHANGED_AT = attrgetter("changed_at")
 
 
 class _Chunk(msgspec.Struct, array_like=True):
@@ -54,6 +56,16 @@ class _Chunk(msgspec.Struct, array_like=True):
 
 
 _decode_chunk = msgspec.msgpack.Decoder(_Chunk).decode
+
+
+@dataclass(slots=True)
+class _InForce:
+    """A class that is a part of the replicated state."""
+
+    machine: ObjectMachine
+    weight: int
+    term: int = 0  # of the table's digest
+    changed_at: int = 0
 
 
 class ObjectTable:
@@ -76,8 +88,7 @@ class ObjectTable:
         self.digest = 0
         """The hash of the classes in force; 0 if there are none."""
         self._on_error = on_error
-        self._digests: dict[str, int] = {}  # of each class in force
-        self._changed_at: dict[str, int] = {}
+        self._classes: dict[str, _InForce] = {}
         for machine in self.loaded.values():
             machine.report_to(on_error)
         self.set_level(WITH_OBJECTS)
@@ -90,16 +101,16 @@ class ObjectTable:
     @property
     def versions(self) -> Mapping[str, int]:
         """The version of each class in force."""
-        return {name: self.loaded[name].version for name in self._digests}
+        return {name: one.machine.version for name, one in self._classes.items()}
 
     def changed_at(self, name: str) -> int:
         """Return the last index at which a class may have changed; 0 if it is not in force."""
-        return self._changed_at.get(name, 0)
+        return self._classes[name].changed_at if name in self._classes else 0
 
     @property
     def last_change_index(self) -> int:
         """The last index at which any class may have changed, or 0."""
-        return max(self._changed_at.values(), default=0)
+        return max(map(_CHANGED_AT, self._classes.values()), default=0)
 
     def fingerprint(self) -> int:
         """Return a hash of the loaded classes' names, versions and types; 0 if there are none."""
@@ -125,16 +136,16 @@ class ObjectTable:
             name = encoded_name.decode()
         except msgspec.MsgspecError, UnicodeDecodeError:
             return False, NOT_A_CALL.encode()
-        if name not in self._digests:
-            return False, no_class(name, self._digests).encode()
+        if (found := self._classes.get(name)) is None:
+            return False, no_class(name, self._classes).encode()
         if fence_key and not 0 < fence_token == created(fence_key):
             return False, FENCED.encode()
-        machine = self.loaded[name]
+        machine = found.machine
         guarded = name not in self._durable  # a runner guards the call itself
         if not guarded:
             self._durable[name].stack = stack.nested
         outcome = apply_safely(machine, ctx, call, self._on_error, guarded=guarded, stack=stack)
-        self.note_change(name, ctx.index)
+        self._note(found, ctx.index)
         return outcome
 
     def query(self, ctx: Ctx, request: bytes) -> tuple[bool, bytes]:
@@ -155,8 +166,8 @@ class ObjectTable:
         return None
 
     def _in_force(self, name: str) -> ObjectMachine:
-        if name not in self._digests:
-            raise CommandError(no_class(name, self._digests))
+        if name not in self._classes:
+            raise CommandError(no_class(name, self._classes))
         return self.loaded[name]
 
     def _needed(self, name: str) -> ObjectMachine:
@@ -171,15 +182,19 @@ class ObjectTable:
 
     def note_change(self, name: str, index: int) -> None:
         """Update the digest after a class has changed, or has come into force."""
-        digest = weight_of(name) * (self.loaded[name].digest() + 1)
-        self.digest = (self.digest + digest - self._digests.get(name, 0)) & _MASK
-        self._digests[name], self._changed_at[name] = digest, index
+        new = _InForce(self.loaded[name], weight_of(name))
+        self._note(self._classes.setdefault(name, new), index)
+
+    def _note(self, found: _InForce, index: int) -> None:
+        term = found.weight * (found.machine.digest() + 1)
+        self.digest = (self.digest + term - found.term) & _MASK
+        found.term, found.changed_at = term, index
 
     # Snapshots
 
     def freeze(self) -> Iterator[bytes]:
         """Return the classes in force in chunks; commands may be applied between two of them."""
-        frozen = [(name, snapshot_safely(self.loaded[name])) for name in sorted(self._digests)]
+        frozen = [(name, snapshot_safely(self.loaded[name])) for name in sorted(self._classes)]
         return (pack((FORMAT, name, data)) for name, chunks in frozen for data in chunks)
 
     def thawed(
@@ -197,7 +212,7 @@ class ObjectTable:
         for machine in table.loaded.values():
             machine.is_held = is_held
         for name, group in groupby(map(_decoded, chunks), attrgetter("name")):
-            if name in table._digests:
+            if name in table._classes:
                 raise DecodeError(f"a snapshot has the class {name} twice")
             yield from restore_safely(table._needed(name), (chunk.data for chunk in group))
             table.note_change(name, index)

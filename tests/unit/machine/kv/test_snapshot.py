@@ -129,10 +129,10 @@ def test_a_table_grows_part_by_part() -> None:
     assert len(table) == 50_000
     assert table.get(b"key49999") == table[b"key49999"] == 49_999
     assert table.get(b"key50000") is None
-    sizes = [len(part) for part in table._parts]
+    sizes = [len(part) for part in table.parts]
     assert max(sizes) < 2 * 50_000 / PARTS
     assert min(sizes) > 0.5 * 50_000 / PARTS
-    slots = {hash(key) & 0xFF for key in table._parts[0]}
+    slots = {hash(key) & 0xFF for key in table.parts[0]}
     assert len(slots) > 50
     del table[b"key7"]
     assert b"key7" not in table
