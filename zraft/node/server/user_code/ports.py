@@ -1,5 +1,7 @@
 """What the part for the user's code needs from outside, beyond the kernel's `Environment`."""
 
+from __future__ import annotations
+
 import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple, Protocol
