@@ -183,16 +183,39 @@ def test_a_lost_timeout_now_is_sent_again_with_the_next_heartbeat() -> None:
     assert cluster.leader() == 2
 
 
-def handing_over_amid_a_change(*, is_limited: bool) -> CoreCluster:
-    """Return a cluster whose leader 1 could end a joint configuration, with TimeoutNow under way.
+def test_a_leader_that_stops_ends_its_joint_configuration_first() -> None:
+    """Without it and the dead member, the old voters would have no majority."""
+    cluster = CoreCluster(3)
+    cluster.elect(1)
+    cluster.crash(3)
+    cluster.add_member(4)
+    cluster.change(1, (ChangeKind.ADD_LEARNER, 4))
+    cluster.run(300)
+    cluster.change(1, (ChangeKind.PROMOTE, 4), (ChangeKind.REMOVE, 3))
+    assert cluster.raft(1).state.configuration.is_joint
+    assert cluster.transfer(1, 2) is None
+    for _ in range(20):
+        for member in cluster.up():
+            cluster.flush(member)
+        cluster.deliver()
+        if cluster.raft(1).role is not Role.LEADER:
+            break
+    cluster.flush(1)  # its vote
+    cluster.crash(1)
+    cluster.run(cluster.settings.heartbeat_ms)
+    assert (cluster.leader(), cluster.raft(2).term) == (2, 2)
+    assert cluster.raft(2).commit_index == cluster.raft(2).last_id.index
 
-    That becomes possible by a commit, or by `limit_joint`, as on a node with the user's code.
+
+def handing_over_amid_a_change() -> CoreCluster:
+    """Return a cluster whose leader 1 may end a joint configuration only after its TimeoutNow.
+
+    A node with the user's code delays that end with `limit_joint`.
     """
     cluster = CoreCluster(4)
     cluster.elect(1)
     raft = cluster.raft(1)
-    if is_limited:
-        raft.limit_joint(0, now_ms=cluster.now_ms)
+    raft.limit_joint(0, now_ms=cluster.now_ms)
     cluster.change(1, (ChangeKind.REMOVE, 4))
     joint_index = raft.last_id.index
     assert cluster.transfer(1, 2) is None
@@ -200,29 +223,24 @@ def handing_over_amid_a_change(*, is_limited: bool) -> CoreCluster:
     cluster.stabilise([2])
     cluster.stabilise([1, 3, 4])
     assert raft.commit_index >= joint_index
-    if is_limited:
-        raft.limit_joint(joint_index, now_ms=cluster.now_ms)
-        cluster.stabilise([1, 3, 4])
+    raft.limit_joint(joint_index, now_ms=cluster.now_ms)
+    cluster.stabilise([1, 3, 4])
     return cluster
 
 
-@pytest.mark.parametrize("is_limited", [False, True])
-def test_the_successor_ends_a_joint_configuration(is_limited: bool) -> None:
+def test_after_timeout_now_the_successor_ends_a_joint_configuration() -> None:
     """With an entry that the target lacks, the others would refuse it their votes."""
-    cluster = handing_over_amid_a_change(is_limited=is_limited)
+    cluster = handing_over_amid_a_change()
     assert cluster.terms(1) == cluster.terms(2)
     cluster.stabilise()
     assert (cluster.leader(), cluster.raft(2).term) == (2, 2)
     assert not cluster.raft(2).state.configuration.is_joint
 
 
-@pytest.mark.parametrize("is_limited", [False, True])
 @pytest.mark.parametrize("is_reported", [False, True])
-def test_a_joint_configuration_ends_after_an_aborted_transfer(
-    is_limited: bool, is_reported: bool
-) -> None:
+def test_a_joint_configuration_ends_after_an_aborted_transfer(is_reported: bool) -> None:
     """No further commit prompts the leader to end it."""
-    cluster = handing_over_amid_a_change(is_limited=is_limited)
+    cluster = handing_over_amid_a_change()
     assert cluster.take(lambda message: isinstance(message, TimeoutNow))
     cluster.crash(2)
     if is_reported:

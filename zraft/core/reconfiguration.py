@@ -86,15 +86,14 @@ def on_committed(st: RaftState) -> None:
     leadership = st.leadership
     if leadership is None or st.commit_index < leadership.noop_index:
         return
-    if leadership.transfer is not None:
-        return  # its target would lack the new entry, and could lose the election
+    if leadership.transfer is not None and leadership.transfer.resend_ms is not None:
+        return  # the target of the TimeoutNow would lack the new entry, and could lose
     configuration = st.configuration
     if configuration.index > st.commit_index:
         return  # until then, the old voters alone could still elect a leader
-    if configuration.is_joint:
-        if st.joint_limit is None or configuration.index <= st.joint_limit:
-            _append(st, final(configuration))
-    elif configuration.joining:
+    if st.may_end_joint:
+        _append(st, final(configuration))
+    elif configuration.joining and not configuration.is_joint:
         maybe_promote(st)
 
 

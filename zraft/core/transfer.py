@@ -4,11 +4,12 @@
                   │                                            │              and is elected
                   └──── election_max_ms, or the target is gone ┴──▶ aborted: this node still leads
 
-During a transfer the leader appends nothing, not even the end of a joint configuration; otherwise
-the target could lack an entry when it campaigns. The target's vote requests say that the leader
-asked for them, so nodes that still hear from the leader do not refuse them. Once a TimeoutNow has
-left, an election may be in progress that no promise of the voters prevents. So there is no lease
-for the rest of this term, even if the transfer is aborted.
+During a transfer the leader accepts no proposals; otherwise the target would never have the whole
+log. If it can end a joint configuration, it does that first. After TimeoutNow it appends nothing.
+The target's vote requests say that the leader asked for them, so nodes that still hear from the
+leader do not refuse them. Once a TimeoutNow has left, an election may be in progress that no
+promise of the voters prevents. So there is no lease for the rest of this term, even if the transfer
+is aborted.
 """
 
 from enum import Enum
@@ -92,6 +93,8 @@ def maybe_hand_over(st: RaftState, leadership: Leadership) -> None:
     if transfer.resend_ms is None:
         if progress.match_index < st.log.last_index:
             return  # with a shorter log, it could lose the election
+        if st.may_end_joint:
+            return  # a majority of the old voters may need this node, which may be stopping
         leadership.sent_timeout_now = True
         st.notices.append(TransferSent(transfer.target, st.now_ms - transfer.started_ms))
     elif st.now_ms < transfer.resend_ms:
