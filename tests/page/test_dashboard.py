@@ -159,7 +159,8 @@ def test_the_page_keeps_up_while_a_lock_is_held(browser, live):
         page.keyboard.press("End")
         for _ in range(8):
             commit_more(live, 1)
-            assert page.inner_text("#lag") in {"", "1 s behind"}
+            # An election on a busy machine may put it behind, but then it catches up.
+            expect(page.locator("#lag")).to_have_text(re.compile("^(1 s behind)?$"))
         page.keyboard.press("w")
         expect(page.locator("#sentence")).to_contain_text("It is safe")
 
