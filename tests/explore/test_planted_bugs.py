@@ -5,8 +5,7 @@ To save time, each test searches only a profile of the set that finds its bug.
 
 import pytest
 
-from zraft.core import replication, snapshots, transfer
-from zraft.core.messages import TimeoutNow
+from zraft.core import reconfiguration, replication, snapshots, transfer
 from zraft.core.progress import ProgressState
 from zraft.testing.explore.profiles import STANDARD, named
 from zraft.testing.explore.runner import explore
@@ -70,17 +69,23 @@ def test_a_crash_shows_the_harm_of_a_message_before_its_sync(bug, text, monkeypa
         assert text in explore(named(STANDARD, "all-pairs")).found[1].violation
 
 
-def repeat_timeout_now_blindly(st, leadership, hand_over=transfer.maybe_hand_over):
-    """As zraft 0.9.0 did."""
-    under_way = leadership.transfer
-    is_due = under_way.resend_ms is not None and st.now_ms >= under_way.resend_ms
+def hand_over_amid_a_change(st, leadership, hand_over=transfer.maybe_hand_over):
+    limit, st.joint_limit = st.joint_limit, 0
     hand_over(st, leadership)
-    if is_due and leadership.transfer is not None:
-        st.send(TimeoutNow(st.me, under_way.target, st.term))
+    st.joint_limit = limit
+
+
+def end_a_change_after_timeout_now(st, on_committed=reconfiguration.on_committed):
+    if (leadership := st.leadership) is not None:
+        under_way, leadership.transfer = leadership.transfer, None
+        on_committed(st)
+        leadership.transfer = under_way
 
 
 def test_a_timeout_now_that_is_repeated_after_the_end_of_a_change_is_found(monkeypatch):
-    monkeypatch.setattr(transfer, "maybe_hand_over", repeat_timeout_now_blindly)
+    """As in zraft 0.9.0, whose log could still grow after the first one."""
+    monkeypatch.setattr(transfer, "maybe_hand_over", hand_over_amid_a_change)
+    monkeypatch.setattr(reconfiguration, "on_committed", end_a_change_after_timeout_now)
     _, example = explore(named(STANDARD, "transfers-members")).found
     assert "a premature TimeoutNow" in play(example.script).violation
     assert "fires its handover timer" in example.moves[-1]
