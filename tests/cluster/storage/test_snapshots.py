@@ -139,6 +139,12 @@ def test_an_operator_takes_a_snapshot(nodes: BareNodes) -> None:
 @pytest.mark.slow
 def test_all_start_again_from_snapshot_and_log(nodes: BareNodes) -> None:
     """kill -9 for everybody: the states are what they were."""
+    fill(nodes, nodes.leader(), 2 * LOG_BYTES)
+
+    def have_snapshots() -> bool | None:
+        return all(nodes.status(name).snapshot_index for name in nodes.names) or None
+
+    wait_until("each node has a snapshot", have_snapshots, timeout_ms=10_000)
     before = equal(nodes)[0]
     for name in nodes.names:
         nodes.runs[name].kill()
