@@ -37,7 +37,9 @@ def completing_lazy_imports(class_module: str) -> Iterator[None]:
             # What the packages above the class offer is for the rest of the application.
             is_above = class_module.startswith(f"{importer}.")
             if file and not is_above and is_own_module(importer, str(file), {package}):
-                _import_if_possible(importer, name, names or ())
+                # Singly, or the first module that lacks a library would hide those after it.
+                for part in [(one,) for one in names] if names else [()]:
+                    _import_if_possible(importer, name, part)
     finally:
         if sys.get_lazy_imports_filter() is record:  # otherwise the module has set its own
             sys.set_lazy_imports_filter(earlier)

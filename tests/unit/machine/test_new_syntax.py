@@ -70,6 +70,12 @@ def test_a_lazy_module_without_its_library_stops_no_node(build_of):
     assert "lazy_app.taxes" not in build_of({"taxes.py": "import absent_library"}).modules
 
 
+def test_a_lazy_module_without_its_library_hides_no_other_of_its_statement(build_of):
+    shop = FILES["shop.py"].replace("import fees", "import charts, fees")
+    build = build_of({"shop.py": shop, "charts.py": "import absent_library"})
+    assert "lazy_app.fees" in build.modules
+
+
 @pytest.mark.parametrize("source", ["1 / 0", "raise SystemExit"])
 def test_a_lazy_module_that_fails_is_refused_with_advice_that_helps(build_of, source):
     with pytest.raises(ConfigError, match=r"lazy import of lazy_app\.taxes in lazy_app\.shop"):
