@@ -2,7 +2,7 @@
 
 import msgspec
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from zraft.core.model import Command, EntryType
@@ -31,7 +31,16 @@ def apply(replica: Replica, change: KeyChange, log_time_ms: int) -> Outcome:
     return replica.apply(replica.applied.index + 1, payload)
 
 
+# The host's key expires at 1,500 ms, and counts as revoked from the sweep at 2,000 ms on.
+EXPIRING_HOST = [
+    (AddKey(b"h" * 32, b"client", b"", 1500, 0), 0),
+    (AddKey(b"i" * 32, b"join", b"", 0, 0), 1000),
+    *[(UseInvitation(b"i" * 32, b"h" * 32), 500)] * 2,
+]
+
+
 @given(steps, st.integers(0, 30))
+@example(EXPIRING_HOST, 0)
 def test_the_leader_predicts_every_refusal_and_a_restored_copy_goes_on_alike(
     entries: list[tuple[KeyChange, int]], restored_after: int
 ) -> None:
@@ -46,7 +55,7 @@ def test_the_leader_predicts_every_refusal_and_a_restored_copy_goes_on_alike(
             restored.restore(copy.applied, list(copy.snapshot()))
             copy = restored
         log_time_ms += later_ms
-        foreseen = replica.keys.refusal(change, log_time_ms)
+        foreseen = replica.key_refusal(change, log_time_ms)
         outcome = apply(replica, change, log_time_ms)
         assert outcome.result == (foreseen.encode() or pack([]))
         assert (outcome.code is Code.OK) == (not foreseen)

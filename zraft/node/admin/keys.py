@@ -141,8 +141,7 @@ class KeyHandler:
             decode_key_change(msgspec.msgpack.encode(change))
         except DecodeError as error:
             raise ControlError("not a change of the keys", why=error.why) from None
-        replica = self._replica
-        refusal = replica.keys.refusal(change, self._raft.log_time_ms(now_ms), replica.users.by_id)
+        refusal = self._replica.key_refusal(change, self._raft.log_time_ms(now_ms))
         if refusal:
             raise ControlError(
                 refusal,
