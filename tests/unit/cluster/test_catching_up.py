@@ -100,6 +100,28 @@ def test_a_given_timeout_is_the_total_time(wait):
     assert clock.now_ms() == 120_000
 
 
+class Loading(Answers):
+    """n5 votes at once, but loads its snapshot for a minute."""
+
+    def __init__(self, build):
+        super().__init__({}, looks=0)
+        self.build = build
+
+    def statuses(self, *, timeout_ms=1_000):
+        found = super().statuses()
+        found["n1"] = replace(found["n1"], build=self.build)
+        if clock.now_ms() < 60_000:
+            found["n5"] = replace(found["n5"], applied=0)
+        return found
+
+
+@pytest.mark.parametrize("wait", [promote, join])
+@pytest.mark.parametrize(("build", "waited_ms"), [("", 0), ("shop", 60_000)])
+def test_with_classes_a_new_voter_is_awaited_until_it_has_applied_the_log(wait, build, waited_ms):
+    wait(Loading(build), JOIN_TIMEOUT_MS, [].append)
+    assert clock.now_ms() == waited_ms
+
+
 def silence_n5(cluster, build):
     statuses = cluster.statuses
 
@@ -126,6 +148,13 @@ def test_a_voter_that_may_come_back_is_awaited_and_its_removal_is_not_called_an_
     with pytest.raises(Unavailable, match="n5 does not answer") as failed:
         promote(silence_n5(cluster, "shop"), TIMEOUT_MS, [].append)
     assert failed.value.try_[-1].endswith("node remove n5    only if it is to leave the cluster")
+
+
+def test_a_join_fails_at_once_if_a_class_stops_the_new_voter():
+    cluster = silence_n5(Answers({"n5": row("n5", state="fatal")}, looks=0), "shop")
+    with pytest.raises(Unavailable, match="n5 has joined, but stopped before it had caught up"):
+        join(cluster, JOIN_TIMEOUT_MS, [].append)
+    assert clock.now_ms() == 0
 
 
 def test_a_line_of_progress_is_printed_only_if_it_has_news():

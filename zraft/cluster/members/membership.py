@@ -26,15 +26,14 @@ from zraft.cluster.health.conditions import (
     catch_up_index,
     has_stable_members,
     leader_status,
-    may_recover,
     members,
     preparation_text,
-    settled_index,
     unmet,
 )
-from zraft.cluster.health.failures import has_failed, start_commands, why_not_serving
+from zraft.cluster.health.failures import start_commands
 from zraft.cluster.health.quorum import Electorate, awaiting_snapshot, in_contact, missing_links
 from zraft.cluster.members.leadership import NOT_LEADER
+from zraft.cluster.members.new_member import check_alive, not_settled
 from zraft.errors import Conflict, ControlError, MembershipRefused, OutcomeUnknown, Unavailable
 from zraft.inputs.units import rounded_size
 from zraft.protocol.node import ChangeMembers, ChangeSpec, ControlFailure, NodeStatus, PeerStatus
@@ -271,7 +270,7 @@ class MembershipOperation:
         if may_be_done and name in self._cluster.need_help(
             self._cluster.statuses(), self._deadline
         ):
-            self._check_alive(name)
+            check_alive(self._cluster, name, self._deadline)
             self._message = f"{name} was a voter already, and does not answer"
             wait = False
         spec = ChangeSpec(kind="promote", name=name, member_id=member_id)
@@ -396,13 +395,10 @@ class MembershipOperation:
             goal = catch_up_index(leader) if goal is None else goal
             status = statuses.get(name)
             if status is None:
-                self._check_alive(name)
+                check_alive(self._cluster, name, self._deadline)
             if self._is_caught_up(leader, name, peer, goal, learner=learner):
-                # The leader sees only what a member has stored. A user's code may still reject it.
-                if leader.build and status is None:
-                    return NotYet(f"{name} does not answer")
-                if leader.build and status is not None and settled_index(status) < goal:
-                    return NotYet(f"{name} has not applied and compared its entries yet")
+                if leader.build and (not_yet := not_settled(name, status, goal)):
+                    return not_yet
                 self._report(MemberEvent(kind="promoted", name=name))
                 return self._deadline.elapsed_ms - began_ms
             event = _catching_up(name, peer, leader)
@@ -422,16 +418,6 @@ class MembershipOperation:
                 suggest("node remove", name, note=effect),
             ),
         )
-
-    def _check_alive(self, name: str) -> None:
-        """Raise Unavailable if a node has failed, and its supervisor will not start it again."""
-        row = self._cluster.table().get(name)
-        if row is not None and has_failed(row) and not may_recover(row, self._deadline.left_ms):
-            raise Unavailable(
-                f"{name} has joined, but stopped before it had caught up",
-                why=why_not_serving(row),
-                try_=suggest("logs tail", name),
-            )
 
     def _is_caught_up(
         self, leader: NodeStatus, name: str, peer: PeerStatus | None, goal: int, *, learner: bool

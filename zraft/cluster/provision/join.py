@@ -29,10 +29,11 @@ from zraft.cluster.connect.supervisors.launch import service_host
 from zraft.cluster.connect.supervisors.ownership import find_orphans
 from zraft.cluster.connect.view import NotYet, with_leader
 from zraft.cluster.control import Cluster
-from zraft.cluster.health.conditions import Statuses, preparation_text
+from zraft.cluster.health.conditions import Statuses, catch_up_index, preparation_text
 from zraft.cluster.health.quorum import failed_voters
 from zraft.cluster.lifecycle.environments import temporary_warnings
 from zraft.cluster.members.leadership import NOT_LEADER
+from zraft.cluster.members.new_member import check_alive, not_settled
 from zraft.cluster.provision.join_listener import JoinListener
 from zraft.config import Machine
 from zraft.errors import (
@@ -526,7 +527,7 @@ class JoinOperation:
     def _wait_until_voter(
         self, cluster: Cluster, node: MemberRecord, *, changed: bool
     ) -> JoinResult:
-        """Wait until this host's node votes.
+        """Wait until this host's node votes, and can confirm the results of classes.
 
         Raises:
             Unavailable: timed out; catching up continues in the background.
@@ -556,6 +557,8 @@ class JoinOperation:
             f"{node.name} has joined, but does not vote",
             try_=(suggest("cluster status"), "the same command again: it resumes the join"),
         )
+        if leader.build:
+            self._wait_until_settled(cluster, node.name, catch_up_index(leader))
         return JoinResult(
             cluster=cluster.name,
             node=node.name,
@@ -569,6 +572,21 @@ class JoinOperation:
             changed=changed,
             elapsed_ms=self._deadline.elapsed_ms,
             snapshot=covered > 0,
+        )
+
+    def _wait_until_settled(self, cluster: Cluster, name: str, goal: int) -> None:
+        """Wait until the node has run the log. Before that, commands cannot spare another voter."""
+
+        def settled(statuses: Statuses) -> NotYet | None:
+            if (status := statuses.get(name)) is None:
+                check_alive(cluster, name, self._deadline)
+            return not_settled(name, status, goal)
+
+        cluster.watch(
+            settled,
+            self._deadline,
+            f"{name} has joined, but did not catch up",
+            waiting=lambda not_yet: self._report(JoinEvent("catching-up", not_yet.why)),
         )
 
 
