@@ -7,6 +7,7 @@ deploy has checked, and on each node at another time.
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from traceback import walk_tb
 
 from zraft.errors import ConfigError
 from zraft.machine.own_modules import file_of, is_own_module
@@ -22,6 +23,7 @@ def completing_lazy_imports(class_module: str) -> Iterator[None]:
         yield
         return
     pending: list[tuple[str, str, tuple[str, ...] | None]] = []
+    failed: set[str] = set()
     earlier = sys.get_lazy_imports_filter()
     package = class_module.partition(".")[0]
 
@@ -39,15 +41,24 @@ def completing_lazy_imports(class_module: str) -> Iterator[None]:
             if file and not is_above and is_own_module(importer, str(file), {package}):
                 # Singly, or the first module that lacks a library would hide those after it.
                 for part in [(one,) for one in names] if names else [()]:
-                    _import_if_possible(importer, name, part)
+                    _import_if_possible(importer, name, part, failed)
     finally:
+        for name in failed:
+            sys.modules.pop(name, None)
         if sys.get_lazy_imports_filter() is record:  # otherwise the module has set its own
             sys.set_lazy_imports_filter(earlier)
 
 
-def _import_if_possible(importer: str, name: str, names: tuple[str, ...]) -> None:
+def _import_if_possible(importer: str, name: str, names: tuple[str, ...], failed: set[str]) -> None:
     try:
         __import__(name, fromlist=names)
+    except ModuleNotFoundError as error:
+        # A module that got halfway may raise something else if it runs again. None prevents that.
+        for frame, _ in walk_tb(error.__traceback__):
+            module = frame.f_globals.get("__name__")
+            if frame.f_code.co_name == "<module>" and module and module not in sys.modules:
+                sys.modules[module] = None  # type: ignore[assignment]
+                failed.add(module)
     except ImportError:
         return  # it may be lazy because only the application has that library
     except SyntaxError:

@@ -76,6 +76,13 @@ def test_a_lazy_module_without_its_library_hides_no_other_of_its_statement(build
     assert "lazy_app.fees" in build.modules
 
 
+@pytest.mark.parametrize("imports", ["a, b", "a\nlazy from .charts import b"])
+def test_a_lazy_module_without_its_library_runs_only_once(build_of, imports):
+    shop = FILES["shop.py"] + f"lazy from .charts import {imports}\n"
+    charts = "from . import rates\ndel rates.RATE\nimport absent_library"
+    assert "lazy_app.charts" not in build_of({"shop.py": shop, "charts.py": charts}).modules
+
+
 @pytest.mark.parametrize("source", ["1 / 0", "raise SystemExit"])
 def test_a_lazy_module_that_fails_is_refused_with_advice_that_helps(build_of, source):
     with pytest.raises(ConfigError, match=r"lazy import of lazy_app\.taxes in lazy_app\.shop"):
