@@ -23,7 +23,7 @@ from zlib import crc32
 
 from zraft.core.model import EntryType
 from zraft.machine.apply import OnError, restore_safely, snapshot_safely
-from zraft.machine.authorized_keys import KeyChange, KeyTable
+from zraft.machine.authorized_keys import KeyChange, KeyTable, UseInvitation
 from zraft.machine.base import Ctx, StateMachine, Steps, run_steps
 from zraft.machine.digests import DigestHistory
 from zraft.machine.hashing import MASK, MULTIPLIER
@@ -206,7 +206,8 @@ class ReplicaState:
 
     def key_refusal(self, change: KeyChange, log_time_ms: int) -> str:
         """Return why an entry of this log time would refuse a change of the keys; or empty."""
-        if log_time_ms >= self._next_sweep_ms:  # expired keys are revoked before it is applied
+        # A sweep may revoke the host's key first. Other refusals check the expiry themselves.
+        if isinstance(change, UseInvitation) and log_time_ms >= self._next_sweep_ms:
             swept = KeyTable.thaw([self.keys.freeze()])
             swept.sweep(log_time_ms)
             if refusal := swept.refusal(change, log_time_ms, self.users.by_id):
