@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Generator, Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -69,7 +69,7 @@ def _zraft_no_other_cluster(request: pytest.FixtureRequest) -> Iterator[None]:
     A plugin's autouse fixture comes first. Starting the cluster here would be too early for the
     fixtures that prepare its environment.
     """
-    if "zraft_cluster" not in request.fixturenames:
+    if "_zraft_own_cluster" not in request.fixturenames:
         yield
         return
     from zraft.client.net.redirection import redirect
@@ -79,7 +79,14 @@ def _zraft_no_other_cluster(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 @pytest.fixture
-def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
+def _zraft_own_cluster() -> None:
+    """Tell this plugin's `zraft_cluster` from a project's fixture of the same name."""
+
+
+@pytest.fixture
+def zraft_cluster(
+    request: pytest.FixtureRequest, _zraft_own_cluster: None
+) -> Iterator[CheckedCluster]:
     """A cluster of real processes with a leader, for one test; a `zraft.checked.CheckedCluster`.
 
         @pytest.mark.zraft(objects=[Inventory], nodes=3)
@@ -131,8 +138,8 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Add the cluster's last events to the report of a failed test, and how to inspect it."""
     report = yield
-    cluster = getattr(item, "funcargs", {}).get("zraft_cluster")
-    if cluster is not None and report.failed and call.when == "call":
+    cluster: Any = getattr(item, "funcargs", {}).get("zraft_cluster")
+    if hasattr(cluster, "last_events") and report.failed and call.when == "call":
         item.stash[HAS_FAILED] = True
         title = f"cluster {cluster.name}: its last {EVENTS} events"
         report.sections.append((title, cluster.last_events(EVENTS)))

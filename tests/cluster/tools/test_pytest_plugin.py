@@ -133,6 +133,34 @@ def test_with_the_fixture(early, zraft_cluster, client):
 def test_without_it(client):
     assert client.kv.get("order") == b"paid"
 """
+OVERRIDDEN = """
+import os, pytest
+
+@pytest.fixture(scope="session")
+def zraft_cluster():
+    os.environ["ZRAFT_CLUSTER"] = "shared"
+    return "shared"
+
+def test_own(zraft_cluster):
+    assert os.environ["ZRAFT_CLUSTER"] == "shared"
+
+def test_failure(zraft_cluster):
+    assert False
+"""
+EXTENDED = """
+import os, pytest
+
+@pytest.fixture
+def early():
+    return os.environ["ZRAFT_CLUSTER"]
+
+@pytest.fixture
+def zraft_cluster(zraft_cluster):
+    return zraft_cluster
+
+def test_extended(early, zraft_cluster):
+    assert early == "request-zraft_cluster-first"
+"""
 PLAIN = """
 import sys
 
@@ -207,6 +235,13 @@ def test_no_fixture_of_a_test_reaches_the_real_cluster(pytester: pytest.Pytester
         result.stdout.fnmatch_lines(["*not deterministic*", "read its logs: *"])
         (kept,) = place.state.iterdir()
         Cluster.open(kept.name, place.environ).down(purge=True)
+
+
+def test_a_project_may_replace_or_extend_the_fixture(pytester: pytest.Pytester) -> None:
+    """Only the plugin's own fixture keeps a test from other clusters."""
+    with home() as place:
+        run(pytester, place, OVERRIDDEN).assert_outcomes(passed=1, failed=1)
+        run(pytester, place, EXTENDED, "--zraft-nodes=1").assert_outcomes(passed=1)
 
 
 def test_runs_that_do_not_use_it_import_nothing_of_it(pytester: pytest.Pytester) -> None:
