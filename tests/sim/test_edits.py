@@ -347,6 +347,19 @@ def test_a_power_cut_may_take_the_votes_for_the_results_of_a_silent_leader(monke
         replay_beside_a_hung_leader(hangs_ms=3000, power=True)
 
 
+def test_a_power_cut_excuses_no_result_that_its_member_has_settled_again():
+    with planted("record-kept-in-memory"):
+        shop = Shop()
+        shop.charge()
+        shop.kill(shop.other, power=True)
+        run(shop.world, 1000)
+        shop.charge()
+        shop.edit()
+        shop.kill()
+        with pytest.raises(AssertionError, match="a result has changed"):
+            run(shop.world, 4000)
+
+
 def test_a_comment_and_a_kill_stop_no_node():
     kill_all_after_a_comment()
 

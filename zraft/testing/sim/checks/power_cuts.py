@@ -26,7 +26,7 @@ class PowerCuts:
 
     def __init__(self) -> None:
         self._members: dict[MemberId, _Member] = defaultdict(_Member)
-        self._lost: list[range] = []
+        self._lost: list[tuple[_Member, range]] = []
 
     def on_iteration(
         self, me: MemberId, applied_index: int, settled_index: int, now_us: int
@@ -42,9 +42,9 @@ class PowerCuts:
     def on_cut(self, me: MemberId) -> None:
         """Note that a member has lost power."""
         member = self._members[me]
-        self._lost.append(range(member.synced_index + 1, member.applied_index + 1))
+        self._lost.append((member, range(member.synced_index + 1, member.applied_index + 1)))
         member.settled_index, member.next_sync = member.synced_index, (0, member.synced_index)
 
     def may_have_lost(self, index: int) -> bool:
-        """Return whether any member may have lost its record of an entry's result."""
-        return any(index in entries for entries in self._lost)
+        """Return whether a member may have lost its record of a result, and has no new one."""
+        return any(index in lost and index > member.settled_index for member, lost in self._lost)
