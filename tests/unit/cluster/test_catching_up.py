@@ -103,13 +103,14 @@ def test_a_given_timeout_is_the_total_time(wait):
 class Loading(Answers):
     """n5 votes at once, but loads its snapshot for a minute."""
 
-    def __init__(self, build):
+    def __init__(self, build, own_build=None):
         super().__init__({}, looks=0)
-        self.build = build
+        self.build, self.own_build = build, own_build or build
 
     def statuses(self, *, timeout_ms=1_000):
         found = super().statuses()
         found["n1"] = replace(found["n1"], build=self.build)
+        found["n5"] = replace(found["n5"], build=self.own_build)
         if clock.now_ms() < 60_000:
             found["n5"] = replace(found["n5"], applied=0)
         return found
@@ -120,6 +121,13 @@ class Loading(Answers):
 def test_with_classes_a_new_voter_is_awaited_until_it_has_applied_the_log(wait, build, waited_ms):
     wait(Loading(build), JOIN_TIMEOUT_MS, [].append)
     assert clock.now_ms() == waited_ms
+
+
+@pytest.mark.parametrize(("own_build", "warnings"), [("shop", 0), ("edited", 1)])
+def test_a_join_warns_if_the_new_voter_runs_other_code(own_build, warnings):
+    told = []
+    join(Loading("shop", own_build), JOIN_TIMEOUT_MS, told.append)
+    assert sum(text.startswith("n5 runs other code than n1") for text in told) == warnings
 
 
 def silence_n5(cluster, build):

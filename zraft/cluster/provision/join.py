@@ -558,7 +558,7 @@ class JoinOperation:
             try_=(suggest("cluster status"), "the same command again: it resumes the join"),
         )
         if leader.build:
-            self._wait_until_settled(cluster, node.name, catch_up_index(leader))
+            self._wait_until_settled(cluster, node.name, leader)
         return JoinResult(
             cluster=cluster.name,
             node=node.name,
@@ -574,20 +574,26 @@ class JoinOperation:
             snapshot=covered > 0,
         )
 
-    def _wait_until_settled(self, cluster: Cluster, name: str, goal: int) -> None:
+    def _wait_until_settled(self, cluster: Cluster, name: str, leader: NodeStatus) -> None:
         """Wait until the node has run the log. Before that, commands cannot spare another voter."""
 
-        def settled(statuses: Statuses) -> NotYet | None:
+        def settled(statuses: Statuses) -> NodeStatus | NotYet | None:
             if (status := statuses.get(name)) is None:
                 check_alive(cluster, name, self._deadline)
-            return not_settled(name, status, goal)
+            return not_settled(name, status, catch_up_index(leader)) or status
 
-        cluster.watch(
+        own = cluster.watch(
             settled,
             self._deadline,
             f"{name} has joined, but did not catch up",
             waiting=lambda not_yet: self._report(JoinEvent("catching-up", not_yet.why)),
         )
+        if own is not None and own.build != leader.build:
+            warning = (
+                f"{name} runs other code than {leader.name}, and stops if a command gives it"
+                " another result. To see the difference: " + suggest("cluster status")
+            )
+            self._report(JoinEvent("warning", cluster.advisor.render(warning)))
 
 
 def _with_own_objects(offer: JoinOffer) -> JoinOffer:
