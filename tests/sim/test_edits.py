@@ -360,6 +360,18 @@ def test_a_power_cut_excuses_no_result_that_its_member_has_settled_again():
             run(shop.world, 4000)
 
 
+def test_a_leader_that_starts_without_a_voter_waits_for_it_only_once():
+    shop = Shop(think_us=MS, timeout_ms=500)
+    shop.do(shop.user.keep_down(shop.other))
+    shop.client.is_charging = True
+    run(shop.world, 100)
+    shop.kill(shop.leader, shop.follower)
+    run(shop.world, 3000)
+    charges = shop.client.charges
+    run(shop.world, 500)
+    assert shop.client.charges > charges + 10
+
+
 def test_a_comment_and_a_kill_stop_no_node():
     kill_all_after_a_comment()
 

@@ -326,6 +326,9 @@ class ResultVerifier:
             is_new = self._recorder.common_build != self.build
             if is_new and not (self.is_starting or self.builds_may_differ):
                 self._recorder.adopt_build()
+        elif self.is_starting and st.leadership is not None:
+            # Under steady commands, no iteration may end with all of them settled.
+            self.is_starting = st.log.term(self.settled_index) != st.term
         awaits_quorum = self._promised_index > 0 or self.early.polls > 0
         if st.configuration.is_joint:
             call_index = self._replica.last_call_index
