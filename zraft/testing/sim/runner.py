@@ -432,7 +432,8 @@ class Simulation:
         edits = self.world.edits
         if edits is not None:
             edits.end()
-            self._wait("an end of the last edit", EDIT_US * len(healed), lambda: edits.is_done)
+            limit_us = EDIT_US * len(healed) + self._missing_us(healed)
+            self._wait("an end of the last edit", limit_us, lambda: edits.is_done)
 
     def _await_members(self, healed: list[SimNode]) -> list[SimNode]:
         """Wait until no log has an unfinished change of membership; return the healed members.
