@@ -2,7 +2,7 @@
 # docs/operate/compose.md has the commands for both.
 
 x-host: &host
-  image: ${ZRAFT_IMAGE:-zraft:0.15.0}  # name an image with your classes in the file .env
+  image: ${ZRAFT_IMAGE:-zraft:0.16.0}  # name an image with your classes in the file .env
   restart: unless-stopped
   stop_grace_period: 60s
 

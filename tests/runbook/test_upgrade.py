@@ -27,6 +27,19 @@ def test_no_old_process_is_left_on_any_host_and_there_is_a_way_back(tmp_path):
         site.a.sh(backup.command.replace("zraft", old, 1))
         assert site.a.json("cluster", "status")["failure_tolerance"] == 1
 
+        for host, node in ((site.a, "n1"), (site.b, "n2")):  # the level waits for the third
+            host.sh(f"zraft cluster up && zraft node restart {node}")
+            host.sh("zraft cluster wait --for converged")
+        site.a.sh("zraft kv put hello again && zraft snapshot take && zraft kv put later too")
+        stop, *way_back = recipe("Downgrade, or roll back an upgrade")
+        for host in (site.a, site.b):
+            host.sh(stop.command)
+            for step in way_back:
+                host.sh(step.command.replace("zraft", old, 1))
+        nodes = site.a.json("cluster", "status")["nodes"]
+        assert {node["version"] for node in nodes} == {LAST.version}
+        assert site.c.sh(f"{old} kv get hello && {old} kv get later") == "again\ntoo\n"
+
         site.run(steps)
         views = [
             stack.enter_context(contextlib.closing(ClusterView.open("default", host.environ)))
@@ -39,14 +52,4 @@ def test_no_old_process_is_left_on_any_host_and_there_is_a_way_back(tmp_path):
             return (nodes, supervisors) == ({(__version__, NEWEST.number)}, {__version__}) or None
 
         wait_until("all nodes and supervisors are new", upgraded, timeout_ms=30_000)
-        assert site.c.sh("zraft kv get hello") == "world\n"
-
-        site.a.sh("zraft kv put hello again && zraft snapshot take && zraft kv put later too")
-        stop, *steps = recipe("Downgrade, or roll back an upgrade")
-        for host in (site.a, site.b, site.c):
-            host.sh(stop.command)
-            for step in steps:
-                host.sh(step.command.replace("zraft", old, 1))
-        nodes = site.a.json("cluster", "status")["nodes"]
-        assert {node["version"] for node in nodes} == {LAST.version}
-        assert site.c.sh(f"{old} kv get hello && {old} kv get later") == "again\ntoo\n"
+        assert site.c.sh("zraft kv get hello") == "again\n"

@@ -22,6 +22,8 @@ level N: a command of level N+1 is refused exactly as an older version would ref
     9       0.9.0           exceptions in results that depend on no version of msgspec or msgpack;
                             a hold names the code that it waits for; a class may change its commands
                             without a hold
+    10      0.16.0          a session's write names the earlier ones that its client has given up;
+                            a command that puts a subclass of dict into a field is refused
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
 LEVEL entry (`zraft.node.server.members.levels`), and from the entry after it the new level is in
@@ -55,7 +57,7 @@ class Level(NamedTuple):
 
 
 FIRST = Level(1, "0.1.0")
-NEWEST = Level(9, "0.9.0")
+NEWEST = Level(10, "0.16.0")
 _BETWEEN = (
     Level(2, "0.2.0"),
     Level(3, "0.3.0"),
@@ -64,6 +66,7 @@ _BETWEEN = (
     Level(6, "0.6.0"),
     Level(7, "0.7.0"),
     Level(8, "0.8.0"),
+    Level(9, "0.9.0"),
 )
 _LEVELS = {level.number: level for level in (FIRST, *_BETWEEN, NEWEST)}
 
@@ -171,6 +174,9 @@ WITH_ROLLOUTS = 9
 
 WITH_FREE_COMMANDS = 9
 """The level from which digests, and not signatures, decide whether a class may run the log."""
+
+WITH_PLAIN_DICTS = 10
+"""The level from which a command is refused if a field would forget its subclass of dict."""
 
 REVISION_NS = 10_000
 """A restore skips one revision for each such time: no cluster sustains 100,000 a second."""

@@ -15,7 +15,7 @@
   hosts: zraft
   become: true
   vars:
-    version: 0.15.0
+    version: 0.16.0
     own_wheel: zraft-{{ version }}-py3-none-any.whl
     class_wheels: "{{ wheels | default([]) }}"
     # A directory for each set of wheels: a running process may still import modules of its own.

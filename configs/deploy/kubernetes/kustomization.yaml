@@ -10,4 +10,4 @@ resources:
 images:
   - name: zraft
     newName: zraft  # registry.example/zraft
-    newTag: 0.15.0
+    newTag: 0.16.0

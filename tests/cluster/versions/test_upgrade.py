@@ -14,7 +14,15 @@ from tests.cluster.following import wait_for_problem
 from tests.cluster.harness import LiveCluster, wait_until
 from tests.cluster.supervised import NAME, home
 from tests.cluster.writers import writers_on
-from tests.releases.programs import COMMAND, LAST, ROOT, python, unpack, with_oldest_libraries
+from tests.releases.programs import (
+    COMMAND,
+    LAST,
+    ROOT,
+    python,
+    release,
+    unpack,
+    with_oldest_libraries,
+)
 from tests.support import careless
 from tests.support.accounts import Project
 from tests.support.shops import STEADY, ShopProject, source
@@ -27,13 +35,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.needs("history")]
 ALARMS = "apply.failed", "digest.", "node.failed", "process.", "repair.", "replay.", "tables."
 
 
-@pytest.mark.parametrize(
-    "how",
-    [
-        "in place",
-        pytest.param("from 3.11", marks=[pytest.mark.slow, pytest.mark.needs("python-3.11")]),
-    ],
-)
+@pytest.mark.parametrize("how", ["in place", pytest.param("elsewhere", marks=pytest.mark.slow)])
 def test_a_rolling_upgrade_from_the_last_release_fails_no_write(how, tmp_path: Path) -> None:
     """In place, its supervisor and nodes run while their files change; clients notice nothing."""
     last = LAST
@@ -137,8 +139,9 @@ class Sums(zraft.Replicated):
 
 @pytest.mark.slow
 @pytest.mark.needs("python-3.11")
-def test_classes_reach_a_newer_python_only_by_a_deploy(tmp_path):
-    before = with_oldest_libraries(unpack(LAST, tmp_path / "before"), LAST)
+def test_classes_reach_a_newer_python_only_after_a_clean_stop(tmp_path):
+    last_on_3_11 = release("0.14.0")
+    before = with_oldest_libraries(unpack(last_on_3_11, tmp_path / "before"), last_on_3_11)
     with home() as place:
         old = Project(place)
         new = copy.copy(old)
@@ -155,14 +158,8 @@ def test_classes_reach_a_newer_python_only_by_a_deploy(tmp_path):
         new.run("cluster down --here")
         old.run("cluster up", **on_3_11)
 
+        old.run("cluster down", **on_3_11)
         new.run("cluster up")
-        pids = [node["pid"] for node in new.json("cluster status")["nodes"]]
-        refused = new.run("cluster restart --rolling", exits=78)
-        assert "with Python 3.15 instead of 3.11; nothing was changed" in refused
-        assert "try: zraft -C t cluster deploy" in refused
-        assert [node["pid"] for node in new.json("cluster status")["nodes"]] == pids
-
-        new.run("cluster deploy")
         assert new.json("call Sums.add")["result"] == [0.9999999999999999, 1.0]
         new.run("cluster restart --rolling")
 

@@ -2,7 +2,7 @@
 # the Secret NAME-keys, and the volume claim NAME-backups.
 
 # The image of the hosts and the jobs. Give each release's image a name of its own.
-image: zraft:0.15.0
+image: zraft:0.16.0
 # The names of the Secrets with which to pull it.
 imagePullSecrets: []
 # Your classes, such as [bank:Account].
