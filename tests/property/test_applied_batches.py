@@ -58,7 +58,10 @@ def draw_frame(rng, index, sessions):
             continue
         sessions[session] += 1
         sequence = max(1, sessions[session] - (rng.randrange(30) if rng.random() < 0.05 else 0))
-        yield Command(body, EntryType.COMMAND, session, sequence, max(0, sessions[session] - 20))
+        command = Command(
+            body, EntryType.COMMAND, session, sequence, max(0, sessions[session] - 20)
+        )
+        yield command.after_giving_up(sequence // 50 + (at % 97 == 0))  # some overtake others
 
 
 def draw_log(level, seed, length=2500):

@@ -46,7 +46,14 @@ from zraft.machine.session_ops import (
 from zraft.machine.sessions import Session, SessionTable, StoredResult
 from zraft.protocol import wire
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
-from zraft.protocol.entries import EntryCodec, decode_configuration, decode_entry, pack, unpack
+from zraft.protocol.entries import (
+    Entry,
+    EntryCodec,
+    decode_configuration,
+    decode_entry,
+    pack,
+    unpack,
+)
 
 STRANGE: list[Any] = [
     None,
@@ -139,7 +146,7 @@ def frozen_sessions() -> list[bytes]:
     """Return the chunks of a table with one session, in which one result is kept."""
     table = SessionTable()
     table.run(3, 0, (0, 0, encode_open(SessionLimits())))
-    begun = table.begin(3, 1, 1, 0)
+    begun = table.begin(Entry(1, 1, 0, 3, 1, 1, b""))
     assert isinstance(begun, Session)
     table.keep(begun, 1, StoredResult(4, Code.OK, b"result"))
     return list(table.freeze())

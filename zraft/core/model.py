@@ -129,26 +129,33 @@ class Command(_CommandFields):
     """Whose rights it needs; 0 for no check. This is no field, because programs unpack those."""
     stamp_ms = 0
     """The leader's wall clock, for a user's code; 0 for none. This is no field either."""
+    given_up = 0
+    """How many writes its client had given up when it sent this one. Nor is this a field."""
     is_plain = True
     """Whether it has only its fields."""
 
     def of_user(self, user: int) -> Command:
         """Return the same command for a user."""
-        command = new_record(_LongerCommand, self)
-        command.user = user
-        command.stamp_ms = self.stamp_ms
-        return command
+        return self._longer(user, self.stamp_ms, self.given_up)
 
     def stamped(self, stamp_ms: int) -> Command:
         """Return the same command with a reading of the wall clock."""
+        command = new_record(_LongerCommand, self)  # `_longer`, without a call for each command
+        command.user, command.stamp_ms, command.given_up = self.user, stamp_ms, self.given_up
+        return command
+
+    def after_giving_up(self, given_up: int) -> Command:
+        """Return the same command of a client that has given up this many writes."""
+        return self._longer(self.user, self.stamp_ms, given_up)
+
+    def _longer(self, user: int, stamp_ms: int, given_up: int) -> Command:
         command = new_record(_LongerCommand, self)
-        command.user = self.user
-        command.stamp_ms = stamp_ms
+        command.user, command.stamp_ms, command.given_up = user, stamp_ms, given_up
         return command
 
 
 class _LongerCommand(Command):
-    """A command with room for its own `user` and `stamp_ms`."""
+    """A command with room for its own `user`, `stamp_ms` and `given_up`."""
 
     is_plain = False
 

@@ -22,7 +22,7 @@ level N: a command of level N+1 is refused exactly as an older version would ref
     9       0.9.0           exceptions in results that depend on no version of msgspec or msgpack;
                             a hold names the code that it waits for; a class may change its commands
                             without a hold
-    10      0.16.0          a session's write names the earlier ones that its client has given up;
+    10      0.16.0          a write that its client has given up cannot follow a later one;
                             a command that puts a subclass of dict into a field is refused
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
@@ -174,6 +174,9 @@ WITH_ROLLOUTS = 9
 
 WITH_FREE_COMMANDS = 9
 """The level from which digests, and not signatures, decide whether a class may run the log."""
+
+WITH_GIVEN_UP = 10
+"""The level from which a session refuses a late copy of a write that its client has given up."""
 
 WITH_PLAIN_DICTS = 10
 """The level from which a command is refused if a field would forget its subclass of dict."""

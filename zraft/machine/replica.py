@@ -265,13 +265,11 @@ class Replica(ReplicaState):
         stack = BatchStack() if needs_guard else None
         results = self._batch_results = []
         for index, entry in enumerate(batch, first_index):
-            _, term, log_time_ms, session, sequence, ack_below, body, user, stamp_ms = entry
+            _, term, log_time_ms, session, sequence, _, body, user, stamp_ms, _ = entry
             ctx = new_record(Ctx, (index, term, log_time_ms))
             if is_guarded:  # only a user's code has stamps
                 ctx.stamp_ms = stamp_ms
-            begun = (
-                sessions.begin(session, sequence, ack_below, log_time_ms, user) if session else None
-            )
+            begun = sessions.begin(entry) if session else None
             if isinstance(begun, StoredResult):
                 ran_at, code, result = begun
             else:
@@ -311,15 +309,13 @@ class Replica(ReplicaState):
         created, store_digest = store.created, store.digest()  # no call changes the store
         results = self._batch_results = []
         for index, entry in enumerate(entries, first_index):
-            kind, term, log_time_ms, session, sequence, ack_below, body, user, stamp_ms = entry
+            kind, term, log_time_ms, session, sequence, _, body, user, stamp_ms, _ = entry
             is_call = kind == _COMMAND and body.startswith(CALL_HEAD)  # `is_addressed`
             if not is_call or term != batch_term or log_time_ms >= next_sweep_ms:
                 break
             ctx = new_record(Ctx, (index, term, log_time_ms))
             ctx.stamp_ms = stamp_ms
-            begun = (
-                sessions.begin(session, sequence, ack_below, log_time_ms, user) if session else None
-            )
+            begun = sessions.begin(entry) if session else None
             if isinstance(begun, StoredResult):
                 ran_at, code, result = begun
             else:
@@ -381,15 +377,11 @@ class Replica(ReplicaState):
         self, index: int, entry: Entry, batcher: AppliesBatches[Write]
     ) -> Steps[BatchOutcome]:
         """Apply a command of the store that may take long, as a batch of one."""
-        _, term, log_time_ms, session, sequence, ack_below, body, user, _ = entry
+        _, term, log_time_ms, session, sequence, _, body, user, _, _ = entry
         ctx = new_record(Ctx, (index, term, log_time_ms))
         if log_time_ms >= self._next_sweep_ms:
             self._sweep(log_time_ms)
-        begun = (
-            self.sessions.begin(session, sequence, ack_below, log_time_ms, user)
-            if session
-            else None
-        )
+        begun = self.sessions.begin(entry) if session else None
         if isinstance(begun, StoredResult):
             return self._finish(ctx, _COMMAND, *begun)
         if user and (refusal := self.guard.command_refusal(user, body)):

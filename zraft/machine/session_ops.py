@@ -6,7 +6,8 @@
     resolve   [4]                                    → [fate, index, code, result]
 
 The entry's header holds the session, and the sequence to resolve. Clients send the same bodies,
-except that they open a session with `[1]` alone. The leader then inserts the values of its own
+except that they open a session with `[1]`, or with `[1, predecessor]` if it replaces another one.
+The leader then moves the predecessor into the header, and inserts the values of its own
 configuration. So the values are in the log, and all nodes use the same ones.
 """
 
@@ -54,9 +55,9 @@ class Resolution(NamedTuple):
     result: bytes = b""
 
 
-def encode_op(op: SessionOp) -> bytes:
+def encode_op(op: SessionOp, predecessor: int = 0) -> bytes:
     """Return the body that a client sends."""
-    return pack([int(op)])
+    return pack([int(op), predecessor] if predecessor else [int(op)])
 
 
 def encode_open(terms: SessionLimits) -> bytes:

@@ -6,7 +6,13 @@ part of the replicated state: only applied entries change it.
 
     unknown or expired session; a sequence below `ack_below`      refused, never run
     a sequence that was run before                                the stored result, even a refusal
+    a `given_up` below the session's                              refused; its client may retry
     any other                                                     run; its result is stored
+
+Each command says how many writes its client had *given up*, by a timeout or a cancellation, when it
+sent this copy. The session keeps the highest such number, and passes it on to the sessions that it
+has replaced. So a late copy of a write that was given up cannot undo a later write. A write that
+its client still waits for loses only that copy: the next one has the new number.
 
 A session belongs to the user who opened it. To other users it is unknown.
 
@@ -41,7 +47,7 @@ from zraft.machine.session_ops import (
     decode_terms,
     encode_resolution,
 )
-from zraft.protocol.client import ANONYMOUS, Code
+from zraft.protocol.client import ANONYMOUS, OVERTAKEN, Code
 from zraft.protocol.entries import Entry, naturals, pack, unpack
 
 RESULT_OVERHEAD_BYTES = 200  # roughly what a kept result costs besides its bytes
@@ -53,7 +59,8 @@ EXPIRED_TEXT = b"the session is unknown, expired or closed, or its client needs 
 
 _RESULT = attrgetter("result")
 _SEQUENCE = attrgetter("sequence")
-_USE = attrgetter("log_time_ms", "session", "ack_below", "user")  # alike within a client's frame
+_USE = attrgetter("log_time_ms", "session", "ack_below", "user", "given_up")  # alike in a frame
+_GIVEN_UP_SHIFT = 40  # in the hash
 _CODES = frozenset(Code)
 _OK = Code.OK  # faster than through the class
 
@@ -67,6 +74,7 @@ class StoredResult(NamedTuple):
 
 
 EXPIRED = StoredResult(0, Code.SESSION_EXPIRED, EXPIRED_TEXT)
+_OVERTAKEN = StoredResult(0, Code.BUSY, OVERTAKEN)
 
 
 class Run(NamedTuple):
@@ -92,6 +100,8 @@ class Session:
     weight: int = 0  # factor for the session's numbers in the hash
     owner: int = 0
     runs: list[Run] = field(default_factory=list)  # later results, with ever higher sequences
+    given_up: int = 0
+    predecessor: int = 0  # the session of the same client that this one has replaced
 
     def __post_init__(self) -> None:
         self.weight = (self.session_id + self.owner * MULTIPLIER) * MULTIPLIER & MASK
@@ -121,6 +131,8 @@ class SessionTable:
         self._max_bytes = SessionLimits().max_bytes
         self.kept_bytes = 0
         self.digest = 0
+        self.heeds_given_up = False
+        """Whether the level in force has the rule for writes that were given up."""
 
     def __len__(self) -> int:
         return len(self._table)
@@ -163,7 +175,8 @@ class SessionTable:
         except DecodeError as error:
             return StoredResult(index, Code.INVALID, error.what.encode())
         if terms is not None:
-            self._open(index, log_time_ms, terms, user if user > ANONYMOUS else 0)
+            owner = user if user > ANONYMOUS else 0
+            self._open(Session(index, terms.ttl_ms, log_time_ms, owner=owner), terms, session_id)
             return StoredResult(index, Code.OK, pack([terms.ttl_ms]))
         session = self.use(session_id, log_time_ms, user)
         if session is None:
@@ -177,13 +190,15 @@ class SessionTable:
             )
         return StoredResult(index, Code.OK, pack(result))
 
-    def _open(self, index: int, log_time_ms: int, terms: SessionLimits, owner: int) -> None:
+    def _open(self, session: Session, terms: SessionLimits, predecessor: int) -> None:
+        earlier = self._table.get(predecessor)
+        if self.heeds_given_up and earlier is not None and earlier.owner == session.owner:
+            session.predecessor = predecessor
         self._max_bytes = terms.max_bytes
         while len(self._table) >= terms.max_sessions:
             self._drop(next(iter(self)))
-        session = Session(index, terms.ttl_ms, log_time_ms, owner=owner)
-        self._table[index] = self._newest = session
-        self._mix(session, log_time_ms + 1)
+        self._table[session.session_id] = self._newest = session
+        self._mix(session, _number(session))
         self._evict()
 
     def _resolve(self, session: Session, sequence: int, index: int) -> Resolution:
@@ -214,14 +229,13 @@ class SessionTable:
         self._mix(session, change)
         return session
 
-    def begin(
-        self, session_id: int, sequence: int, ack_below: int, log_time_ms: int, user: int = 0
-    ) -> Session | StoredResult:
+    def begin(self, entry: Entry) -> Session | StoredResult:
         """Return the session in which to run a command, or the outcome that is already known.
 
         The caller stores the result in a returned session with `keep`. This is on the path of every
         write, so it repeats the code of `use` in order to change the hash only once.
         """
+        _, _, log_time_ms, session_id, sequence, ack_below, _, user, _, given_up = entry
         session = self._table.get(session_id)
         if session is None or (user and ANONYMOUS < user != session.owner):
             return EXPIRED
@@ -242,10 +256,25 @@ class SessionTable:
             found = EXPIRED
         elif sequence in session.results:
             found = session.results[sequence]
+        elif given_up != session.given_up and self._is_overtaken(session, entry):
+            found = _OVERTAKEN
         else:
             change += sequence
         self.digest = (self.digest + session.weight * change) & MASK
         return found
+
+    def _is_overtaken(self, session: Session, entry: Entry) -> bool:
+        """Return whether a command's `given_up` is outdated, and record it if it is newer."""
+        if not (self.heeds_given_up and entry.ack_below):  # another client cannot know the number
+            return False
+        if entry.given_up < session.given_up:
+            return True
+        earlier: Session | None = session
+        while earlier is not None and earlier.given_up < entry.given_up:
+            self._mix(earlier, entry.given_up - earlier.given_up << _GIVEN_UP_SHIFT)
+            earlier.given_up = entry.given_up
+            earlier = self._table.get(earlier.predecessor)
+        return False
 
     def keep(self, session: Session, sequence: int, kept: StoredResult) -> None:
         """Store a result until it is acknowledged. Beyond `max_bytes`, evict old sessions."""
@@ -255,16 +284,17 @@ class SessionTable:
             self._evict()
 
     def begin_run(
-        self, use: tuple[int, int, int, int], sequences: list[int], results: list[bytes]
+        self, use: tuple[int, int, int, int, int], sequences: list[int], results: list[bytes]
     ) -> Session | None:
         """Return the session in which all these commands are to run, without an eviction.
 
-        `use` is their log time, session, `ack_below` and user. None: each must `begin` by itself.
+        `use` has their fields of `_USE`. None: each must `begin` by itself.
         """
-        log_time_ms, session_id, ack_below, user = use
+        log_time_ms, session_id, ack_below, user, given_up = use
         session, first = self._table.get(session_id), sequences[0]
         if (
             session is None
+            or given_up != session.given_up
             or first < max(ack_below, session.ack_below, session.highest_sequence() + 1)
             or sequences != [*range(first, first + len(sequences))]
             or self.kept_bytes + _run_bytes(results) > self._max_bytes
@@ -324,14 +354,15 @@ class SessionTable:
         """Return the current table in chunks; later changes do not affect them.
 
             header    [sessions, max_bytes, digest]
-            chunk     [[session, ttl_ms, used_ms, ack_below, [result, …], owner if any], …]
+            chunk     [[session, ttl_ms, used_ms, ack_below, [result, …], *rest], …]
+            rest      [owner, given_up, predecessor], or [owner] or [] if the others are 0
             result    [sequence, index, code, bytes]
 
         A session with many results is split into several consecutive parts.
         """
         head = pack([len(self), self._max_bytes, self.digest])
         frozen = [
-            (s.session_id, s.ttl_ms, s.used_ms, s.ack_below, [*s.all_results().items()], s.owner)
+            (s.session_id, s.ttl_ms, s.used_ms, s.ack_below, [*s.all_results().items()], _rest(s))
             for s in self
         ]
         return _chunks(head, frozen)
@@ -363,8 +394,9 @@ class SessionTable:
         session_id, ttl_ms, used_ms, ack_below = naturals(record[:4], "a snapshot's session")
         session = self._table.get(session_id)
         if session is None:
-            (owner,) = naturals(record[5:6] or [0], "a snapshot's session")
+            owner, *rest = naturals([*record[5:], 0, 0, 0][:3], "a snapshot's session")
             session = Session(session_id, ttl_ms, used_ms, ack_below, owner=owner)
+            session.given_up, session.predecessor = rest
             self._table[session_id] = session
         for item in record[4]:
             if type(item) is not list or len(item) < 4 or type(item[3]) is not bytes:
@@ -396,9 +428,8 @@ class SessionGate:
         table, digests, end = self._table, self.digests, 0
         for use, frame in groupby(entries[: len(commands)], _USE):
             sequences = [*map(_SEQUENCE, frame)]
-            log_time_ms, session_id, ack_below, user = use
             start, end = end, end + len(sequences)
-            if not session_id:
+            if not entries[start].session:
                 digests += repeat(table.digest, end - start)
                 yield from commands[start:end]
                 continue
@@ -415,7 +446,7 @@ class SessionGate:
                     )
                 continue
             for at, sequence in enumerate(sequences, start):
-                begun = table.begin(session_id, sequence, ack_below, log_time_ms, user)
+                begun = table.begin(entries[at])
                 if isinstance(begun, StoredResult):
                     self.known = begun
                     return
@@ -435,17 +466,24 @@ def _run_bytes(results: list[bytes]) -> int:
 
 def _number(session: Session) -> int:
     """Return the factor for a session's weight in the hash of the table."""
-    return session.used_ms + 1 + (session.ack_below - 1 << 20) + sum(session.all_results())
+    number = session.used_ms + 1 + (session.ack_below - 1 << 20) + sum(session.all_results())
+    return number + (session.given_up << _GIVEN_UP_SHIFT) + session.predecessor * MULTIPLIER
+
+
+def _rest(session: Session) -> list[int]:
+    """Return the fields that follow a session's results in a snapshot."""
+    if session.given_up or session.predecessor:
+        return [session.owner, session.given_up, session.predecessor]
+    return [session.owner] if session.owner else []
 
 
 def _chunks(
-    head: bytes, frozen: list[tuple[int, int, int, int, list[tuple[int, StoredResult]], int]]
+    head: bytes, frozen: list[tuple[int, int, int, int, list[tuple[int, StoredResult]], list[int]]]
 ) -> Iterator[bytes]:
     yield head
     records: list[list[object]] = []
     size_bytes = 0
-    for *numbers, results, owner in frozen:
-        rest = [owner] if owner else []
+    for *numbers, results, rest in frozen:
         items: list[list[object]] = []
         records.append([*numbers, items, *rest])
         size_bytes += 40

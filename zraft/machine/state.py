@@ -41,6 +41,7 @@ from zraft.machine.kv.store import KV
 from zraft.machine.levels import (
     FIRST,
     WITH_FREE_COMMANDS,
+    WITH_GIVEN_UP,
     WITH_GUARDED_COMMANDS,
     WITH_HOLDS,
     WITH_KEYS,
@@ -233,7 +234,7 @@ class ReplicaState:
 
     def _change_tables(self, ctx: Ctx, entry: Entry) -> tuple[int, Code, bytes]:
         """Apply an entry that is not a command; return the fields of a `StoredResult`."""
-        entry_type, _, log_time_ms, session, sequence, _, body, user, stamp_ms = entry
+        entry_type, _, log_time_ms, session, sequence, _, body, user, stamp_ms, _ = entry
         index = ctx.index
         ran_at, code, result = index, Code.OK, b""
         if entry_type == _SESSION:
@@ -257,14 +258,12 @@ class ReplicaState:
 
     def _change_users(self, index: int, entry: Entry) -> StoredResult:
         """Apply a USERS entry: like a command, once for its request id."""
-        _, _, time_ms, session, sequence, ack_below, body, user, _ = entry
-        sessions = self.sessions
-        begun = sessions.begin(session, sequence, ack_below, time_ms, user) if session else None
+        begun = self.sessions.begin(entry) if entry.session else None
         if isinstance(begun, StoredResult):
             return begun
-        outcome = StoredResult(index, *self.guard.change_users(user, body))
+        outcome = StoredResult(index, *self.guard.change_users(entry.user, entry.body))
         if begun is not None:
-            sessions.keep(begun, sequence, outcome)
+            self.sessions.keep(begun, entry.sequence, outcome)
         return outcome
 
     def _on_users_change(self, by: str, change: Change) -> None:
@@ -306,6 +305,7 @@ class ReplicaState:
     def _set_level(self, level: Level) -> None:
         self.level, self.guard.level = level, level.number
         self.objects.set_level(level.number)
+        self.sessions.heeds_given_up = level.number >= WITH_GIVEN_UP
         self._is_guarded = self.runs_users_code and level.number >= WITH_GUARDED_COMMANDS
         if isinstance(self._machine, Levelled):
             self._machine.level = level.number

@@ -58,8 +58,9 @@ class Flag(IntFlag):
 QUERIES_WAIT = b"too many queries wait"
 LONG_QUERIES_WAIT = b"too many long queries wait"
 QUERY_GAVE_WAY = b"this long query had to give way to many writes, or to a copy of the tables"
-POSTPONEMENTS = frozenset({QUERIES_WAIT, LONG_QUERIES_WAIT, QUERY_GAVE_WAY})
-"""The refusals that only put a query off. A client repeats those even with `at=`."""
+OVERTAKEN = b"a later write of this session has overtaken it"  # replicated
+POSTPONEMENTS = frozenset({QUERIES_WAIT, LONG_QUERIES_WAIT, QUERY_GAVE_WAY, OVERTAKEN})
+"""The refusals that only put a request off. A client repeats those even with `at=`."""
 
 USER_SHIFT = 16
 FLAG_BITS = (1 << USER_SHIFT) - 1
@@ -99,7 +100,8 @@ class Request(NamedTuple):
 
     With a `session`, a write is applied once however often it arrives (thesis §6.3). It is
     identified by (session, sequence); the client no longer needs results of sequences below
-    `ack_below`. `max_staleness_ms` limits a stale read; 0: no limit.
+    `ack_below`, which is 0 if another client repeats the write. `max_staleness_ms` limits a stale
+    read; 0: no limit. In a write, that field is `given_up`.
     """
 
     request_id: Natural
@@ -116,6 +118,11 @@ class Request(NamedTuple):
     def user(self) -> int:
         """The id of the user whose rights limit the request; 0: it is not checked."""
         return self.flags >> USER_SHIFT
+
+    @property
+    def given_up(self) -> int:
+        """Of a write in a session: how many writes its client has given up so far."""
+        return self.max_staleness_ms
 
 
 _FORWARDED = int(Flag.FORWARDED)  # a plain number: every operation on a flag creates an object

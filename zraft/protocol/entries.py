@@ -1,9 +1,10 @@
 """The encoding of log entries and configurations, on the wire and on disk.
 
-    entry           [type, term, log_time_ms, session, sequence, ack_below, body, user, stamp_ms]
+    entry           [type, term, log_time_ms, session, sequence, ack_below, body, user, stamp_ms,
+                     given_up]
     configuration   [voters, outgoing, learners, joining, [[member_id, name, address, key], …]]
 
-An entry ends after its body or its user if it has nothing to say in the rest.
+An entry leaves out the zeros at its end, after the body.
 The rules for arrays and for untrusted bytes are those of `zraft.protocol.wire`.
 """
 
@@ -91,7 +92,7 @@ def open_ended(named: type[tuple[Any, ...]]) -> type[msgspec.Struct]:
 
 
 class Entry(NamedTuple):
-    """One decoded entry of the log. Its `user` and `stamp_ms` are as in `Command`."""
+    """One decoded entry of the log. The fields after `body` are as in `Command`."""
 
     type: Natural
     term: Natural
@@ -102,6 +103,7 @@ class Entry(NamedTuple):
     body: bytes
     user: Natural = 0
     stamp_ms: Natural = 0
+    given_up: Natural = 0
 
 
 class _EntryView(NamedTuple):
@@ -116,6 +118,7 @@ class _EntryView(NamedTuple):
     body: memoryview
     user: Natural = 0
     stamp_ms: Natural = 0
+    given_up: Natural = 0
 
 
 _CONFIG = int(EntryType.CONFIG)
@@ -132,8 +135,11 @@ type_of = itemgetter(1)
 _TYPE, _TERM = attrgetter("type"), attrgetter("term")
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 _view_entry = msgspec.msgpack.Decoder(_EntryView).decode
+_REQUIRED = 7  # fields of an entry
 _LongerEntry = msgspec.defstruct(  # `_STOPS_OLD` stands in the place of the user
-    "Entry", [*fields_of(Entry)[:-2], ("user", Any, 0), ("stamp_ms", Any, 0)], array_like=True
+    "Entry",
+    [*fields_of(Entry)[:_REQUIRED], *((name, Any, 0) for name in Entry._fields[_REQUIRED:])],
+    array_like=True,
 )
 _decode_longer_entry = msgspec.msgpack.Decoder(_LongerEntry).decode
 
@@ -186,6 +192,8 @@ class EntryCodec:
 def _rest(command: Command) -> tuple[object, ...]:
     """Return the fields that follow an entry's body."""
     user = _STOPS_OLD if command.type is _LEVEL else command.user
+    if command.given_up:
+        return user, command.stamp_ms, command.given_up
     if command.stamp_ms:
         return user, command.stamp_ms
     return (user,) if user else ()
@@ -203,8 +211,9 @@ def decode_entry(payload: bytes) -> Entry:
     try:
         return _decode_entry(payload)
     except msgspec.MsgspecError, RecursionError:  # extra fields, or malformed
-        *fields, user, stamp_ms = astuple(read(_decode_longer_entry, payload, "an entry"))
-    return Entry(*fields, *(value if type(value) is int else 0 for value in (user, stamp_ms)))
+        fields = astuple(read(_decode_longer_entry, payload, "an entry"))
+    rest = (value if type(value) is int else 0 for value in fields[_REQUIRED:])
+    return Entry(*fields[:_REQUIRED], *rest)
 
 
 def decode_each(payloads: Sequence[bytes]) -> list[Entry]:

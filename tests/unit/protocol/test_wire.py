@@ -327,7 +327,9 @@ def test_an_entry_comes_back_as_it_was() -> None:
     """Each field of an entry survives."""
     command = Command(b"body", EntryType.CONFIG, session=3, sequence=4, ack_below=2)
     payload = CODEC.encode(command, term=9, log_time_ms=123)
-    assert wire_entry.decode_entry(payload) == (3, 9, 123, 3, 4, 2, b"body", 0, 0)
+    assert wire_entry.decode_entry(payload) == (3, 9, 123, 3, 4, 2, b"body", 0, 0, 0)
+    longer = CODEC.encode(command.after_giving_up(6).of_user(7).stamped(8), term=9, log_time_ms=123)
+    assert wire_entry.decode_entry(longer)[7:] == (7, 8, 6)
     assert CODEC.log_time_ms(payload) == 123
 
 

@@ -64,31 +64,25 @@ def wire_form(pending: Pending, now_ms: int) -> Request:
     elif pending.idle_ms and len(pending.body) >= LARGE_BYTES:
         node_timeout_ms += transfer_ms(len(pending.body))  # the node's cannot be extended later
     session_id, sequence = pending.name
-    flags = pending.flags
+    flags, ack_below, last_field = pending.flags, 0, pending.max_staleness_ms
+    # Only the session's own client knows which results it needs, and what it has given up.
+    if pending.is_write and (session := pending.session or pending.repeats_in):
+        is_current = session is pending.session and session.session_id == session_id
+        ack_below, last_field = session.ack_below() if is_current else 1, session.given_up
     if pending.inquiry is not None:
         flags, sequence = flags | pending.inquiry.flags, pending.inquiry.sequence
     fields = (
         pending.wire_id,
         session_id,
         sequence,
-        _ack_below(pending) if session_id else 0,
+        ack_below,
         node_timeout_ms,
         pending.consistency,
         flags,
         pending.body,
-        pending.max_staleness_ms,
+        last_field,
     )
     return new_record(Request, fields)
-
-
-def _ack_below(pending: Pending) -> int:
-    """Return the request's `ack_below`: the first sequence whose result is still needed."""
-    if not pending.is_write:
-        return 0
-    session = pending.session
-    if session is None or session.session_id != pending.name[0]:
-        return 1  # only the session's own client knows which results it still needs
-    return session.ack_below()
 
 
 def in_frames(requests: list[Request]) -> list[list[Request]]:

@@ -159,6 +159,7 @@ class Pending(msgspec.Struct, eq=False):
     idle_ms: int = 0  # a default timeout, which restarts while a transfer makes progress
     stalls: int = 0  # how often a pause of this process postponed the deadline
     opens: ClientSession | None = None
+    repeats_in: ClientSession | None = None  # of this client, if `name` is an id of that session
     subscription: Subscription | None = None
     inquiry: Inquiry | None = None  # of a linearizable read, during its first attempt
     node: Node | None = None

@@ -8,6 +8,10 @@ has not ended, or whose outcome is unknown. Until the session expires, you can r
 such a write by its request id. Once this client has learned the outcome that way, it does not need
 the result any more.
 
+A write that times out or is cancelled is *given up*, but a copy of it may still be on its way. Each
+attempt carries the count of such writes, and the cluster refuses an attempt with a lower count than
+it has seen. The count goes on in the session's successor.
+
 A session that was idle for half its time to live is not used again: the next write opens a new one.
 Only the log decides whether a session has expired; the client's clock only provides a safety
 margin.
@@ -40,12 +44,15 @@ class ClientSession:
     unknown: dict[int, None] = field(default_factory=dict)  # those of them with unknown outcomes
     is_managed: bool = False
     released_below: int = 1  # no earlier sequence is wanted
+    given_up: int = 0
+    last_id: int = 0  # of the session that was opened last, also after it has ended
     process: object = None  # that has used it
 
     def move_to(self, process: object) -> None:
         """Note which process uses the session. A fork opens its own."""
         if self.process not in {None, process}:
             self.close()
+            self.given_up = self.last_id = 0  # or its count would outdate the parent's writes
         self.process = process
 
     def is_open(self, now_ms: int) -> bool:
@@ -62,6 +69,7 @@ class ClientSession:
         """Record that the cluster has opened the session."""
         self.close()
         self.ttl_ms, self.used_ms, self.session_id = ttl_ms, now_ms, session_id
+        self.last_id = session_id
 
     def close(self) -> None:
         """Reset the local state: the next write opens a new session."""
@@ -103,6 +111,8 @@ class ClientSession:
     def settle(self, name: WriteId, now_ms: int, *, known: bool) -> None:
         """Record the end of a write. One with an unknown outcome can still be resolved."""
         session_id, sequence = name
+        if not known:
+            self.given_up += 1
         if session_id != self.session_id or sequence not in self.wanted:
             return
         if known:
@@ -115,12 +125,13 @@ class ClientSession:
             del self.unknown[oldest], self.wanted[oldest]
 
     def abandon(self, name: WriteId) -> None:
-        """Release a cancelled write. Once that is acknowledged, a late copy of it is refused."""
+        """Release the result of a cancelled write."""
         if name[0] == self.session_id:
             self.wanted.pop(name[1], None)
 
     def abandon_all_but(self, names: Collection[WriteId]) -> None:
         """Release the results of writes that are neither pending nor of unknown outcome."""
+        self.given_up += 1  # the interrupt may have struck before a write was counted
         for sequence in [*self.wanted]:
             if sequence not in self.unknown and (self.session_id, sequence) not in names:
                 del self.wanted[sequence]

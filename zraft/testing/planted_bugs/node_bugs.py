@@ -58,13 +58,11 @@ _begin = SessionTable.begin
 _keep = SessionTable.keep
 
 
-def begin_without_dedup(
-    self: SessionTable, session_id: int, sequence: int, ack_below: int, log_time_ms: int, user: int
-) -> Session | StoredResult:
+def begin_without_dedup(self: SessionTable, entry: Entry) -> Session | StoredResult:
     """Execute a command without checking whether it was executed before."""
-    found = _begin(self, session_id, sequence, ack_below, log_time_ms, user)
-    session = self._table.get(session_id)
-    return session if session is not None and sequence in session.results else found
+    found = _begin(self, entry)
+    session = self._table.get(entry.session)
+    return session if session is not None and entry.sequence in session.results else found
 
 
 def keep_the_last(self: SessionTable, session: Session, sequence: int, kept: StoredResult) -> None:
@@ -87,18 +85,16 @@ def flush_by_the_clock(self: Server, *, now_ms: int) -> bool:
     return _flush(self, now_ms=now_ms)
 
 
-def begin_by_the_clock(
-    self: SessionTable, session_id: int, sequence: int, ack_below: int, log_time_ms: int, user: int
-) -> Session | StoredResult:
+def begin_by_the_clock(self: SessionTable, entry: Entry) -> Session | StoredResult:
     """Expire a session by the node's local clock instead of log time."""
-    session, now_ms = self._table.get(session_id), _here["now_ms"]
+    session, now_ms = self._table.get(entry.session), _here["now_ms"]
     if session is not None:
         used_ms = _used_here_ms.get(session, now_ms)
         _used_here_ms[session] = now_ms
         if now_ms - used_ms >= session.ttl_ms:
             self._drop(session)
             return EXPIRED
-    return _begin(self, session_id, sequence, ack_below, log_time_ms, user)
+    return _begin(self, entry)
 
 
 # Batches of writes

@@ -16,7 +16,7 @@ from zraft.errors import (
     Unavailable,
     Withdrawn,
 )
-from zraft.machine.session_ops import SessionOp, encode_op
+from zraft.machine.session_ops import SessionOp, decode_op, encode_op
 from zraft.protocol.client import Code, Flag, Reply, Request
 from zraft.protocol.entries import pack
 from zraft.protocol.request_ids import WITHOUT_SESSION, format_write_id, parse_write_id
@@ -35,7 +35,7 @@ def opened(shell: Shell) -> ClientSession:
 
 def answer_open(shell: Shell, sent: tuple[int, Request], session_id: int = SESSION) -> None:
     key, request = sent
-    assert (request.flags, request.body) == (Flag.SESSION, encode_op(SessionOp.OPEN))
+    assert (request.flags, decode_op(request.body)[0]) == (Flag.SESSION, SessionOp.OPEN)
     reply = Reply(request.request_id, Code.OK, key, 1, session_id, key, pack([TTL_MS]))
     shell.core.on_replies(key, CLUSTER, [reply], shell.now_ms)
 
@@ -322,7 +322,7 @@ def test_a_write_can_be_repeated_by_its_id_in_another_process() -> None:
     shell = Shell()
     shell.submit(name=(SESSION, 7))
     sent = shell.run_until_sent()
-    assert (sent[1].session, sent[1].sequence, sent[1].ack_below) == (SESSION, 7, 1)
+    assert (sent[1].session, sent[1].sequence, sent[1].ack_below) == (SESSION, 7, 0)
     shell.core.on_disconnected(sent[0], shell.now_ms)
     again = shell.run_until_sent()
     assert (again[1].session, again[1].sequence) == (SESSION, 7)

@@ -28,7 +28,8 @@ MAX_DEADLINE_MS = 600_000
 ID, SEQUENCE, BODY = attrgetter("request_id"), attrgetter("sequence"), attrgetter("body")
 """For `map` over the requests of a batch, which needs no Python code for each of them."""
 
-_SHARED = attrgetter("consistency", "flags", "session", "deadline_ms")  # by the requests of a batch
+_SHARED = attrgetter("consistency", "flags", "session", "deadline_ms", "max_staleness_ms")
+"""What the requests of a batch have in common. The last field is a write's `given_up`."""
 _WRITE = int(Consistency.WRITE)
 _FORWARDED = int(Flag.FORWARDED)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
@@ -133,7 +134,7 @@ class Ticket:
 
 def tickets_of(client: bytes, requests: list[Request], now_ms: int) -> Iterator[Ticket]:
     """Divide the requests of a frame into batches, in order."""
-    for (consistency, flags, _, timeout_ms), batch in groupby(requests, _SHARED):
+    for (consistency, flags, _, timeout_ms, _), batch in groupby(requests, _SHARED):
         deadline_ms = now_ms + min(timeout_ms, MAX_DEADLINE_MS)
         if consistency == _WRITE and not flags & _NOT_IN_BATCHES:
             yield Ticket(client, [*batch], deadline_ms, now_ms)

@@ -225,11 +225,16 @@ class Proposals:
 
 def commands_of(ticket: Ticket, terms: SessionLimits) -> Iterable[Command]:
     """Return the writes of a batch as the log stores them."""
-    if len(ticket.requests) == 1:
-        return (command_of(ticket.request, terms),)
-    requests, session = ticket.requests, ticket.request.session
-    sequences = map(SEQUENCE, requests) if session else repeat(0)  # else ids for the trace
-    return commands_from_columns(map(BODY, requests), session, sequences, map(_ACK_BELOW, requests))
+    first, requests = ticket.request, ticket.requests
+    if len(requests) == 1:
+        commands: Iterable[Command] = (command_of(first, terms),)
+    else:
+        sequences = map(SEQUENCE, requests) if first.session else repeat(0)  # else ids for a trace
+        acks_below = map(_ACK_BELOW, requests)
+        commands = commands_from_columns(map(BODY, requests), first.session, sequences, acks_below)
+    if first.max_staleness_ms and first.session:  # `given_up`, without a call
+        return [command.after_giving_up(first.given_up) for command in commands]
+    return commands
 
 
 def command_of(request: Request, terms: SessionLimits) -> Command:
@@ -242,8 +247,10 @@ def command_of(request: Request, terms: SessionLimits) -> Command:
         return Command(body, EntryType.BARRIER)
     if not flags & _SESSION:
         return Command(body, EntryType.USERS, session, sequence, request.ack_below)
-    if decode_op(body)[0] is SessionOp.OPEN:
-        return Command(encode_open(terms), EntryType.SESSION)
+    op, numbers = decode_op(body)
+    if op is SessionOp.OPEN:
+        predecessor = numbers[0] if numbers else 0
+        return Command(encode_open(terms), EntryType.SESSION, predecessor)
     return Command(body, EntryType.SESSION, session, request.sequence)
 
 

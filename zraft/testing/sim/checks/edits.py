@@ -77,7 +77,7 @@ class TillHistory(HistoryChecks):
         if entry.type == EntryType.SESSION:
             self._sessions.on_session_entry(index, entry)
         elif entry.type == EntryType.LEVEL:
-            self.level = max(self.level, decode_level(entry.body).number)
+            self.level = self._sessions.level = max(self.level, decode_level(entry.body).number)
             self.has_level_in_hold |= self._is_held
         elif entry.type == EntryType.HOLD:
             change = decode_hold_change(entry.body)

@@ -125,7 +125,7 @@ class HistoryChecks:
         if entry.type == _SESSION:
             self._sessions.on_session_entry(index, entry)
         elif entry.type == _LEVEL:
-            self.level = max(self.level, decode_level(entry.body).number)
+            self.level = self._sessions.level = max(self.level, decode_level(entry.body).number)
         elif entry.type == EntryType.USERS and self._sessions.executes(index, entry):
             self._reach("rights_changed")
             self.rights.on_change(EntryId(index, entry.term), entry.body)

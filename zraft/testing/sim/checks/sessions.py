@@ -1,15 +1,17 @@
 """A reference model of client sessions (Raft thesis §6.3).
 
 The first committed entry with a given request id executes the command, if its session is open and
-has not expired by log time. Later entries with that id do not. A resolution is final: a command
-that has not been executed is withdrawn and never will be. The model has no snapshots, sweeps or
-limits, because the optimizations of the production table must not change its answers.
+has not expired by log time. Later entries with that id do not, nor does one that was sent before
+its client gave up a write, once a command from after that has been executed. A resolution is final:
+a command that has not been executed is withdrawn and never will be. The model has no snapshots,
+sweeps or limits, because the optimizations of the production table must not change its answers.
 """
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from zraft.core.model import EntryType
+from zraft.machine.levels import WITH_GIVEN_UP
 from zraft.machine.session_ops import SessionOp, WriteOutcome, decode_op, decode_terms
 from zraft.protocol.entries import Entry
 from zraft.protocol.request_ids import WriteId
@@ -33,6 +35,14 @@ class ModelSession:
     ack_below: int = 1
     executed: dict[int, int] = field(default_factory=dict)  # log index by sequence number
     withdrawn: set[int] = field(default_factory=set)
+    given_up: int = 0
+    predecessor: ModelSession | None = None
+
+    def note_given_up(self, count: int) -> None:
+        """Record how many writes the client has given up, also in its earlier sessions."""
+        self.given_up = max(self.given_up, count)
+        if self.predecessor is not None:
+            self.predecessor.note_given_up(count)
 
     def resolve(self, name: WriteId) -> ExpectedResolution:
         """Return the fate of a write, and withdraw it if it was not executed."""
@@ -51,6 +61,7 @@ class SessionModel:
     def __init__(self, marks: Marks) -> None:
         self._marks = marks
         self._sessions: dict[int, ModelSession] = {}
+        self.level = 1
         self.resolutions: dict[int, ExpectedResolution] = {}
         """The expected answer to each resolve entry, by its index."""
 
@@ -60,7 +71,9 @@ class SessionModel:
         op, numbers = decode_op(entry.body)
         if op is SessionOp.OPEN:
             ttl_ms = decode_terms(numbers).ttl_ms
-            self._sessions[index] = ModelSession(ttl_ms, entry.log_time_ms)
+            opened = self._sessions[index] = ModelSession(ttl_ms, entry.log_time_ms)
+            if self.level >= WITH_GIVEN_UP:
+                opened.predecessor = self._sessions.get(entry.session)
             return
         session = self._use(entry)
         if session is None:
@@ -97,5 +110,9 @@ class SessionModel:
             return False
         if entry.sequence < session.ack_below:
             return False
+        if self.level >= WITH_GIVEN_UP and entry.ack_below:
+            if entry.given_up < session.given_up:
+                return False
+            session.note_given_up(entry.given_up)
         session.executed[entry.sequence] = index
         return True
