@@ -13,6 +13,7 @@ transfers          telling a slow transfer from an overdue request
 read_confirmation  client-confirmed reads, which need no ReadIndex
 confirmer_choice   which voters to ask for that confirmation
 sessions           request ids, and the results that are still needed
+window             the writes of a burst that wait in the client
 outcomes           the errors for failed requests
 reasons            why a node has refused a request, as a type
 failures           which facts go into those errors

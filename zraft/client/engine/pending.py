@@ -154,6 +154,7 @@ class Pending(msgspec.Struct, eq=False):
     session: ClientSession | None = None  # assigns the request id, and records the outcome
     name: WriteId = NO_WRITE_ID
     inbox: Inbox[FinishedRequest] | None = None
+    has_default_timeout: bool = False
     wait_ms: int = 0  # of a watch request: how long a healthy node may take to reply
     wait_ends_ms: int = 0  # a later attempt waits only for the rest
     idle_ms: int = 0  # a default timeout, which restarts while a transfer makes progress

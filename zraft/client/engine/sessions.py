@@ -26,7 +26,7 @@ write that had to wait for two commits would end as unknown too, and so would ea
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from zraft.protocol.request_ids import WriteId
+from zraft.protocol.request_ids import NO_WRITE_ID, WriteId
 
 MAX_UNKNOWN = 1000
 """How many unknown outcomes can still be resolved; the results of older ones are released."""
@@ -44,6 +44,8 @@ class ClientSession:
     unknown: dict[int, None] = field(default_factory=dict)  # those of them with unknown outcomes
     is_managed: bool = False
     released_below: int = 1  # no earlier sequence is wanted
+    last_result: WriteId = NO_WRITE_ID  # the write that has got its result last
+    last_result_ms: int = 0
     given_up: int = 0
     last_id: int = 0  # of the session that was opened last, also after it has ended
     process: object = None  # that has used it
