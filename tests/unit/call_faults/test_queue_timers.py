@@ -14,7 +14,7 @@ def test_only_the_claim_of_a_worker_has_a_holder(bench):
     done(queue.put("soon", delay=1))
     with inside(queue.consume()) as job:
         leased = [item for item in done(client.kv.scan()) if item.lease]
-    assert len(leased) == 2
+    assert len(leased) == 3
     assert [item.key for item in leased if not is_timer(item.key, item.value)] == [job.key]
     assert is_timer(b"zraft/queue/a/periodic/report", b"")
     assert is_timer(b"zraft/queue/a/claim/g01a2b3c4d5e6-7fffffff", b"delayed"), "a stored hold"

@@ -23,6 +23,11 @@ class JobError(msgspec.Struct, frozen=True, array_like=True):
     traceback: str = ""
     attempt: int = 0
     origin: str = ""
+    slot: bytes = b""  # in which the job backs off, so that its id finds it without a search
+
+    def moved(self) -> JobError:
+        """Return the error for a job that begins again, in this or another queue."""
+        return JobError(self.text, self.traceback)
 
     def encode(self) -> bytes:
         """Return the stored bytes."""

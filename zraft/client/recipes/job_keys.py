@@ -2,9 +2,11 @@
 
     job/SLOT        a job's value; its version counts the attempts
     claim/SLOT      hides that job; attached to the lease of a worker, or to that of a delay
-    last-error/ID   why the job's last attempt has failed
+    claim/!search   some job has moved to another slot without an error
+    last-error/ID   why the job's last attempt has failed, and where it backs off
     waiting/LEASE   the place of an idle worker
     unique/NAME     the id of the job that was put with this name; it expires
+    unique/\\xffID    that name, by the job's id; it expires with it
     periodic/NAME   the record of a schedule (`schedule_records`); it expires
 
 A slot has one of three forms, so the order of the keys is that of the queue:
@@ -41,6 +43,7 @@ SHORT_ID_DIGITS = 12
 
 _TIMED_BIT = 1 << 47
 _NO_REVISION = b"0" * 16
+_INDEXED = "0000"  # begins the random number of a job whose `id=`, if any, is in `names`
 _CARRIER = b"!"  # sorts before every slot
 
 _RETRY = re.compile(rb"g[0-9a-f]{12}\.([0-9]{1,18})\.(.+)", re.DOTALL)
@@ -54,11 +57,13 @@ class QueueKeys:
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
         self.claims = prefix + b"claim/"
+        self.must_search = self.claims + _CARRIER + b"search"  # workers skip it like a carrier
         self.jobs = prefix + b"job/"
         # These sort behind the jobs, so one watch covers claims and jobs and nothing else.
         self.errors = prefix + b"last-error/"
         self.periodic = prefix + b"periodic/"
         self.unique = prefix + b"unique/"
+        self.names = self.unique + b"\xff"  # with the same rights; no name in UTF-8 begins so
         self.waiting = prefix + b"waiting/"
 
     @classmethod
@@ -107,7 +112,8 @@ def due_ms_of(slot: bytes) -> int | None:
 
 def new_slot(priority: int, revision: int, due_ms: int | None = None) -> bytes:
     """Return the slot of a new job. `due_ms` is a time of day; None: the job is not delayed."""
-    slot = f"{MAX_PRIORITY - priority:08x}-{revision:016x}-{secrets.token_hex(8)}".encode()
+    random = _INDEXED + secrets.token_hex(6)
+    slot = f"{MAX_PRIORITY - priority:08x}-{revision:016x}-{random}".encode()
     return slot if due_ms is None else b"%s%012x-%s" % (DELAYED, due_ms, slot)
 
 
@@ -150,6 +156,16 @@ def priority_of(slot: bytes) -> int:
 def is_job_id(text: bytes) -> bool:
     """Return whether a text has the form of the ids that `put` returns."""
     return _ID.fullmatch(text) is not None
+
+
+def is_indexed(job_id: bytes) -> bool:
+    """Return whether a job has no `id=` unless `QueueKeys.names` says so.
+
+    Releases up to 0.15.0 have stored jobs without that key. Periodic jobs have no `id=`.
+    """
+    found = _ID.fullmatch(job_id)
+    has_mark = job_id[-16:].startswith(_INDEXED.encode())
+    return found is not None and (has_mark or found[2] == _NO_REVISION)
 
 
 def short_id(job_id: str) -> str:

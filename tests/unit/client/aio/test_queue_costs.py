@@ -6,11 +6,12 @@ import pytest
 
 import zraft
 from tests.support.store_clients import EPOCH_MS, bench, done, inside  # noqa: F401
-from zraft.client.recipes.job_keys import DELAY_CLAIM, QueueKeys, new_slot, timed
+from zraft.client.recipes.job_keys import DELAY_CLAIM, QueueKeys, new_slot, retry_slot, timed
 from zraft.client.recipes.wait_queue import recipe_prefix
 from zraft.machine.kv.commands import TXN, Set, encode_grant, encode_put, encode_set
 from zraft.machine.kv.quota import MAX_RESERVED_LEASES
 from zraft.machine.kv.results import decode_lease_result
+from zraft.protocol.entries import pack
 
 # ruff: noqa: F811
 
@@ -274,3 +275,78 @@ def test_a_full_store_with_more_delayed_jobs_than_its_reserve_can_be_drained(ben
     ]
     assert take(queue, timeout=None).attempt == 2
     assert done(queue.size()) == 0
+
+
+def put_and_back_off(queue):
+    job_id = done(queue.put("job"))
+    with suppress(ValueError), inside(queue.consume(timeout=0, backoff=10**7)):
+        raise ValueError
+    return job_id
+
+
+def put_and_finish(queue):
+    job_id = done(queue.put("job"))
+    take(queue)
+    return job_id
+
+
+CANCELS = {
+    "plain": (lambda queue: done(queue.put("job", delay=3600)), True),
+    "unique": (lambda queue: done(queue.put("job", delay=3600, id="own")), True),
+    "backing off": (put_and_back_off, True),
+    "done": (put_and_finish, False),
+    "forgotten": (lambda _: "own", False),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", CANCELS)
+def test_a_cancel_costs_the_same_at_any_size_of_the_queue(bench, kind):
+    queue, keys, costs = bench.client().queue("mail"), keys_of("mail"), []
+    prepare, is_found = CANCELS[kind]
+    for size in 600, 2400:
+        for number in range(size):
+            slot = new_slot(0, 1, timed(EPOCH_MS + 10**6 + number))
+            bench.apply(encode_put(keys.jobs + slot, b"\x00"))
+            bench.apply(encode_put(keys.unique + slot, slot))
+        job_id = prepare(queue)
+        before = bench.costs()
+        assert done(queue.cancel(job_id)) is is_found
+        costs.append([after - was for after, was in zip(bench.costs(), before, strict=True)])
+        assert done(bench.client().kv.count(keys.names)) == 0
+    assert costs[1] == pytest.approx(costs[0], rel=0.05)
+
+
+@pytest.mark.parametrize("error", [None, ["an error of 0.15.0", "", 1, ""]])
+def test_a_cancel_finds_what_the_last_release_has_stored(bench, error):
+    """It has no index of the `id=`, and an error names no slot."""
+    queue, keys = bench.client().queue("mail"), keys_of("mail")
+    job_id = new_slot(0, 1)[:-16] + b"5e0c5e0c5e0c5e0c"
+    bench.apply(encode_put(keys.jobs + retry_slot(job_id, 1, timed(EPOCH_MS + 10**7)), b"\x00"))
+    bench.apply(encode_put(keys.unique + b"own", job_id))
+    if error:
+        bench.apply(encode_put(keys.errors + job_id, pack(error)))
+    for number in range(600 if error else 6):
+        bench.apply(
+            encode_put(keys.jobs + new_slot(0, 1, timed(EPOCH_MS + 10**6 + number)), b"\x00")
+        )
+    assert done(queue.cancel(job_id.decode()))
+    assert done(queue.put("job", id="own")).added
+
+
+@pytest.mark.parametrize("refusal", [zraft.Full, zraft.PermissionDenied])
+def test_a_job_is_found_although_its_error_was_refused(bench, refusal):
+    def refuse(body, is_write):
+        if is_write and b"/last-error/" in body:
+            raise refusal("refused")
+
+    queue, keys = bench.client().queue("mail"), keys_of("mail")
+    for number in range(600):
+        slot = new_slot(0, 1, timed(EPOCH_MS + 10**6 + number))
+        bench.apply(encode_put(keys.jobs + slot, b"\x00"))
+    bench.before_request = refuse
+    first, second = put_and_back_off(queue), put_and_back_off(queue)
+    bench.before_request = lambda *_: None
+    assert done(queue.retry(first))
+    assert done(queue.cancel(second))
+    assert take(queue).id == first

@@ -267,7 +267,7 @@ def test_a_purge_during_a_put_does_not_cost_the_job_its_unique_id(bench, queue, 
     done(queue.put("job", id="once", delay=60))
     bench.before_request = lambda *_: None
     assert counts(queue) == (0, 1, 0, 0)
-    assert len(leftovers(bench)) == 2 + 1  # keys and leases
+    assert len(leftovers(bench)) == 3 + 1  # keys and leases
 
 
 def test_a_job_is_put_although_its_id_is_forgotten_before_it_arrives(bench, queue):

@@ -41,14 +41,16 @@ from zraft.client.recipes.job_errors import (
 from zraft.client.recipes.job_keys import (
     DEAD_SUFFIX,
     DEFERRED,
+    DELAY_CLAIM,
     QueueKeys,
+    claim_of,
     retry_slot,
     timed,
 )
 from zraft.client.recipes.job_order import memory_of
 from zraft.client.recipes.keepalive import OUTAGES, RETRY_S
 from zraft.client.recipes.wait_queue import encoded
-from zraft.client.values.job_options import Retries
+from zraft.client.values.job_options import MAX_DELAY_MS, Retries
 from zraft.client.values.transactions import Conditions
 from zraft.errors import (
     ControlError,
@@ -149,7 +151,7 @@ class AsyncEndings:
             if (outages := outages_behind(raised)) and await self._defer_if_held(delivery, outages):
                 return True
             error = error_of(raised, delivery.attempt)
-            stored: list[Operation] = [Put(self._keys.errors + _id_of(delivery), error.encode())]
+            stored = self._storing(delivery, error, claim_of(delivery._job_key)[1])
             if not self._retries.allows(delivery.attempt + 1):
                 try:
                     await self._bury(delivery, error, stored)
@@ -157,7 +159,7 @@ class AsyncEndings:
                     await self._release(delivery, stored)
                     raise
             elif delay_ms := self._retries.delay_ms(delivery.attempt):
-                await self._back_off(delivery, delay_ms, stored)
+                await self._back_off(delivery, delay_ms, error, stored)
             elif delivery.left:
                 await self._release(delivery, stored)
         except ZraftError as error:  # the caller is to get the exception of its work
@@ -187,7 +189,10 @@ class AsyncEndings:
         error: JobError,
         if_hidden: list[Operation],
     ) -> None:
-        job_id, stored = _id_of(delivery), replace(error, origin=valid_text(self._name)).encode()
+        job_id, stored = (
+            _id_of(delivery),
+            replace(error, origin=valid_text(self._name), slot=b"").encode(),
+        )
         errors: list[Operation] = [Delete(self._keys.errors + job_id)]
         errors.append(Put(self._dead.errors + job_id, stored))
         t = _removal_of(delivery, to=self._dead)
@@ -203,17 +208,25 @@ class AsyncEndings:
         self,
         delivery: AsyncDelivery,
         delay_ms: int,
-        errors: list[Operation],
+        error: JobError,
+        if_hidden: list[Operation],
     ) -> None:
         client = self._client
         due, _ = await plan_delay(client, self._keys, delay_ms, None, client.timeout)
         slot = retry_slot(_id_of(delivery), delivery.attempt, due)
         t = _removal_of(delivery)
         t.then.put(self._keys.jobs + slot, delivery.data)
+        errors = self._storing(delivery, error, slot)
         try:
-            await self._end(t, errors, client.once().kv.transact)
+            await self._end(t, errors, client.once().kv.transact, needs_errors=True)
         except TooLargeError:
-            await self._hide(delivery, delay_ms, errors)
+            await self._hide(delivery, delay_ms, if_hidden)
+
+    def _storing(self, delivery: AsyncDelivery, error: JobError, slot: bytes) -> list[Operation]:
+        """Return the operations that store the error of a job that is in this slot."""
+        job_id = _id_of(delivery)
+        located = replace(error, slot=b"" if slot == job_id else slot)
+        return [Put(self._keys.errors + job_id, located.encode())]
 
     async def _hide(self, delivery: AsyncDelivery, delay_ms: int, errors: list[Operation]) -> None:
         """Delay a job in its slot, by giving its claim a lease that is never renewed."""
@@ -254,7 +267,11 @@ class AsyncEndings:
         t = _removal_of(delivery)
         t.then.put(self._keys.jobs + slot, delivery.data)
         claim = Expiring(self._keys.claims + slot, DEFERRED, DEFERRAL_TTL_MS)
-        if (await transact(client, t.txn, claim, client.timeout)).succeeded:
+        errors = Conditions()  # an earlier error stays, and its outdated slot causes a search
+        errors.check(errors.version(self._keys.errors + _id_of(delivery)) == 0)
+        errors.then.operations += self._storing(delivery, JobError(), slot)
+        send = partial(transact, client, expiring=claim, timeout=client.timeout)
+        if await self._end(t, [errors.txn], send, needs_errors=True):
             text = '%s of the queue "%s" waits for the end of a deploy'
             _logger.info(text, printable(delivery.name), printable(self._name))
             client.run_in_background(partial(wait_out_deploy, claim.key))
@@ -263,8 +280,8 @@ class AsyncEndings:
         """Return the operations that delete the error of a job that is done, or move it along."""
         errors: list[Operation] = [Delete(self._keys.errors + _id_of(delivery))]
         if delivery._next_queue is not None and (last := await self._last_error(delivery)).text:
-            moved = replace(last, attempt=0, origin="")
-            errors.append(Put(delivery._next_queue.errors + _id_of(delivery), moved.encode()))
+            moved = last.moved().encode()
+            errors.append(Put(delivery._next_queue.errors + _id_of(delivery), moved))
         return errors
 
     async def _last_error(self, delivery: AsyncDelivery) -> JobError:
@@ -274,24 +291,42 @@ class AsyncEndings:
         return JobError()
 
     async def _end(
-        self, t: Conditions, errors: list[Operation], send: Callable[[Txn], Awaitable[TxnResult]]
+        self,
+        t: Conditions,
+        errors: list[Operation],
+        send: Callable[[Txn], Awaitable[TxnResult]],
+        *,
+        needs_errors: bool = False,
     ) -> bool:
-        """Run a transaction, if possible with its changes to errors; return whether it held."""
+        """Run a transaction, if possible with its changes to errors; return whether it held.
+
+        Args:
+            needs_errors: the job moves, and only its error tells where.
+        """
         txn, memory = t.txn, self._memory
-        if memory.are_errors_denied:
-            return (await send(txn)).succeeded
-        try:
-            return (await send(txn._replace(then=[*txn.then, *errors]))).succeeded
-        except Full, TooLargeError:
-            kept, is_denied = [one for one in errors if isinstance(one, Delete)], False
-        except InvalidCommand as refusal:
-            kept, is_denied = [], isinstance(refusal, PermissionDenied)
-            if not (is_denied or reason_of(refusal) in LONG_TRANSACTION):
-                raise
+        kept: list[Operation] = []
+        if not (is_denied := memory.are_errors_denied):
+            try:
+                return (await send(txn._replace(then=[*txn.then, *errors]))).succeeded
+            except Full, TooLargeError:
+                kept = [one for one in errors if isinstance(one, Delete)]
+            except InvalidCommand as refusal:
+                is_denied = isinstance(refusal, PermissionDenied)
+                if not (is_denied or reason_of(refusal) in LONG_TRANSACTION):
+                    raise
         # Outside the handlers, or the traceback of a second refusal would begin with the first.
+        if needs_errors:
+            await self._ask_for_searches()
         result = await send(txn._replace(then=[*txn.then, *kept]))
         memory.are_errors_denied = is_denied
         return result.succeeded
+
+    async def _ask_for_searches(self) -> None:
+        """Note in the queue that a job may have moved without an error. A full store takes this."""
+        kv, key = self._client.once().kv, self._keys.must_search
+        if await kv.get(key) is None:
+            lease = await kv.grant(MAX_DELAY_MS / 1000, reserve=True)
+            await kv.put(key, DELAY_CLAIM, lease=lease.lease)
 
     async def _persist(
         self,

@@ -6,8 +6,6 @@ and a worker can never bring back a job that was removed.
 
 from collections.abc import Callable
 
-from msgspec.structs import replace
-
 from zraft.client.aio.kv import first_page
 from zraft.client.aio.queueing.inspection import AsyncInspector
 from zraft.client.aio.requests import AsyncBaseClient
@@ -44,6 +42,7 @@ class AsyncRepairs:
             if forget and (unique := await self._inspector.unique_key_of(job_id, name)):
                 t.check(t.value(unique) == job_id)  # otherwise it has expired since
                 t.then.delete(unique)
+                t.then.delete(self._keys.names + job_id)
             if (await self._kv.transact(t.txn, timeout=self._timeout)).succeeded:
                 return True
         return False
@@ -130,6 +129,6 @@ class AsyncRepairs:
             if home.prefix != keys.prefix:
                 t.then.delete(keys.errors + job_id)
             if error.text:
-                t.then.put(home.errors + job_id, replace(error, attempt=0, origin="").encode())
+                t.then.put(home.errors + job_id, error.moved().encode())
         result = await self._kv.transact(whole.txn, timeout=self._timeout)
         return sum(isinstance(one, TxnResult) and one.succeeded for one in result.responses)

@@ -15,7 +15,7 @@ from zraft.client.recipes.job_order import memory_of
 from zraft.client.values.arguments import rest_of
 from zraft.client.values.job_options import MAX_DELAY_MS
 from zraft.errors import ControlError, Full, InvalidCommand, TooLargeError
-from zraft.machine.kv.commands import Delete, Set, Txn, encode_get
+from zraft.machine.kv.commands import Delete, Put, Set, Txn, encode_get
 from zraft.machine.kv.results import TxnResult
 
 
@@ -25,6 +25,7 @@ class Expiring(NamedTuple):
     key: bytes
     value: bytes
     ttl_ms: int
+    companion: Put | None = None  # a second key, which expires with it
 
 
 async def plan_delay(
@@ -59,7 +60,7 @@ async def transact(
     the reserve of a full store, which workers need for their claims.
     """
     kv, began_ms = client.once().kv, clock.now_ms()
-    key, value, ttl_ms = expiring
+    key, value, ttl_ms, companion = expiring
     encode_get(key)  # TooLargeError, before a write
     while (left_ms := ttl_ms - (clock.now_ms() - began_ms)) > 0:
         carrier = carrier_of(key)
@@ -69,6 +70,8 @@ async def transact(
             item = (await kv.entry(carrier, timeout=rest_of(timeout, began_ms))).item
             if item is not None:  # otherwise it has expired, or the queue was purged just now
                 then = [*txn.then, Set(key, value, item.lease), Delete(carrier)]
+                if companion is not None:
+                    then.append(Set(companion.key, companion.value, item.lease))
                 whole = Txn(txn.compares, then, [*txn.otherwise, Delete(carrier)])
                 return await kv.transact(whole, timeout=rest_of(timeout, began_ms))
         except (Full, InvalidCommand, TooLargeError) as refusal:

@@ -27,6 +27,7 @@ from zraft.client.recipes.job_keys import (
     first_slot_after,
     id_text,
     is_carrier,
+    is_indexed,
     is_job_id,
     is_short_id,
     origin_of,
@@ -41,6 +42,7 @@ from zraft.errors import Compacted, PermissionDenied
 from zraft.machine.kv.commands import MAX_KEY_BYTES, MAX_PAGE_ITEMS, key_after, prefix_end
 from zraft.machine.kv.results import KeyValue
 
+MAX_SEARCHED = 500  # of the jobs that are due first, for one that 0.15.0 has moved without an error
 MAX_OWN_IDS = 5_000  # only a scan finds the `id=` of a job
 MAX_PRIORITIES = 100  # each one costs `heads` a read
 _END = b"\xff"  # after all slots
@@ -136,6 +138,7 @@ class Inspector:
         self._name = name
         self._keys = QueueKeys.of(name)
         self._dead = QueueKeys.of(name + DEAD_SUFFIX)
+        self._unique_range = KeyRange(self._keys.unique, self._keys.names)
         self._timeout = timeout
         self._kind = kind
         self._options: dict[str, Any] = {"revision": revision, "timeout": timeout}
@@ -211,16 +214,23 @@ class Inspector:
         """Return the key that remembers the `id=` of a job, which `id_of(name)` has found."""
         prefix = self._keys.unique
         with suppress(PermissionDenied):  # then this user has put no unique job
-            for item in self._items(prefix if name == job_id else KeyRange(prefix + name)):
+            if name == job_id and is_indexed(job_id):
+                own = self._kv.get(self._keys.names + job_id, **self._options)
+                keys = None if own is None else KeyRange(prefix + own)
+            else:
+                keys = self._unique_range if name == job_id else KeyRange(prefix + name)
+            if keys is None:
+                return None
+            for item in self._items(keys):
                 if item.value == job_id:
                     return item.key
         return None
 
     def own_ids(self) -> dict[str, str]:
         """Return the `id=` of unique jobs by their ids, for the first that the queue remembers."""
-        prefix = self._keys.unique
+        prefix, keys = self._keys.unique, self._unique_range
         try:
-            items = self._kv.scan(prefix, limit=MAX_OWN_IDS, timeout=self._timeout)
+            items = self._kv.scan(keys, limit=MAX_OWN_IDS, timeout=self._timeout)
         except PermissionDenied:
             return {}
         return {id_text(item.value): id_text(item.key.removeprefix(prefix)) for item in items}
@@ -261,17 +271,33 @@ class Inspector:
                 return self._find_moved(job_id, self._options["revision"] or first.revision)
 
     def _find_moved(self, job_id: bytes, revision: int) -> tuple[QueueKeys, KeyValue] | None:
-        """Return a job that is dead or backs off. Only its key tells in which slot it does."""
+        """Return a job that is dead or backs off."""
         options: dict[str, Any] = {"revision": revision, "timeout": self._timeout}
         if item := (self._kv.entry(self._dead.jobs + job_id, **options)).item:
             return self._dead, item
         for keys in (self._keys, self._dead):
-            for page in self._kv.pages(keys.jobs + DELAYED, keys_only=True, **options):
-                for key in (item.key for item in page.items if item.key.endswith(job_id)):
-                    is_match = origin_of(key.removeprefix(keys.jobs))[0] == job_id
-                    if is_match and (item := (self._kv.entry(key, **options)).item):
-                        return keys, item
+            for key in self._retry_keys(keys, job_id, options):
+                if item := (self._kv.entry(key, **options)).item:
+                    return keys, item
         return None
+
+    def _retry_keys(
+        self, keys: QueueKeys, job_id: bytes, options: dict[str, Any]
+    ) -> Iterator[bytes]:
+        """Yield the keys in which a job may back off. Its error names the slot, if it has one."""
+        limit = None  # errors of releases up to 0.15.0 name none
+        with suppress(PermissionDenied):
+            stored = self._kv.get(keys.errors + job_id, **options)
+            if stored is None:
+                must_search = self._kv.get(keys.must_search, **options)
+                limit = None if must_search else MAX_SEARCHED
+            elif slot := decode_error(stored).slot:
+                yield keys.jobs + slot
+        delayed = self._kv.pages(keys.jobs + DELAYED, limit=limit, keys_only=True, **options)
+        for page in delayed:
+            for key in (item.key for item in page.items if item.key.endswith(job_id)):
+                if origin_of(key.removeprefix(keys.jobs))[0] == job_id:
+                    yield key
 
     def _claims(self, only: bytes | None = None) -> _Claims:
         client, prefix = self._client, self._keys.claims

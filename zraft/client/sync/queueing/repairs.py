@@ -7,8 +7,6 @@ and a worker can never bring back a job that was removed.
 
 from collections.abc import Callable
 
-from msgspec.structs import replace
-
 from zraft.client.sync.kv import first_page
 from zraft.client.sync.queueing.inspection import Inspector
 from zraft.client.sync.requests import BaseClient
@@ -45,6 +43,7 @@ class Repairs:
             if forget and (unique := self._inspector.unique_key_of(job_id, name)):
                 t.check(t.value(unique) == job_id)  # otherwise it has expired since
                 t.then.delete(unique)
+                t.then.delete(self._keys.names + job_id)
             if (self._kv.transact(t.txn, timeout=self._timeout)).succeeded:
                 return True
         return False
@@ -131,6 +130,6 @@ class Repairs:
             if home.prefix != keys.prefix:
                 t.then.delete(keys.errors + job_id)
             if error.text:
-                t.then.put(home.errors + job_id, replace(error, attempt=0, origin="").encode())
+                t.then.put(home.errors + job_id, error.moved().encode())
         result = self._kv.transact(whole.txn, timeout=self._timeout)
         return sum(isinstance(one, TxnResult) and one.succeeded for one in result.responses)
