@@ -12,9 +12,13 @@ from collections import namedtuple  # that of `typing` would make `import zraft`
 from collections.abc import Iterable
 from itertools import takewhile
 
-_DELETES_DATA = (
-    "--purge|node replace|kv delete|kv compact|kv import|lease revoke|key revoke|user delete"
-    "|role delete|sqlite drop|sqlite undo|queue purge|queue cancel|fault disk-rot"
+# Only the harmless commands are listed, so that a forgotten one names its cluster. Exports and
+# backups are not among them: a copy of the wrong cluster would be trusted before a deletion.
+_ONLY_READS = (
+    "cluster status|cluster wait|node list|node inspect|logs|trace|kv get|kv ls|kv scan|kv count"
+    "|kv ttl|kv watch|lease list|lease show|queue list|queue show|sqlite list|key list|user list"
+    "|user show|role list|role show|snapshot list|snapshot show|fault list|backup list"
+    "|backup verify|config show|config validate|host find"
 )
 _STARTS_NODES = "cluster up|cluster restart|node start|node restart"
 _FOR_ONE_HOST = "--here|host rekey|cluster join"
@@ -34,9 +38,9 @@ class Command(namedtuple("Command", "argv host cluster", defaults=("", None))):
     """Its cluster, if that is not the one that the advice is about. "" is none."""
 
     @property
-    def deletes_data(self) -> bool:
-        """Return whether it would destroy something if it reached the wrong cluster."""
-        return self.is_one_of(_DELETES_DATA)
+    def only_reads(self) -> bool:
+        """Return whether it is known to do no harm if it reaches the wrong cluster."""
+        return self.is_one_of(_ONLY_READS)
 
     @property
     def starts_nodes(self) -> bool:
@@ -82,9 +86,6 @@ class Advice:
 
 Text = Advice | str
 """A line for people, with or without commands."""
-
-NAME_THE_CLUSTER = Advice("begin each command with: ", Command(()))
-"""Follows advice that has arrived as text. It is rendered as "" for the default cluster."""
 
 
 def suggest(
@@ -155,8 +156,6 @@ class Advisor(namedtuple("Advisor", "cluster is_default home host", defaults=(""
         """Return a line whose commands can be pasted into a shell."""
         if isinstance(text, str):
             return text
-        if text == NAME_THE_CLUSTER and (self.is_default or not self.cluster):
-            return ""
         is_for_this_host = any(
             command.is_one_of(_FOR_ONE_HOST) and not command.host for command in commands_of(text)
         )
@@ -167,7 +166,7 @@ class Advisor(namedtuple("Advisor", "cluster is_default home host", defaults=(""
         is_for_none = command.is_one_of(_FOR_NO_CLUSTER) or command.cluster == ""
         name = command.cluster or ("" if is_for_none else self.cluster)
         # The shell in which it is pasted may select another cluster than this one did.
-        if name == self.cluster and self.is_default and not command.deletes_data:
+        if name == self.cluster and self.is_default and command.only_reads:
             name = ""
         host = command.host
         # Such a name stands for an access file. No other machine knows it, and this one has no

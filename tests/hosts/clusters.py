@@ -17,7 +17,7 @@ AT_LENGTH = os.environ.get("ZRAFT_TEST_AT_LENGTH") == "1"
 ELECTED_MS = 20_000
 PATIENT = {"ZRAFT_SUPERVISOR_CRASH_LIMIT": "1000", "ZRAFT_SUPERVISOR_BACKOFF_MAX_MS": "100"}
 """For tests that kill the same node again and again."""
-INVITATION = re.compile(r"echo (\S+) \| zraft cluster join -")
+INVITATION = re.compile(r"echo (\S+) \| zraft (?:-C \S+ )?cluster join -")
 
 
 class HostCluster:

@@ -17,7 +17,7 @@ PRINTED = (
     r"""Created cluster "default" \(1 node on 10\.77\.0\.1, encrypted, tcp 21000–21004\)
   ✓ n1 pid \d+   ✓ leader n1 elected in term 1 \(\d+ms\)
 One node survives no failure\. On two more machines, within the hour:
-  echo zr1:10\.77\.0\.1:21000:\S+ \| zraft cluster join -
+  echo zr1:10\.77\.0\.1:21000:\S+ \| zraft -C default cluster join -
 """,
     r"""  ✓ 10\.77\.0\.2 reaches itself and n1   ✓ n2 joined, caught up \d+ entries in \S+s, votes
 2 voters: both are needed until a third joins

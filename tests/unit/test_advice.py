@@ -111,9 +111,10 @@ def test_a_key_that_looks_like_a_flag_changes_neither_cluster_nor_host():
         assert line == f"zraft -C shop kv delete -- {key}"
 
 
-def test_only_the_default_cluster_goes_unnamed_and_only_where_nothing_is_deleted():
-    assert DEFAULT.render(suggest("cluster down")) == "zraft cluster down"
-    assert DEFAULT.render(suggest("cluster down", purge=True)).startswith("zraft -C default ")
+def test_only_the_default_cluster_goes_unnamed_and_only_by_a_command_that_only_reads():
+    assert DEFAULT.render(suggest("cluster status")) == "zraft cluster status"
+    for words in "cluster down", "sqlite import", "kv put", "backup save", "a verb to come":
+        assert DEFAULT.render(suggest(words)) == f"zraft -C default {words}"
     environ = {"ZRAFT_HOME": "/state", "ZRAFT_CLUSTER": "shop"}
     for name in ("shop", "default"):
         advisor = advisor_for(Path("/state", name), environ)
@@ -158,14 +159,7 @@ def received(reply, advisor):
 
 def test_the_advice_of_a_node_gets_the_readers_name_for_the_cluster():
     reply = ControlFailure.of(ControlError("no", try_=(suggest("node remove", "n2"), "or wait")))
-    assert reply.try_ == ["zraft node remove n2", "or wait"]  # what 0.14.0 reads
     assert received(reply, SHOP) == ("zraft -C shop node remove n2", "or wait")
-
-
-def test_the_advice_of_the_last_release_is_followed_by_the_clusters_name():
-    reply = ControlFailure("usage", "no", try_=["zraft node remove n2"])
-    assert received(reply, SHOP)[1:] == ("begin each command with: zraft -C shop",)
-    assert received(reply, DEFAULT) == ("zraft node remove n2",)
 
 
 @pytest.mark.parametrize("level", [1, NEWEST.number])

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal, Self
 
 import msgspec
 
-from zraft.advice import NAME_THE_CLUSTER, Advice, Advisor, Command, Text, parts_of
+from zraft.advice import Advice, Advisor, Command, Text, parts_of
 from zraft.errors import ZraftError
 from zraft.topology.addresses import KnownMembers
 
@@ -406,7 +406,7 @@ class ControlFailure(msgspec.Struct, tag="error", frozen=True):
     try_: list[str] = msgspec.field(default_factory=list, name="try")
     exit_code: int = 2
     passes: bool = False  # the failure is transient: retry
-    advice: list[tuple[str | Command, ...]] | None = None  # `try_` as values; 0.14.0 sends none
+    advice: list[tuple[str | Command, ...]] | None = None  # `try_` as values
     section: str = ""  # of the settings, if those were refused
 
     @classmethod
@@ -425,7 +425,7 @@ class ControlFailure(msgspec.Struct, tag="error", frozen=True):
         """What to try, for the `try_` of an error."""
         if self.advice is not None:
             return [Advice(*parts) for parts in self.advice]
-        return [*self.try_, NAME_THE_CLUSTER] if self.try_ else []
+        return [*self.try_]
 
 
 class JoinReply(msgspec.Struct, tag="join-reply", frozen=True):

@@ -182,7 +182,7 @@ def test_without_the_permission_a_host_waits_and_says_how_to_start_afresh(new_si
     else:
         site.start(a, "--no-create")
     advice = site.wait_for(a, cause)
-    assert "zraft backup restore" in advice
+    assert "zraft -C default backup restore" in advice
     assert not has_cluster(a)
     a.zraft(*advice.rpartition("zraft ")[2].replace("HOSTS_FILE", str(site.file)).split())
     site.use("app", "kv put color blue")

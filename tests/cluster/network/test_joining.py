@@ -47,7 +47,7 @@ def test_three_commands_make_a_cluster_of_three_hosts() -> None:
             rf'Created cluster "default" \(1 node on {a.address}, encrypted, tcp 21000–21004\)\n'
             r"  ✓ n1 pid \d+   ✓ leader n1 elected in term 1 \(\d+ms\)\n"
             r"One node survives no failure\. On two more machines, within the hour:\n"
-            rf"  echo zr1:{a.address}:21000:\S+ \| zraft cluster join -\n",
+            rf"  echo zr1:{a.address}:21000:\S+ \| zraft -C default cluster join -\n",
             first,
         )
         assert re.fullmatch(

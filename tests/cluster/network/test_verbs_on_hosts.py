@@ -130,7 +130,7 @@ def test_everything_stops_and_starts_from_one_host(hosts: list[Machine]) -> None
         assert sorted(done.stopped) == NAMES
         assert done.failures == {}
     told = hosts[1].zraft("cluster", "up", "--timeout", "10s", expect=6)
-    assert f"on {hosts[0].address}: zraft cluster up" in told
+    assert f"on {hosts[0].address}: zraft -C default cluster up" in told
     assert hosts[0].json("cluster", "up")["leader"] in {"n1", "n2"}
     hosts[2].zraft("cluster", "up")
     with seen_from(hosts[2]) as cluster:

@@ -108,7 +108,7 @@ def skip_the_restarts(monkeypatch):
 def test_a_restart_of_a_stopped_cluster_fails_and_names_the_start(dirs, capsys, flags):
     assert main(["cluster", "restart", *flags]) == 3
     out, err = capsys.readouterr()
-    assert (out, err.splitlines()[-1].strip()) == ("", "try: zraft cluster up")
+    assert (out, err.splitlines()[-1].strip()) == ("", "try: zraft -C default cluster up")
 
 
 def test_a_restart_warns_of_the_variables_that_it_does_not_apply(dirs, monkeypatch, capsys):

@@ -258,8 +258,8 @@ def test_a_node_outside_the_configuration_is_labelled_and_not_counted() -> None:
     text = shown(doc)
     assert "removed" in text
     assert "no member" in text
-    assert "zraft node add n4" in text
-    assert "zraft node add n3" not in text
+    assert "zraft -C default node add n4" in text
+    assert "zraft -C default node add n3" not in text
     assert "DISAGREE" not in text
     voter = document({"n4": answer("n4", **lone), "n5": answer("n5", **fields)})
     assert voter["agree"] is True

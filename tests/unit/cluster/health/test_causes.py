@@ -36,7 +36,7 @@ def text_of(**situation):
     ("silence", "observed", "advised"),
     [
         ("listens", "takes connections but does not answer", "stalled disk"),
-        ("refuses", "refuses connections", "zraft cluster up"),
+        ("refuses", "refuses connections", "zraft -C default cluster up"),
         ("unreached", "down or cut off", "its address"),
     ],
 )
@@ -152,7 +152,7 @@ def test_advice_that_restarts_a_host_counts_its_other_nodes():
 
 def test_a_terminal_gets_one_command_for_all_stopped_nodes():
     text = text_of(down=NAMES[:3], rows={"state": "down", "desired": "down"})
-    assert set(re.findall("try: (.*)", text)) == {"zraft node start n1 n2 n3"}
+    assert set(re.findall("try: (.*)", text)) == {"zraft -C default node start n1 n2 n3"}
     assert text.count("node-stopped") == 1
 
 
@@ -164,7 +164,7 @@ def test_advice_to_restart_all_nodes_singles_none_out(code):
 
 def test_the_advice_to_save_the_last_copies_leaves_out_the_nodes_that_are_down():
     lost = problem("file-lost", **SITUATIONS["file-lost"], down=["n3", "n4"])
-    assert lost.advice.endswith("zraft snapshot take up; then bring back n3 and n4")
+    assert lost.advice.endswith("zraft -C default snapshot take up; then bring back n3 and n4")
 
 
 def test_a_host_that_has_lost_its_directory_gets_advice_that_needs_no_supervisor():
@@ -185,7 +185,7 @@ def test_a_dispute_names_the_command_and_the_voter_to_start():
     dispute = "computes another result than n2 for entry 7 (the command Shop.sell)"
     found = problem("voter-awaited", n1={"dispute": dispute, "awaited_voters": ["n3"]})
     assert found.text == f"n1 {dispute}, so requests wait for n3"
-    assert found.advice.startswith("Run `zraft node start n3")
+    assert found.advice.startswith("Run `zraft -C default node start n3")
 
 
 def test_builds_that_differ_are_shown_with_their_tags():

@@ -179,7 +179,7 @@ def test_the_advice_to_confirm_keeps_the_flags(save, capsys):
     assert main(["backup", "restore", "b.zbak", *flags.split(), "--no-input", "--json"]) == 2
     said = capsys.readouterr()
     advice = json.loads(said.out or said.err)["error"]["try"]
-    assert advice == [f"zraft backup restore {path} {flags} --yes"]
+    assert advice == [f"zraft -C default backup restore {path} {flags} --yes"]
 
 
 def test_a_cluster_without_tcp_takes_its_key_and_port_from_a_hosts_file(tmp_path):
@@ -223,4 +223,6 @@ def test_each_directory_of_etcd_gets_the_path_of_its_database(save, tmp_path, ca
         (tmp_path / "etcd/member" / name).mkdir(parents=True)
     (database := tmp_path / "etcd/member/snap/db").touch()
     assert main(["backup", "verify", f"etcd/{given}"]) == 74
-    assert database.samefile(capsys.readouterr().err.split("zraft backup restore ")[1].split()[0])
+    assert database.samefile(
+        capsys.readouterr().err.split("zraft -C default backup restore ")[1].split()[0]
+    )

@@ -52,7 +52,7 @@ def test_what_is_no_access_file_is_named(home: Path, capsys: pytest.CaptureFixtu
     assert "nope.zraft: the access file cannot be read" in capsys.readouterr().err
     (home / "empty.zraft").touch()
     assert main(["cluster", "use", "empty.zraft"]) == 65
-    assert "zraft key add" in capsys.readouterr().err
+    assert "zraft -C default key add" in capsys.readouterr().err
 
 
 @pytest.mark.usefixtures("home")
@@ -134,7 +134,7 @@ def test_a_command_without_a_name_points_at_the_installed_cluster(
 ) -> None:
     """A new cluster on the laptop would take the writes that are meant for the real one."""
     assert main(["kv", "get", "a"]) == 3
-    assert "try: zraft cluster up" in capsys.readouterr().err
+    assert "try: zraft -C default cluster up" in capsys.readouterr().err
     assert main(["cluster", "use", "prod.zraft"]) == 0
     assert main(["kv", "get", "a"]) == 3
     assert "try: export ZRAFT_CLUSTER=prod " in capsys.readouterr().err
