@@ -32,8 +32,13 @@ from zraft.system.memory import FAKE_PROC_VARIABLE
 
 CLOSED_MS = 2_000
 USUAL_S = {"quick": 0.02, "slow": 2, "thorough": 20}
+USERS_VARIABLES = "ZRAFT_", "ETCDCTL_", "AWS_", "DJANGO_SETTINGS_MODULE"
+OPTIONS_OF_TESTS = "ZRAFT_TEST_", "ZRAFT_ETCD_SEEDS"
 RUN_VARIABLE = "ZRAFT_TEST_RUN"
 RUN = secrets.token_hex(8)
+for name in [*os.environ]:  # a developer's shell may select a real cluster, or change its settings
+    if name.startswith(USERS_VARIABLES) and not name.startswith(OPTIONS_OF_TESTS):
+        del os.environ[name]
 os.environ[RUN_VARIABLE] = RUN
 os.environ[FAKE_PROC_VARIABLE] = os.devnull  # or a small container adds warnings to all output
 # Or every child would compile the earlier releases, and whatever was edited, anew.
@@ -46,6 +51,10 @@ if sys.platform == "darwin":
     # The usual directory is too long for sockets, and /tmp is a link.
     tempfile.tempdir = os.environ["TMPDIR"] = "/private/tmp"
     raise_limit()  # from 256 open files
+
+# Or a test without a home of its own would find the developer's cluster `default`, and settings.
+HOME = tempfile.TemporaryDirectory(prefix="zt")
+os.environ.update(XDG_STATE_HOME=HOME.name, XDG_CONFIG_HOME=HOME.name)
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts what it runs in the background like this, and every child would inherit it:
@@ -86,6 +95,11 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "local_paths: needs the directories of all nodes on one host"
     )
+
+
+def pytest_unconfigure() -> None:
+    """Delete the run's home."""
+    HOME.cleanup()
 
 
 def pytest_report_header() -> str:
