@@ -32,6 +32,12 @@ def test_keys_are_in_order_whatever_comes_and_goes(
             assert list(order.range(start, end)) == inside
             assert order.count(start, end) == len(inside)
             assert order.after(start, most) == [key for key in model if key > start][:most]
+            at, sample = 0, list(order.sample(start, end, most + 1))
+            for key, count in sample:
+                assert key in inside[at : at + count]
+                at += count
+            assert at == len(inside)
+            assert len(sample) <= most + 1
             if kind == "add":
                 for key in new:
                     order.add(key)

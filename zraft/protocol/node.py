@@ -615,6 +615,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     newest_class_version: int = 0  # that this node has
     election_max_ms: int = 0  # its longest election timeout, as in force
     store_reclaimable_bytes: int = 0  # the part of store_bytes that writes can reclaim (level 5)
+    largest_database_bytes: int = 0  # the part of store_bytes that one of `zraft.sqlite` takes
     node_faults: list[FaultStatus] = []
     stuck_ms: int = 0  # how long it has lacked entries and taken none
     lost_file: str = ""  # one that its next start reads, and that is deleted or known to be damaged

@@ -76,6 +76,9 @@ def test_a_database_moves_out_and_in_and_nothing_is_lost_without_yes(zraft, tmp_
     assert zraft("sqlite", "import", "moved", "a.db", "--yes", "--field", "replaced") == "true\n"
     assert rows(zraft, "moved", "SELECT a FROM t") == [[1]]
     assert "copy\tok\t8192\t1\t0\t-\t-\n" in zraft("sqlite", "list", "-o", "plain")
+    assert re.fullmatch(
+        r"NAME .* STORED\ncopy .* - +\d{4} bytes\n", zraft("sqlite", "list", "copy")
+    )
     zraft("sqlite", "export", "copy", "a.db", "--yes")
     zraft("sqlite", "drop", "moved", "--yes")
     for words in (["list"], ["drop"], ["drop", "--yes"]):

@@ -186,6 +186,8 @@ def _further_facts(status: Status, out: Output) -> Iterator[str]:
     elif not state.equal:
         hashes = " · ".join(f"{name} {value[:8]}…" for name, value in state.hashes.items())
         yield out.paint(f"state   DIFFERENT at index {state.index}: {hashes}", "bold red")
+    if status.store.max_bytes:
+        yield f"store   {status.store.text}"
     if status.class_ is not None:
         yield f"class   {status.class_.text}"
     yield from (f"object  {one.text}" for one in status.objects)

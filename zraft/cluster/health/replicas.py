@@ -7,6 +7,7 @@ from msgspec import Struct
 from zraft.cluster.checks.settings import by_key
 from zraft.cluster.health.quorum import Statuses
 from zraft.inputs.text import join_and
+from zraft.inputs.units import rounded_size
 from zraft.protocol.node import NodeStatus
 
 NEARLY_FULL = 0.8  # of what the store may take: time for a warning
@@ -37,8 +38,23 @@ class StoreUsage(Struct, frozen=True):
     bytes: int
     max_bytes: int
     reclaimable_bytes: int
+    largest_database_bytes: int  # of `zraft.sqlite`; an estimate, which older nodes do not make
     nearly_full: bool
     full: bool
+
+    @property
+    def counted_bytes(self) -> int:
+        """What counts against the quota. The history gives way to it."""
+        return self.bytes - self.reclaimable_bytes
+
+    @property
+    def text(self) -> str:
+        """That size beside the quota, which must not be 0."""
+        sizes = f"{rounded_size(self.counted_bytes)} of {rounded_size(self.max_bytes)}"
+        text = f"{sizes} ({100 * self.counted_bytes // self.max_bytes} %)"
+        if largest := self.largest_database_bytes:
+            text += f"; the largest SQLite database takes about {rounded_size(largest)}"
+        return text
 
 
 class ClassVersions(Struct, frozen=True):
@@ -133,6 +149,7 @@ def store_usage(answers: Sequence[NodeStatus]) -> StoreUsage:
         bytes=used,
         max_bytes=most,
         reclaimable_bytes=reclaimable,
+        largest_database_bytes=newest.largest_database_bytes if newest else 0,
         nearly_full=used - reclaimable > most * NEARLY_FULL,
         full=used - reclaimable >= most > 0,
     )

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 
 RUN = 1000
+_GOLDEN_RATIO = 1.618033988749895
 
 
 class KeyOrder:
@@ -170,6 +171,20 @@ class KeyOrder:
         first, before = self._locate(start)
         last, until = self._locate(end) if end else (len(self._runs), 0)
         return sum(self._sizes[first:last]) - before + until
+
+    def sample(self, start: bytes, end: bytes, most: int) -> Iterator[tuple[bytes, int]]:
+        """Cut a range into equal parts, and yield a key of each, with the part's number of keys."""
+        left = self.count(start, end)
+        step, (at, position) = -(-left // most), self._locate(start)
+        while left:
+            size = min(step, left)
+            # Equal distances could match a period in the data. Multiples of this number cannot.
+            offset = int(left // step * _GOLDEN_RATIO % 1 * size)
+            position += offset
+            while position >= self._sizes[at]:
+                at, position = at + 1, position - self._sizes[at]
+            yield self._runs[at][position], size
+            position, left = position + size - offset, left - size
 
     def _locate(self, key: bytes) -> tuple[int, int]:
         """Return the run where a key is or would be, and how many of its keys are smaller."""

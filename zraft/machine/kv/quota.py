@@ -44,7 +44,7 @@ def make_room(keys: Keyspace, history: History, writes: Sequence[Write]) -> None
     room_bytes = history.max_bytes - keys.size_bytes - lease_bytes(keys)
     deleted = {write.key for write in writes if isinstance(write, Delete)}
     added_bytes = sum(_growth(keys, write) for write in _outside_reserve(keys, writes))
-    if added_bytes <= sum(_key_bytes(keys, key) for key in deleted):
+    if added_bytes <= sum(key_bytes(keys, key) for key in deleted):
         # Without any history, each such write would end all watches with Compacted.
         room_bytes = max(room_bytes, history.max_bytes // HISTORY_SHARE)
     elif room_bytes <= 0:
@@ -80,14 +80,14 @@ def _is_reserved(keys: Keyspace, lease_id: int) -> bool:
 def _leased_bytes(keys: Keyspace, lease_id: int) -> int:
     """Return the size of a lease's keys, but stop counting beyond its part of the reserve."""
     first = islice(keys.leases[lease_id].keys, MAX_RESERVED_BYTES // KEY_BYTES + 1)
-    return sum(_key_bytes(keys, key) for key in first)
+    return sum(key_bytes(keys, key) for key in first)
 
 
 def _growth(keys: Keyspace, write: Write) -> int:
     """Return how many bytes a write adds to keys and leases. Deletes add none."""
     match write:
         case Put(key, value):
-            return len(key) + len(value) + KEY_BYTES - _key_bytes(keys, key)
+            return len(key) + len(value) + KEY_BYTES - key_bytes(keys, key)
         case Set(key, value):
             growth = 0 if value is None else _growth(keys, Put(key, value))
             adds_lease = write.ttl_ms and not _has_own_lease(keys, key)
@@ -100,7 +100,8 @@ def _growth(keys: Keyspace, write: Write) -> int:
             return 0
 
 
-def _key_bytes(keys: Keyspace, key: bytes) -> int:
+def key_bytes(keys: Keyspace, key: bytes) -> int:
+    """Return the bytes that a key counts against the quota; 0 if it does not exist."""
     item = keys.items.get(key)
     return 0 if item is None else len(key) + len(item[0]) + KEY_BYTES
 

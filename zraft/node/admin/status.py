@@ -16,6 +16,7 @@ from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.faults.links import LinkFault
 from zraft.machine.kv.store import KV
+from zraft.node.admin.databases import largest_database_bytes
 from zraft.node.admin.recent import RecentCounts
 from zraft.node.admin.stuck import StuckTimers
 from zraft.node.lost_files import LostFiles
@@ -119,6 +120,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         revision=0 if store is None else store.revision,
         store_max_bytes=0 if store is None else store.max_bytes,
         store_reclaimable_bytes=0 if store is None else store.reclaimable_bytes,
+        largest_database_bytes=0 if store is None else largest_database_bytes(store),
         leader_since_mono_ns=None if leadership is None else mono_ns(leadership.started_ms),
         election_started_mono_ns=(
             None if leadership is None else mono_ns(state.campaign_started_ms)

@@ -114,7 +114,7 @@ def test_history_does_not_fill_the_store_but_keys_do():
         sizes = {"store_bytes": 100, "store_max_bytes": 100, "store_reclaimable_bytes": reclaimable}
         return document({name: answer(name, level=5, **sizes) for name in NAMES})
 
-    assert "store " not in shown(with_store(50))
+    assert shown(with_store(50)).endswith("\nstore   50 bytes of 100 bytes (50 %)\n")
     assert "store-filling: the store is 90 % full" in shown(with_store(10))
     assert [with_store(reclaimable)["status"] for reclaimable in (10, 0)] == ["ok", "degraded"]
 

@@ -159,6 +159,9 @@ SITUATIONS = {  # most with effects, which must not be named
     ),
     "tls-files": gateway(tls_warnings=["it is empty"]),
     "etcd-insecure": gateway(insecure=True),
+    "database-large": {
+        "every": {"store_bytes": 45, "largest_database_bytes": 36, "store_max_bytes": 100}
+    },
     "store-filling": {"every": {"store_bytes": 89, "store_max_bytes": 100}},
     "store-full": {"every": {"store_bytes": 100, "store_max_bytes": 100}},
     "states-differ": {"n1": {"state_hash": "ab"}},
@@ -233,6 +236,7 @@ def test_one_cause_is_one_problem_in_every_view(code):
     [
         {},
         {"every": {"write_wait_ms": 2000, "waiting": 9000}},
+        {"every": {"store_bytes": 45, "largest_database_bytes": 35, "store_max_bytes": 100}},
         {"n1": recent(slow=2, changes=3)},
         {"n1": recent(slow=9, syncs=900)},
         {"row1": {"recent_crashes": 2, "disk_used_percent": 84}},

@@ -1,6 +1,7 @@
 """The list of databases, their drop, and the shell on a missing one."""
 
 import os
+import random
 import socket
 import sqlite3
 
@@ -8,6 +9,7 @@ import pytest
 
 from tests.support.sqlite_bench import KEYS, LARGE, lose_reply
 from zraft.errors import ControlError, Full, NotFound, OutcomeUnknown, Unavailable
+from zraft.node.admin.databases import largest_database_bytes
 from zraft.sqlite.admin.catalog import database_in, drop, summaries
 from zraft.sqlite.admin.statements import Statements
 
@@ -23,7 +25,30 @@ def test_the_list_is_sorted_skips_other_keys_and_reads_little(site):
         site.kv.put(key, "")
     process = site.process()
     assert [one.name for one in summaries(process)] == ["db", "db-2", "db.3", "db0"]
-    assert len(process.kinds()) < 30
+    assert len(process.kinds()) < 40
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rows", [100, 2000])
+def test_the_list_and_the_nodes_estimate_what_a_database_takes_of_the_quota(site, rows):
+    """Blocks are compressed, so that is neither the file's size nor the same for all blocks."""
+    store, values = site.bench.store, random.Random(1)
+    before_bytes = store.size_bytes - store.reclaimable_bytes
+    db = site.connect("large")
+    db.executescript("CREATE TABLE alternating (v); CREATE TABLE zeros (v)")
+    with db:
+        db.execute("BEGIN")
+        for _ in range(rows // 2):
+            db.execute(
+                "INSERT INTO alternating VALUES (?), (?)", (values.randbytes(4000), "a" * 4000)
+            )
+        db.executemany("INSERT INTO zeros VALUES (zeroblob(4000))", [()] * rows)
+    counted_bytes = store.size_bytes - store.reclaimable_bytes - before_bytes
+    site.kv.put("sqlite/own/setting", bytes(900_000))
+    _, large = summaries(site.process())
+    assert large.size_bytes > 2 * counted_bytes
+    assert large.stored_bytes == pytest.approx(counted_bytes, rel=0.1)
+    assert largest_database_bytes(store) == pytest.approx(counted_bytes, rel=0.1)
 
 
 def test_the_list_names_the_writer_and_its_key(site):

@@ -221,7 +221,12 @@ def _print_list(run: CommandContext, found: list[Summary]) -> None:
     columns = ["NAME", "STATE", "SIZE", "COMMITS", "WAITING", "WRITER"]
     if out.mode in {"wide", "plain"}:
         columns.append("TURN")
-    out.table(columns, [_row(one, is_plain=out.mode == "plain")[: len(columns)] for one in found])
+    rows = [_row(one, is_plain=out.mode == "plain")[: len(columns)] for one in found]
+    if out.mode != "plain":  # scripts read that by position
+        columns.append("STORED")
+        for row, one in zip(rows, found, strict=True):
+            row.append("-" if one.stored_bytes is None else rounded_size(one.stored_bytes))
+    out.table(columns, rows)
     for one in found:
         if one.damage:
             out.warning(f"{one.name}: {one.damage}")

@@ -17,10 +17,16 @@ MAX_BACKUP_AGE_MS = 26 * 3_600_000  # for daily backups
 
 def _data(facts: Facts) -> Iterator[Finding]:
     store = replicas.store_usage(facts.answers)
+    with_copy_bytes = store.counted_bytes + store.largest_database_bytes
     if store.nearly_full:
-        used = 100 * (store.bytes - store.reclaimable_bytes) // store.max_bytes
-        text = f"the store is {used} % full"
+        text = f"the store is {100 * store.counted_bytes // store.max_bytes} % full"
         yield Finding("store-full" if store.full else "store-filling", [], text)
+    elif with_copy_bytes > store.max_bytes * replicas.NEARLY_FULL:
+        text = (
+            "a VACUUM or a migration that copies the largest SQLite database would need"
+            f" up to {100 * with_copy_bytes // store.max_bytes} % of the store's quota"
+        )
+        yield Finding("database-large", [], text)
     ages_ms = [row.backup_age_ms for row in facts.rows.values() if row.backup_age_ms is not None]
     if ages_ms and min(ages_ms) > MAX_BACKUP_AGE_MS:
         yield Finding("backup-old", [], f"the last backup is {format_ms(min(ages_ms))} old")
