@@ -30,7 +30,7 @@ for sys.argv[1:] in json.loads(sys.argv[1]):
 """
 """Runs several commands, and prints the exit code and the two streams of each."""
 OTHER_LIBRARIES = "pyzmq psutil structlog typer rich bcrypt cronsim sortedcontainers".split()
-OTHER_LIBRARIES += ["pytz", "python-dateutil"]  # for the values of the tests
+OTHER_LIBRARIES += ["tomli-w", "pytz", "python-dateutil"]  # the last two for the tests' values
 READ_ONLY = re.compile(
     r"version|explain|completion|check file|host keys|node inspect|backup verify|config validate"
     r"|fault crash-points|sql|call \w+$|cluster (status|wait)"

@@ -104,8 +104,9 @@ def test_the_verified_digest_of_0_8_0_is_read(tmp_path):
     assert (file.verified, file.build, file.unchecked_index) == ((9, 2, 2**64 - 1), BUILD, 5)
 
 
-def test_a_rollback_keeps_the_verified_digest_and_no_outdated_vote(last_release, tmp_path):
-    """Both releases call this format 1, because the last one would refuse a higher number."""
+def test_the_verified_digest_that_0_14_0_has_written_is_read_without_a_vote(tmp_path):
+    """That release has fewer fields in the same format."""
+    old = python(unpack(release("0.14.0"), tmp_path / "release"))
     file = VerifiedDigestFile(tmp_path, MEMBER)
     file.unchecked_index, file.unrecorded_index, file.lost_index = 5, 3, 4
     file.refused, file.boot_id, file.vote = range(6, 8), "boot", VerifiedDigest(8, 2, 2)
@@ -113,7 +114,7 @@ def test_a_rollback_keeps_the_verified_digest_and_no_outdated_vote(last_release,
     file.vote = VerifiedDigest(10, 2, 3)
     file.write(VerifiedDigest(9, 2, 2**64 - 1))
     file.close()
-    subprocess.run([*last_release, "-c", START_WITH_SETTLED], cwd=tmp_path, check=True)
+    subprocess.run([*old, "-c", START_WITH_SETTLED], cwd=tmp_path, check=True)
     file = VerifiedDigestFile(tmp_path, MEMBER)
     assert (file.verified, file.build, file.unchecked_index) == ((9, 2, 2**64 - 1), BUILD, 5)
     assert (file.vote, file.refused, file.unrecorded_index) == ((0, 0, 0), range(0), None)
