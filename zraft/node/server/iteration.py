@@ -282,7 +282,8 @@ class Iteration:
 class GracefulStop:
     """A graceful stop in progress. Requests and messages are still handled, as before.
 
-    transfers    writes wait for the next leader                   a second at most
+    transfers    once a joint configuration has ended; writes      a second at most
+                 wait for the next leader
     refuses      new requests, until none has come for 20 ms and   half a second at most
                  everything in the log or forwarded is decided
 
@@ -300,7 +301,13 @@ class GracefulStop:
         self._timeout_at_ms = now_ms + HAND_OVER_TIMEOUT_MS
         self.deadline_ms = self._timeout_at_ms
         """When to call `is_over` again, even if nothing arrives."""
-        if server.transfer(now_ms=now_ms) is not None:
+        self._hand_over(now_ms)
+
+    def _hand_over(self, now_ms: int) -> None:
+        st = self._server.raft.state
+        # A successor would need a majority of the old voters, which may need this node.
+        self._awaits_joint = bool(st.leadership) and st.configuration.is_joint
+        if not self._awaits_joint and self._server.transfer(now_ms=now_ms) is not None:
             self._refuse_requests(now_ms)
 
     def _refuse_requests(self, now_ms: int) -> None:
@@ -325,8 +332,10 @@ class GracefulStop:
         """
         server = self._server
         timed_out = self._hurries or now_ms >= self._timeout_at_ms
+        if self._awaits_joint and not self._refuses:
+            self._hand_over(now_ms)
         if not self._refuses:
-            if server.handing_over and not timed_out:
+            if (self._awaits_joint or server.handing_over) and not timed_out:
                 return False
             self._refuse_requests(now_ms)
             timed_out = self._hurries
