@@ -186,6 +186,22 @@ def test_it_is_added_to_a_running_store_and_obeys_rights():
 
 
 @pytest.mark.thorough
+def test_a_node_knows_that_an_injected_power_cut_may_have_taken_its_last_results():
+    def lost_index_after(*flags):
+        site.sql.add(f"before {flags}")
+        site.run("node", "kill", "n1", *flags)
+        site.run("node", "start", "n1")
+        site.sql.count()
+        trailer = (site.state("n1").parent / "settled").read_bytes().rpartition(b"\0")[2]
+        return json.loads(trailer.partition(b" ")[2])["lost_index"]
+
+    with site_of(1) as site:
+        site.run("fault", "track-writes", "n1")
+        assert lost_index_after() == 0
+        assert lost_index_after("--power-cut") > 0
+
+
+@pytest.mark.thorough
 def test_a_power_cut_at_each_step_of_a_commit_a_checkpoint_and_a_restore():
     def has_crashed():
         site.sql.add(f"{point} {next(numbers):2000}")

@@ -62,6 +62,7 @@ class NodeFaults:
         """The file system for everything that the node stores."""
         self.clocks = FaultyClocks()
         self.on_clock_change: list[Callable[[], None]] = []
+        self.on_power_cut: Callable[[], None] = lambda: None
         self._directory = directory
         self._real = real
         self._emit: Callable[..., None] | None = None
@@ -183,6 +184,7 @@ class NodeFaults:
                 loss = self._databases.cut_power(faults[-1].random, loss)
                 for name in (NODE_FILE, PROGRESS_FILE):
                     lose_content(self._directory / name, faults[-1].random)
+                self.on_power_cut()
                 code = 128 + signal.SIGKILL
                 write_exit_file(self._directory, code=code, reason=POWER_CUT, power_loss=loss)
         finally:
