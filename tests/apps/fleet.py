@@ -31,8 +31,9 @@ class Fleet:
                 (host.directory / name).parent.mkdir(exist_ok=True)
                 (host.directory / name).write_text(text)
 
-    def run(self, host, line):
-        return host.run(f"{self.python} -P -m zraft {line} --timeout 200s", timeout_s=WAIT_S)
+    def run(self, host, line, exits=0):
+        line = f"{self.python} -P -m zraft {line} --timeout 200s"
+        return host.run(line, exits=exits, timeout_s=WAIT_S)
 
     def call(self, host, method):
         return json.loads(self.run(host, f"call Shop.{method}"))

@@ -56,6 +56,9 @@ def test_no_result_changes_in_an_upgrade_host_by_host(python, old, name):
             fleet.run(host, f"node restart n{number}")
             assert fleet.call(host, "sell") == 7
 
+        if name == "relative-dotenv":
+            assert "looks for .env" in fleet.run(first, "cluster deploy", exits=78)
+            fleet.install({"shop.py": APPLICATIONS[name].replace('".env"', "")})
         fleet.run(first, "cluster deploy")
         fleet.call(first, "sell")
         assert fleet.call(first, "fees") == [7] * 5

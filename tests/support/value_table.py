@@ -188,6 +188,20 @@ EQUAL = {
 }
 """For a type and a value of it, the values whose stored form equals them."""
 
+BEHAVING = {
+    TIMES[0],
+    TIMES[3],
+    TIMES[10],
+    *MAPPINGS[4:],
+    "Row(['a'])",
+    "UserList([Colour.RED])",
+    "UserList([1])",
+    "Line([1], 2)",
+    "Bag('abcdef')",
+}
+"""Those of them whose stored form has other methods or another time zone."""
+ARGUMENTS = {"argument", "keyword"}
+
 LOST = {
     ("str", "''"): ["Plain.RED", "Labelled('a')", "pathlib.PurePath('a')", "UUID(int=1)"],
     ("int", "0"): ["Colour.RED", "0.5", "Count(2**64)"],
@@ -259,6 +273,12 @@ class Row(NamedTuple):
 
     def __str__(self):
         return f"{self.value} as {self.hint}"
+
+    @property
+    def loses_behaviour(self):
+        """Whether it is refused as an argument, and from level 10 on also in a field."""
+        is_in_place_of_dict = self.hint == "Film" and not self.value.startswith("{")
+        return self.value in BEHAVING or is_in_place_of_dict
 
 
 def rows_of(table):

@@ -23,7 +23,7 @@ level N: a command of level N+1 is refused exactly as an older version would ref
                             a hold names the code that it waits for; a class may change its commands
                             without a hold
     10      0.16.0          a write that its client has given up cannot follow a later one;
-                            a command that puts a subclass of dict into a field is refused
+                            a field takes no collection or time zone that it would forget
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
 LEVEL entry (`zraft.node.server.members.levels`), and from the entry after it the new level is in
@@ -179,7 +179,7 @@ WITH_GIVEN_UP = 10
 """The level from which a session refuses a late copy of a write that its client has given up."""
 
 WITH_PLAIN_DICTS = 10
-"""The level from which a command is refused if a field would forget its subclass of dict."""
+"""The level from which a command is refused if a field would forget a collection's class."""
 
 REVISION_NS = 10_000
 """A restore skips one revision for each such time: no cluster sustains 100,000 a second."""

@@ -108,7 +108,7 @@ def check_new_classes(machine: Machine, recorded: Machine) -> None:
         if kind is None or class_name in known:
             continue
         if isinstance(made := make_machine(kind, name), ObjectMachine):
-            made.refuse_plain_dicts()
+            made.check_initial_values()
 
 
 def found_here(machine: Machine) -> Machine:

@@ -1,8 +1,11 @@
 """What an import does in a command, and what zraft says of all that it cannot apply to nodes."""
 
+import contextlib
 import json
 import re
 import shutil
+import sqlite3
+import subprocess
 import sys
 
 import psutil
@@ -74,17 +77,44 @@ def test_a_deploy_applies_an_edited_dotenv_also_after_a_restore(project):
 
 
 @pytest.mark.parametrize("path", ['Path(".env")', 'Path.cwd() / ".env"'])
-def test_a_variable_from_a_relative_file_reaches_the_nodes_with_warnings(project, path):
+def test_a_relative_file_is_refused_in_new_code_but_an_existing_cluster_starts(project, path):
     project.write("shop.py", source(LOAD_DOTENV.format(path=path), FEE))
+    project.run(UP)
     project.write(".env", "SHOP_FEE=7")
     missed = f"they do not read {project.directory}/.env"
+    assert missed in project.run("cluster deploy", exits=78)
+    project.write("till.py", IN_MEMORY)
+    assert missed in project.run("cluster up --object till:Till", exits=78)
+    project.run("cluster restart")
+    project.run("backup save saved.zbak")
+    project.run("cluster down")
     printed = project.run(UP)
     assert "sets SHOP_FEE here" in printed
     assert missed in printed
-    assert missed in project.run("cluster deploy")
     assert project.call("sell") == 7
-    project.run("cluster down")
-    assert missed in project.run("cluster up")
+
+    project.run("cluster down --purge --yes")
+    assert missed in project.run(UP, exits=78)
+    with contextlib.closing(sqlite3.connect(project.directory / "old.sqlite")) as old:
+        old.execute("CREATE TABLE sales (fee INT)")
+    assert missed in project.run("backup restore old.sqlite --object shop:Shop --yes", exits=78)
+    assert missed in project.run("backup restore saved.zbak -n 1 --yes")
+
+
+def test_a_program_cannot_start_a_class_without_its_settings_file(project):
+    start = "if __name__ == '__main__':\n    zraft.start(objects=[Shop], nodes=1).up()"
+    project.write("shop.py", source(LOAD_DOTENV.format(path='Path(".env")'), FEE, ending=start))
+    project.write(".env", "SHOP_FEE=7")
+    done = subprocess.run(
+        [sys.executable, "shop.py"],
+        cwd=project.directory,
+        env=project.environ,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 1
+    assert "looks for .env in the working directory" in done.stderr
 
 
 def test_a_variable_that_is_read_before_it_is_loaded_has_its_default_as_in_any_program(project):
@@ -209,19 +239,21 @@ def test_an_import_that_calls_the_cluster_gets_advice(project):
     project.write("shop.py", source("import zraft\nzraft.Client(lazy=True)"))
     assert "warning" not in project.run(UP)
     project.write("shop.py", source("import zraft\nzraft.Client(lazy=True).kv.get('limit')"))
-    assert "connects to the cluster" in project.run("cluster deploy --check")
+    assert "connects to the cluster" in project.run("cluster deploy --check", exits=78)
     assert "connects to the cluster" in project.run(UP)
 
 
-def test_a_hidden_file_is_named_and_does_not_disturb_the_simulator(project):
+def test_a_hidden_file_is_refused_and_does_not_disturb_the_simulator(project):
     project.write("shop.py", source("import statistics"))
     project.write("till.py", IN_MEMORY)
+    project.run(UP)
     for name in ("statistics.py", "types.py", "test.py"):
         project.write(name, "")
-    for line in (UP, "cluster deploy"):
-        printed = project.run(line)
+    for line in (f"{UP} -C other", "cluster deploy"):
+        printed = project.run(line, exits=78)
         assert f"hides {project.directory}/statistics.py" in printed
         assert "test.py" not in printed
+        assert "types.py" not in printed
     project.run("sim run 1 --object till:Till")
 
 

@@ -87,20 +87,19 @@ class Requests(zraft.Replicated):
     @zraft.command
     def note(self, method: str) -> tuple[str, int]:
         before, self.last = self.last, method
-        self.counts = Counter(self.counts) + Counter([method])
         return before, HTTPStatus.OK
 
+    @zraft.command
+    def reset(self) -> None:
+        self.counts = Counter()
 
-def test_members_of_enums_work_and_an_assigned_counter_warns_at_the_line_of_the_program() -> None:
-    with (
-        home() as place,
-        pytest.warns(RuntimeWarning, match="is stored as a plain dict") as seen,
-        zraft.start(Requests, nodes=1, environ=place.environ) as cluster,
-    ):
-        assert cluster.proxy(Requests, timeout=60).note(HTTPMethod.PUT) == ("GET", 200)
-    assert [(one.filename, str(one.message)[:25]) for one in seen] == [
-        (__file__, "Requests.note was applied"),
-    ]
+
+def test_members_of_enums_work_and_an_assigned_counter_is_refused() -> None:
+    with home() as place, zraft.start(Requests, nodes=1, environ=place.environ) as cluster:
+        requests = cluster.proxy(Requests, timeout=60)
+        assert requests.note(HTTPMethod.PUT) == ("GET", 200)
+        with pytest.raises(zraft.InvalidCommand, match="a plain dict in place of its Counter"):
+            requests.reset()
 
 
 def test_mypy_knows_the_methods_of_a_proxy() -> None:

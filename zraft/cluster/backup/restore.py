@@ -38,6 +38,7 @@ from zraft.cluster.checks.gateways import (
 )
 from zraft.cluster.checks.refusals import DEFAULT_NODES, check_nodes, check_same
 from zraft.cluster.checks.settings import Difference, Sections, by_key, differences
+from zraft.cluster.code.checks import probe_import, refuse_import_faults
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.lifecycle.up import UpEvent, UpResult, UpSpec
 from zraft.cluster.provision.hosts_file import HostsFile
@@ -103,6 +104,7 @@ def imported_source(
 
     machine = with_objects(Machine(), [class_name])
     database_class(machine)
+    refuse_import_faults(probe_import(machine, os.environ).faults)
     scratch = scratch_path(link, directory)
     _check_restorable(link, path, nodes, converted=scratch / BACKUP_NAME)
     confirm()

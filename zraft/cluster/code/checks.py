@@ -1,7 +1,8 @@
 """Two ways to load the user's classes on this host as a node would, each in a `Child`.
 
 A `ClassCheck` precedes a restart or a deploy, and may refuse it. `review_import` precedes a start.
-It needs no cluster, and only warns.
+It needs no cluster. Both refuse new code whose import works only in a shell. Code that a cluster
+or a backup already has must still start, so that only gets warnings.
 """
 
 import os
@@ -87,7 +88,7 @@ class ImportReport(msgspec.Struct, tag=True, kw_only=True):
     """What an import has done. Its variables may be secrets, so it stays on this host."""
 
     variables: dict[bytes, bytes] = {}
-    warnings: list[str] = []
+    faults: list[str] = []  # see `ImportWatch.faults`
 
     def has_set(self, name: str, value: str) -> bool:
         """Return whether the import has left a variable with this value."""
@@ -105,13 +106,21 @@ def probe_import(settings: Machine, environ: Mapping[str, str]) -> ImportReport:
     return ImportReport()
 
 
-def review_import(section: Mapping[str, object], environ: Mapping[str, str]) -> list[str]:
+def refuse_import_faults(faults: list[str]) -> None:
+    """Raise ConfigError if new code has any."""
+    if faults:
+        raise ConfigError("your classes would work differently on a node", why="\n".join(faults))
+
+
+def review_import(
+    section: Mapping[str, object], environ: Mapping[str, str], *, is_new: bool = False
+) -> list[str]:
     """Take back the variables that this command's import has set, if nodes set them too.
 
     Passed on to a supervisor, variables from `load_dotenv()` would hide every later edit of `.env`.
 
     Call this with the settings' section `machine`, before a supervisor starts. Returns warnings of
-    all that differs in a node's import.
+    all that differs in a node's import, or raises ConfigError for that if the code `is_new`.
     """
     try:
         settings = msgspec.convert(section, Machine)
@@ -124,6 +133,8 @@ def review_import(section: Mapping[str, object], environ: Mapping[str, str]) -> 
     original = {**environ} | {name: earlier[name] for name in names}
     given = {name: value for name, value in original.items() if value is not None}
     report = probe_import(settings, given)
+    if is_new:
+        refuse_import_faults(report.faults)
     kept = [name for name in names if not report.has_set(name, environ[name])]
     for name in {*names} - {*kept}:
         if name in given:
@@ -131,14 +142,14 @@ def review_import(section: Mapping[str, object], environ: Mapping[str, str]) -> 
         else:
             os.environ.pop(name, None)
     if not kept:
-        return report.warnings
+        return report.faults
     warning = (
         f"importing your classes sets {', '.join(kept)} here, but a trial in /, where nodes run,"
         " did not set the same. Nodes get these values only if this command starts their"
         " supervisor, and no deploy changes them. If they come from a file, load it by an"
         " absolute path; then stop and start the cluster"
     )
-    return [*report.warnings, warning]
+    return [*report.faults, warning]
 
 
 def _is_read_at_start(name: str) -> bool:

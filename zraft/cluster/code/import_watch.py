@@ -3,10 +3,12 @@
 It changes the process until that ends, so only short-lived children use it. They run in `/`.
 """
 
+import ast
 import os
 import sys
 from collections.abc import Collection, Iterator
 from contextlib import suppress
+from importlib.machinery import BuiltinImporter, FrozenImporter
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +19,9 @@ from zraft.errors import ZraftError
 from zraft.inputs.text import printable
 from zraft.machine.load import directory_above
 from zraft.machine.object_settings import directories_of, load_with_build, split_names
-from zraft.machine.own_modules import file_of
+from zraft.machine.own_modules import file_of, imported_modules
 
+_CWD = "//"  # another spelling of /, which tells a path that was built from the working directory
 _USES_CLUSTER = (
     "importing your classes connects to the cluster, so no node may be able to start after a full"
     " stop or a restore. Make the client with lazy=True, and call it only after the import"
@@ -34,24 +37,32 @@ class ImportWatch:
         self._uses_cluster = False
         sys.addaudithook(self._on_event)
         # Libraries test for an optional file before they open it, and that raises no audit event.
-        self._stat, os.stat = os.stat, self._watched_stat
-        for functions in (os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks):
-            functions.add(os.stat)  # shutil looks there
+        for name in ("stat", "lstat", "access"):
+            self._watch(name)
+        getcwd = os.getcwd
+        os.getcwd = lambda: _CWD if getcwd() == "/" else getcwd()
 
-    def _watched_stat(self, path: Any, **options: Any) -> os.stat_result:
-        self._note(path)
-        return self._stat(path, **options)
+    def _watch(self, name: str) -> None:
+        def watched(path: Any, *arguments: Any, **options: Any) -> Any:
+            self._note(path)
+            return function(path, *arguments, **options)
+
+        function = getattr(os, name)
+        setattr(os, name, watched)
+        for functions in (os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks):
+            if function in functions:
+                functions.add(watched)  # shutil looks there
 
     def _on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
-        if event == "open":
+        if event in {"open", "os.listdir", "os.scandir"}:
             self._note(arguments[0])
         elif event == "zraft.find_nodes":
             self._uses_cluster |= _is_importing()
 
     def _note(self, path: object) -> None:
         if isinstance(path, str | Path):
-            # In /, `abspath` would drop a leading "..". `resolve` would call `stat`.
-            self._paths.add(str(Path(path).absolute()))
+            # In /, `abspath` would drop a leading "..". `Path` would turn /// into /.
+            self._paths.add(os.path.join(os.getcwd(), path))  # noqa: PTH109, PTH118
 
     def directories(self) -> list[str]:
         """Return the directories from which the classes were loaded."""
@@ -59,8 +70,8 @@ class ImportWatch:
         modules = {name.partition(":")[0] for name in names} & sys.modules.keys()
         return sorted({directory_above(sys.modules[name], name) for name in modules} - {""})
 
-    def warnings(self, *project: str) -> list[str]:
-        """Return what the user should know, also if the import has failed.
+    def faults(self, *project: str) -> list[str]:
+        """Return what would work differently on a node, also if the import has failed.
 
         Args:
             project: further directories in which the user may keep the application's files.
@@ -84,15 +95,15 @@ def _is_importing() -> bool:
 def _missed_files(paths: Collection[str], roots: Collection[Path]) -> Iterator[str]:
     tried = {*map(os.path.normpath, paths)}
     for path in sorted(paths):
-        if os.path.lexists(path):
+        if not path.startswith(_CWD) or os.path.lexists(path):
             continue
         for file in sorted({os.path.normpath(root / path.lstrip("/")) for root in roots}):
-            if file not in tried and os.path.isfile(file):  # noqa: PTH113  # it never raises
+            if file not in tried and os.path.lexists(file):
                 yield (
                     f"importing your classes looks for {path.lstrip('/')} in the working directory."
                     f" Nodes run in /, so they do not read {file}. Use an absolute path that"
-                    " leads there, which you can build from __file__, and deploy. If it sets"
-                    " environment variables, stop and start the cluster instead"
+                    " leads there, which you can build from __file__. If a library looks for it,"
+                    " import that library inside `with contextlib.chdir(...)`"
                 )
 
 
@@ -104,20 +115,39 @@ def _hidden_modules(directories: Collection[Path]) -> Iterator[str]:
             if (module := sys.modules.get(entry.name.removesuffix(".py"))) is None:
                 continue
             own, used = entry / "__init__.py" if entry.is_dir() else entry, file_of(module)
-            if os.access(own, os.R_OK) and (used is None or used.resolve() != own.resolve()):
+            is_other = used is None or used.resolve() != own.resolve()
+            if os.access(own, os.R_OK) and is_other and _is_meant(entry.stem, directory):
                 yield (
                     f"nodes import {entry.stem} from {used or 'Python itself'}, which hides {own}."
-                    " If your classes mean that file, rename it or move it into a package"
+                    " Rename that file, or move it into a package"
                 )
+
+
+def _is_meant(name: str, directory: Path) -> bool:
+    """Return whether the project imports a name that a program there would find beside itself."""
+    if BuiltinImporter.find_spec(name) or FrozenImporter.find_spec(name):
+        return False
+    return any(
+        name in _imported_names(file)
+        for module_name, module in imported_modules().items()
+        if (file := file_of(module)) and directory_above(module, module_name) == str(directory)
+    )
+
+
+def _imported_names(file: Path) -> Iterator[str]:
+    with suppress(OSError, SyntaxError, ValueError):  # it may be compiled
+        for node in ast.walk(ast.parse(file.read_bytes())):
+            if isinstance(node, ast.Import):
+                yield from (alias.name.partition(".")[0] for alias in node.names)
+            elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+                yield node.module.partition(".")[0]
 
 
 def _report(job: ImportJob) -> ImportReport:
     watch = ImportWatch(job.settings)
-    with suppress(ZraftError, SystemExit):  # a node reports that, and a warning may explain it
+    with suppress(ZraftError, SystemExit):  # a node reports that, and a fault may explain it
         load_with_build(job.settings)
-    return ImportReport(
-        variables={**os.environb}, warnings=watch.warnings(os.fsdecode(job.project))
-    )
+    return ImportReport(variables={**os.environb}, faults=watch.faults(os.fsdecode(job.project)))
 
 
 if __name__ == "__main__":

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 
 from zraft.advice import suggest
+from zraft.cluster.code.checks import refuse_import_faults
 from zraft.cluster.code.import_watch import ImportWatch
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.connect.view import ClusterView, load_access_file
@@ -62,9 +63,9 @@ def check_installed(
     try:
         machine, kinds, build = load_with_build(settings)
     except ConfigError as error:
-        error.why = "\n".join([error.why, *watch.warnings()])
+        error.why = "\n".join([error.why, *watch.faults()])
         raise
-    import_warnings = watch.warnings()
+    import_faults = watch.faults()
     drop_stale_bytecode(build.modules)
     classes = {
         kind.__name__: cast(ObjectMachine, make_machine(kind, kind.__name__)) for kind in kinds
@@ -72,9 +73,7 @@ def check_installed(
     if isinstance(machine, ObjectMachine):
         classes[""] = machine
     if request.against and request.held:  # a deploy, which is the time to correct the code
-        for one in classes.values():
-            if isinstance(one, ObjectMachine):
-                one.refuse_plain_dicts()
+        check_new_code(classes, import_faults)
     versions = []
     if request.against and (classes or not request.held):
         load_access_file(cluster.name, os.environ)
@@ -104,7 +103,7 @@ def check_installed(
         migrating=[one.kind.__name__ for one, version in due if version < one.last_script],
         is_ahead=any(one.needed_conversion(version) for one, version in due),
         directories=[*map(printable, watch.directories())],
-        warnings=import_warnings,
+        warnings=import_faults,
     )
 
 
@@ -121,6 +120,14 @@ def _borrowed(machines: Iterable[StateMachine], own_path: Container[str]) -> dic
             kind = machine.kind if isinstance(machine, ObjectMachine) else type(machine)
             found[kind.__module__] = directory
     return found
+
+
+def check_new_code(classes: Mapping[str, ObjectMachine], import_faults: list[str]) -> None:
+    """Raise ConfigError for what only code that the cluster runs already may do."""
+    refuse_import_faults(import_faults)
+    for one in classes.values():
+        if isinstance(one, ObjectMachine):
+            one.check_initial_values()
 
 
 def check_same_python(installed: Build, running: Build) -> None:

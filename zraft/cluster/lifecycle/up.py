@@ -56,6 +56,7 @@ from zraft.cluster.lifecycle.aliases import check_own_supervisor, started_as
 from zraft.cluster.lifecycle.environments import check_versions_at, move_here, temporary_warnings
 from zraft.cluster.lifecycle.listing import list_clusters
 from zraft.cluster.restart.catchup import wait_for_level, wait_for_objects, wait_for_replay
+from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import (
     EXIT_CONFIG,
     EXIT_DATA,
@@ -304,16 +305,24 @@ class UpOperation:
 
     @contextlib.contextmanager
     def _reviewing_import(self) -> Iterator[list[str]]:
-        """Give the warnings about the import of the classes. They may explain a failed start."""
+        """Give the warnings about the import of the classes. They may explain a failed start.
+
+        Raises:
+            ConfigError: a new class has such a fault.
+        """
         existing = self._existing
         settings: Mapping[str, Mapping[str, object]] | None = self._spec.settings
         if settings is None and existing is not None and existing.members:
             is_running = supervisor_version(self._link) == __version__
             settings = None if is_running else existing.settings
         warnings = []
-        if settings is not None and not self._spec.owned:  # a test's cluster should start quickly
-            with self._deadline.paused():
-                warnings = review_import(settings.get("machine", {}), self._environ)
+        if settings is not None:
+            machine = settings.get("machine", {})
+            known = _classes_in(existing.settings.get("machine", {})) if existing else set()
+            is_new = not self._spec.restore and bool(_classes_in(machine) - known)
+            if is_new or not self._spec.owned:  # nobody would read a test's warnings
+                with self._deadline.paused():
+                    warnings = review_import(machine, self._environ, is_new=is_new)
         try:
             yield warnings
         except UpFailed as error:
@@ -643,3 +652,9 @@ def _elected_ms(leader: NodeStatus | None) -> int | None:
     if leader.election_started_mono_ns is None:
         return None
     return (leader.leader_since_mono_ns - leader.election_started_mono_ns) // 1_000_000
+
+
+def _classes_in(machine: Mapping[str, object]) -> set[str]:
+    """Return the user's classes in the settings' section `machine`, without their modules."""
+    names = f"{machine.get('name', '')} {machine.get('objects', '')}".replace(",", " ").split()
+    return {name.rpartition(":")[2] for name in names if name != BUILT_IN_MACHINE}

@@ -226,7 +226,7 @@ def _signature(function: Callable[..., object]) -> Signature:
         result,
         exact,
         exact_result,
-        {name: EqualCodec(codec) for name, codec in exact.items()},
+        {name: EqualCodec(codec, strict=True) for name, codec in exact.items()},
         EqualCodec(exact_result),
     )
 

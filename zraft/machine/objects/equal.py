@@ -4,10 +4,14 @@ A member of a StrEnum becomes its `str`, a NamedTuple a tuple, and a time of pyt
 offset. Only the parts that `exact` refuses are replaced, and `exact` then encodes the result. So a
 value that level 5 accepts keeps its bytes, and whatever reads level 5 can read these: a client
 needs neither the cluster's level nor its version, and no node needs the library that made a value.
+
+A *strict* codec replaces no value with which a method could compute something else: a collection
+of a class of its own, or a time whose zone changes its offset. Arguments use it, and so do fields
+from level 10 on.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, MutableSequence, Set
+from collections.abc import Callable, Iterator, Mapping, MutableSequence, MutableSet, Set
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -70,10 +74,10 @@ _BASES: dict[type, Callable[[Any], Any]] = {
 class EqualCodec:
     """Encodes and decodes the values of one type. Its methods raise one of MISFITS."""
 
-    def __init__(self, exact: ExactCodec, *, for_keys: bool = False) -> None:
+    def __init__(self, exact: ExactCodec, *, for_keys: bool = False, strict: bool = False) -> None:
         self.legacy, self.is_scalar, self.load = exact.legacy, exact.is_scalar, exact.load
         self._exact = exact
-        self._substitutes = _Substitutes(for_keys=for_keys)
+        self._substitutes = _Substitutes(for_keys=for_keys, strict=strict)
 
     def storable(self, value: object) -> Any:
         """Return the value, or an equal one that `exact` accepts. Real misfits stay in it."""
@@ -99,8 +103,9 @@ class EqualCodec:
 class _Substitutes:
     """Finds equal values that fit their declared types. It never changes the original."""
 
-    def __init__(self, *, for_keys: bool) -> None:
+    def __init__(self, *, for_keys: bool, strict: bool) -> None:
         self._for_keys = for_keys
+        self._strict = strict
         self._shapes = Shapes(stable_sets=True)
         self._known: dict[int, Shape] = {}
 
@@ -147,6 +152,8 @@ class _Substitutes:
             yield plain
             if self._for_keys and type(plain) is memoryview and plain == bytes(plain):
                 yield bytes(plain)  # a declared bytearray would have no hash
+            if self._strict and _has_seasons(plain):
+                return
             if isinstance(plain, datetime | time):
                 # Not compared: in the hour that occurs twice, a time equals none of another zone.
                 offset = plain.utcoffset()
@@ -155,6 +162,8 @@ class _Substitutes:
                 yield converted  # such as the member of a StrEnum for its text
 
     def _collection(self, value: Any, info: inspect.Type, depth: int) -> Any:
+        if self._strict and is_custom_collection(value):
+            return value
         kind = builtin_of(value)
         if kind is set and not issubclass(type_of(value), set) and not isinstance(info, _SETS):
             return value  # it may have an order, which only a declared set gives up
@@ -188,7 +197,7 @@ class _Substitutes:
         if len(items) != len(value) or not (is_kept or builtin_of(value)):
             return value
         if isinstance(info, inspect.TypedDictType) or not is_kept:
-            return items
+            return value if self._strict and is_custom_collection(value) else items
         if hasattr(value, "default_factory"):
             return type(value)(value.default_factory, items)
         kind: Any = type_of(value)
@@ -254,6 +263,19 @@ def _without_subclass(value: Any) -> Any:
 
 def _is_collection(value: object) -> bool:
     return isinstance(value, tuple | MutableSequence | Set) and not isinstance(value, bytearray)
+
+
+def _has_seasons(value: object) -> bool:
+    """Return whether adding days to a time may change its offset. With pytz it never does."""
+    if not isinstance(value, datetime):
+        return False
+    return len({value.replace(month=month, day=1).utcoffset() for month in range(1, 13)}) > 1
+
+
+def is_custom_collection(value: object) -> bool:
+    """Return whether a builtin collection with the same items would have other methods."""
+    is_collection = isinstance(value, Mapping | MutableSequence | MutableSet)
+    return is_collection and type_of(value) not in {dict, list, set, deque}
 
 
 def builtin_of(collection: Any) -> Any:

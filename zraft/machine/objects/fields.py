@@ -14,7 +14,7 @@ from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 from msgspec.inspect import ListType, Metadata, Type, TypedDictType, UnionType
 
 from zraft.errors import ConfigError
-from zraft.machine.objects.equal import REFUSALS, EqualCodec, as_builtin
+from zraft.machine.objects.equal import REFUSALS, EqualCodec, as_builtin, is_custom_collection
 from zraft.machine.objects.exact import ExactCodec, is_kept_mapping
 from zraft.machine.objects.exact_views import (
     CallAborted,
@@ -176,12 +176,16 @@ class EqualField(ExactField):
 
 
 class ShortField(EqualField):
-    """A field from level 8 on. It stores what an `EqualField` does, by shorter paths."""
+    """A field from level 8 on. It stores what an `EqualField` does, by shorter paths.
 
-    def __init__(self, equal: EqualField) -> None:
+    From level 10 on it is `strict`; see `equal`.
+    """
+
+    def __init__(self, equal: EqualField, *, strict: bool) -> None:
         for name, value in vars(equal).items():
             setattr(self, name, value)  # after `vars(self)`, each attribute would be slower to read
-        self._values = short_codec(equal._values.legacy)
+        self._strict = strict
+        self._values = short_codec(equal._values.legacy, strict=strict)
         self._view = _SHORT_VIEWS.get(self.kind)
 
     def load(self, rows: Rows) -> Any:
@@ -194,6 +198,9 @@ class ShortField(EqualField):
         """See `Field.changes`."""
         if type(value) is self._view and value.draft.rows is rows:
             return rows, value.changes()
+        if self._strict and self._view is not None and is_custom_collection(value):
+            plain, given = self.kind.__name__, type(value).__name__
+            raise TypeError(f"the next call would find a plain {plain} in place of its {given}")
         return super().changes(rows, value)
 
 

@@ -41,6 +41,7 @@ from zraft.machine.hashing import weight_of
 from zraft.machine.interruptions import QueryTimeout
 from zraft.machine.levels import (
     FIRST,
+    NEWEST,
     WITH_EQUAL_VALUES,
     WITH_FREE_COMMANDS,
     WITH_STRICT_OBJECTS,
@@ -56,6 +57,7 @@ from zraft.machine.objects.classes import (
     methods_of,
     newest_version,
 )
+from zraft.machine.objects.equal import REFUSALS
 from zraft.machine.objects.exact_views import CallAborted
 from zraft.machine.objects.fields import changed_layout, new_rows, write
 from zraft.machine.objects.initial import own_rows, record_initial
@@ -142,17 +144,24 @@ class ObjectMachine:
         self._fields_sum = 0  # their part of the digest
         self.level = FIRST.number
 
-    def refuse_plain_dicts(self) -> None:
-        """Raise ConfigError for a field that would not stay a `Counter` or the like.
+    def check_initial_values(self) -> None:
+        """Raise ConfigError for one that no command may store, such as a `Counter`.
 
         This is only for code that is about to enter a log. A class that is in one must still load.
         """
-        for field, kind in self.plain_dicts.items():
-            raise ConfigError(
-                f"the field {self.kind.__name__}.{field} cannot be replicated",
-                why=f"the next call would find a plain dict in place of its {kind.__name__}",
-                try_=f"declare it like `{field}: dict[str, int] = {{}}`, and use get or setdefault",
-            )
+        values = vars(self.kind())
+        for name, field in self._book.rules_at(NEWEST.number).fields.items():
+            if self._book.equal_fields[name].misfit:
+                continue  # each call that reads it is refused
+            try:
+                field.changes(Rows(), values[name])
+            except REFUSALS as misfit:
+                raise ConfigError(
+                    f"the field {self.kind.__name__}.{name} cannot be replicated",
+                    why=str(misfit),
+                    try_="use a plain dict with get or setdefault, a list or a set; "
+                    "for a time zone, use zoneinfo",
+                ) from misfit
 
     @property
     def level(self) -> int:

@@ -15,7 +15,12 @@ from typing import Any, NamedTuple
 
 from msgspec import Raw
 
-from zraft.machine.levels import WITH_EQUAL_VALUES, WITH_SHORT_PATHS, WITH_STRICT_OBJECTS
+from zraft.machine.levels import (
+    WITH_EQUAL_VALUES,
+    WITH_PLAIN_DICTS,
+    WITH_SHORT_PATHS,
+    WITH_STRICT_OBJECTS,
+)
 from zraft.machine.objects import calls
 from zraft.machine.objects.classes import AnyMethod, Signature, in_force_before_level_5
 from zraft.machine.objects.fields import EqualField, ExactField, ShortField, fields_of
@@ -40,13 +45,17 @@ class RuleBook:
         converting = _RulesOfLevel1(kind, fields, lazy_class(kind, fields, load))
         self.exact_class = exact_lazy_class(kind, fields, load)
         """The class of `self` from level 5 on."""
-        short_fields = {name: ShortField(field) for name, field in self.equal_fields.items()}
+        short_fields, strict_fields = (
+            {name: ShortField(field, strict=strict) for name, field in self.equal_fields.items()}
+            for strict in (False, True)
+        )
         common = self.exact_class, shared_collections(kind, fields)
         self._since: dict[int, Rules] = {
             0: converting,
             WITH_STRICT_OBJECTS: _RulesOfLevel5(kind, self.exact_fields, *common),
             WITH_EQUAL_VALUES: _RulesOfLevel6(kind, self.equal_fields, *common),
-            WITH_SHORT_PATHS: Rules(kind, short_fields, *common),
+            WITH_SHORT_PATHS: _RulesOfLevel8(kind, short_fields, *common),
+            WITH_PLAIN_DICTS: Rules(kind, strict_fields, *common),
         }
 
     def rules_at(self, level: int) -> Rules:
@@ -58,21 +67,22 @@ class RuleBook:
         return self.equal_fields if level >= WITH_EQUAL_VALUES else self.exact_fields
 
 
-class _RulesOfLevel6(Rules):
+class _RulesOfLevel8(Rules):
+    warns_of_dicts = True
+
+
+class _RulesOfLevel6(_RulesOfLevel8):
     def _codecs(self, signature: Signature) -> tuple[Mapping[str, Loader], ValueCodec]:
         return signature.exact_parameters, signature.equal_result
 
 
 class _RulesOfLevel5(Rules):
-    warns_of_dicts = False
-
     def _codecs(self, signature: Signature) -> tuple[Mapping[str, Loader], ValueCodec]:
         return signature.exact_parameters, signature.exact_result
 
 
 class _RulesOfLevel1(Rules):
     is_exact = False
-    warns_of_dicts = False
     max_error_bytes = math.inf
 
     def methods(self, version: int) -> Mapping[str, AnyMethod]:

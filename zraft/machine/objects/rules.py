@@ -46,7 +46,7 @@ class Rules:
 
     is_exact = True
     """Whether values come back as they were, and methods resolve as in Python."""
-    warns_of_dicts = True
+    warns_of_dicts = False
     """Whether a result names the fields that became plain dicts, if its caller reads that."""
     max_error_bytes: float = MAX_RESULT_BYTES
 

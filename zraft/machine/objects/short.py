@@ -45,23 +45,23 @@ def exact_hint(types: frozenset[type]) -> Any:
     return reduce(or_, types)
 
 
-def short_codec(legacy: Codec) -> ShortCodec:
+def short_codec(legacy: Codec, *, strict: bool = False) -> ShortCodec:
     """Return the codec for the type of a codec of the levels before 5."""
     info = legacy.info
     if isinstance(info, _Record) and _is_plain(info):
-        return RecordCodec(legacy, info)
-    return ShortCodec(legacy)
+        return RecordCodec(legacy, info, strict=strict)
+    return ShortCodec(legacy, strict=strict)
 
 
 class ShortCodec:
     """Passes scalars straight to MessagePack. Its methods raise one of MISFITS."""
 
-    def __init__(self, legacy: Codec) -> None:
+    def __init__(self, legacy: Codec, *, strict: bool = False) -> None:
         exact = ExactCodec(legacy, ShortShapes())
         self.is_scalar = legacy.is_scalar
         self.as_is = exact.as_is
         self._shape = exact.for_nodes
-        self._general = EqualCodec(exact)
+        self._general = EqualCodec(exact, strict=strict)
 
     def encode(self, value: object) -> bytes:
         """Return the bytes of a value."""
@@ -85,8 +85,8 @@ class RecordCodec(ShortCodec):
 
     _shape: RecordShape
 
-    def __init__(self, legacy: Codec, info: _Record) -> None:
-        super().__init__(legacy)
+    def __init__(self, legacy: Codec, info: _Record, *, strict: bool = False) -> None:
+        super().__init__(legacy, strict=strict)
         self._cls: Any = get_origin(info.cls) or info.cls
         self._fields = [
             (field.name, shape.as_is, default, shape, field)

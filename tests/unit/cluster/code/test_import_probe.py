@@ -31,5 +31,35 @@ def test_a_file_above_the_project_is_missed_by_a_relative_path(tmp_path, path, i
     prelude = f"from pathlib import Path\nPath({path}).is_file()"
     (backend / "shop.py").write_text(source(prelude))
     settings = Machine(objects="shop:Shop", directory=str(backend))
-    warnings = probe_import(settings, os.environ).warnings
-    assert [f"do not read {tmp_path}/.env." in one for one in warnings] == [True] * is_missed
+    faults = probe_import(settings, os.environ).faults
+    assert [f"do not read {tmp_path}/.env." in one for one in faults] == [True] * is_missed
+
+
+def faults_of(project, prelude):
+    (project / "shop.py").write_text(source(f"import os\nfrom pathlib import Path\n{prelude}"))
+    return probe_import(Machine(objects="shop:Shop", directory=str(project)), os.environ).faults
+
+
+@pytest.mark.parametrize(
+    ("prelude", "is_missed"),
+    [
+        ('Path("fees").is_dir()', True),
+        ('[*Path("fees").glob("*")]', True),
+        ('os.path.exists(os.path.abspath("fees"))', True),
+        ('Path("fees").resolve().exists()', True),
+        ('os.path.exists("/fees")', False),  # as a search upwards from a library does
+        ('with __import__("contextlib").chdir(Path(__file__).parent): os.stat("fees")', False),
+    ],
+)
+def test_only_what_depends_on_the_working_directory_is_missed(tmp_path, prelude, is_missed):
+    (tmp_path / "fees").mkdir()
+    faults = faults_of(tmp_path, prelude)
+    assert [f"do not read {tmp_path}/fees." in one for one in faults] == [True] * is_missed
+
+
+def test_a_hidden_module_counts_only_if_the_project_would_import_it(tmp_path):
+    for name in ("statistics", "fractions", "time"):  # the first imports the second
+        (tmp_path / f"{name}.py").touch()
+    (tmp_path / "fees.py").write_text("import time\nfrom statistics import mean")
+    (fault,) = faults_of(tmp_path, "import fees")
+    assert f"hides {tmp_path}/statistics.py" in fault

@@ -8,7 +8,15 @@ import pytest
 import zraft
 from tests.support.objects import Logged, class_from
 from tests.support.server_bench import ServerBench
-from tests.support.value_table import DEFINITIONS, EQUAL, LOST, Node, rows_of, try_everywhere
+from tests.support.value_table import (
+    ARGUMENTS,
+    DEFINITIONS,
+    EQUAL,
+    LOST,
+    Node,
+    rows_of,
+    try_everywhere,
+)
 from tests.unit.machine.objects.test_values import SHOP, value_of
 from tests.unit.machine.objects.test_versions import call, install
 from zraft.core.model import Command, Settings
@@ -29,7 +37,8 @@ def shop(hint, initial, level=6):
 @pytest.mark.parametrize("row", rows_of(EQUAL), ids=str)
 def test_it_comes_back_equal_from_every_place_and_from_a_snapshot(row):
     answers, nodes = try_everywhere(row, 6)
-    assert answers == dict.fromkeys(answers, True)
+    refused = ARGUMENTS if row.loses_behaviour else ()
+    assert answers == {place: None if place in refused else True for place in answers}
     for node in nodes.values():
         restored = Node(node.kind)
         restored.replica.restore(node.replica.applied, node.replica.snapshot())
@@ -48,7 +57,19 @@ def test_real_loss_is_refused_in_every_place(row):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("row", rows_of(EQUAL)[::3], ids=str)
+@pytest.mark.parametrize("row", rows_of(EQUAL), ids=str)
+def test_level_10_stores_no_value_with_which_later_calls_could_compute_something_else(row):
+    answers, _ = try_everywhere(row, 10)
+    refused = set()
+    if row.loses_behaviour:
+        refused = {*ARGUMENTS, "default", "field", "item", "nested", "record"}
+    elif row.hint == "dict[str, int]" and not row.value.startswith("{"):
+        refused = {"field"}  # inside of a value, a Counter stays one
+    assert answers == {place: None if place in refused else True for place in answers}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("row", [r for r in rows_of(EQUAL)[::3] if not r.loses_behaviour], ids=str)
 def test_a_new_client_sends_such_arguments_to_a_cluster_at_level_5(row):
     answers, _ = try_everywhere(row, 5)
     assert answers["argument"]
@@ -234,8 +255,37 @@ def test_an_initial_value_that_becomes_a_dict_warns_when_the_class_is_loaded(hin
     assert logged.proxy.ask("self.thing") == "{'a': 1}"
 
 
-def test_a_command_that_makes_a_dict_of_a_counter_warns_its_caller():
-    logged = shop("dict[str, int]", "{}")
+def test_from_level_10_on_a_command_cannot_make_a_dict_of_a_counter():
+    logged = shop("dict[str, int]", "{}", level=9)
+    with pytest.warns(RuntimeWarning):
+        logged.proxy.run("self.thing = Counter('a')")
+    logged.raise_to(10)
+    with pytest.raises(zraft.CommandError, match="wrong type into thing"):
+        logged.proxy.run("self.thing = Counter('b')")
+    assert "a plain dict in place of its Counter" in str(logged.bugs[-1].__cause__)
+    assert logged.proxy.ask("self.thing") == "{'a': 1}"
+    assert logged.replayed().digest() == logged.replica.digest()
+
+
+@pytest.mark.parametrize(
+    ("hint", "initial", "why"),
+    [
+        ("dict[str, int]", "Counter()", "plain dict in place of its Counter"),
+        ("list[int]", "Row()", "plain list in place of its Row"),
+        ("dict[str, dict[str, int]]", "{'a': Table()}", "got `Table`"),
+        ("datetime", "NOON.replace(tzinfo=tz.gettz(BERLIN))", "use ZoneInfo"),
+    ],
+)
+def test_new_code_cannot_begin_with_a_value_that_no_command_may_store(hint, initial, why):
+    machine = ObjectMachine(shop_class(hint, initial))
+    with pytest.raises(zraft.ConfigError, match=r"Shop\.thing cannot be replicated") as refusal:
+        machine.check_initial_values()
+    assert why in refusal.value.why
+
+
+@pytest.mark.parametrize("level", [6, 9])
+def test_a_command_that_makes_a_dict_of_a_counter_warns_its_caller(level):
+    logged = shop("dict[str, int]", "{}", level)
     with pytest.warns(RuntimeWarning, match="Shop.run .* subclass of dict into the field thing"):
         logged.proxy.run("self.thing = Counter('aab')")
     assert logged.proxy.ask("self.thing") == "{'a': 2, 'b': 1}"

@@ -9,7 +9,7 @@ import pytest
 
 from tests.releases.programs import RELEASES, ROOT, python, unpack
 from tests.support import value_table
-from tests.support.value_table import EQUAL, LOST, Row, replay, report, rows_of, scope_of
+from tests.support.value_table import ARGUMENTS, EQUAL, LOST, Row, replay, report, rows_of, scope_of
 from zraft.machine.objects.values import MISFITS, Codec
 from zraft.protocol.entries import pack
 
@@ -49,6 +49,10 @@ def accepted(answers):
     return {place for place, is_equal in answers.items() if is_equal}
 
 
+def still_accepted(row, answers):
+    return accepted(answers) - (ARGUMENTS if row.loses_behaviour else set())
+
+
 @pytest.fixture(scope="module")
 def at_level_6(rows):
     return [report(row, 6, {}) for row in rows]
@@ -58,7 +62,7 @@ def test_what_0_4_3_gave_back_equal_is_accepted(rows, at_level_6, tmp_path):
     reports = reports_of("0.4.3", tmp_path, [(row, {}) for row in rows])
     assert any(accepted(old["answers"]) for old in reports)
     for row, old, new in zip(rows, reports, at_level_6, strict=True):
-        assert accepted(old["answers"]) <= accepted(new["answers"]), row
+        assert still_accepted(row, old["answers"]) <= accepted(new["answers"]), row
         for name, log in old["logs"].items():
             assert replay(row, name, log) == old["states"][name], row
 
@@ -70,7 +74,7 @@ def test_level_5_is_as_in_0_5_0(rows, at_level_6, tmp_path):
         "0.5.0", tmp_path, [(r, one["logs"]) for r, one in zip(rows, own, strict=True)]
     )
     for row, old, new, raised in zip(rows, reports, own, at_level_6, strict=True):
-        assert accepted(old["answers"]) <= accepted(raised["answers"]), row
+        assert still_accepted(row, old["answers"]) <= accepted(raised["answers"]), row
         for name, log in old["logs"].items():
             assert replay(row, name, log) == old["states"][name], row
             assert old["replayed"][name] == new["states"][name], row
