@@ -451,6 +451,7 @@ class LoggedClass(msgspec.Struct, frozen=True):
     schema: bytes
     name: str
     layouts: dict[str, bool] = {}  # see `ObjectMachine.layouts`; 0.14.0 sends none
+    methods: list[str] = []  # that the node has loaded; 0.15.0 sends none
 
 
 class LoggedClasses(msgspec.Struct, tag="classes-reply", frozen=True):

@@ -94,6 +94,32 @@ def test_a_restart_refuses_another_signature_and_a_sole_voter_deploys_it(place):
     assert charge(project) == START - 6
 
 
+def test_a_restart_refuses_an_edit_that_adds_nothing(place):
+    project = charged_once(place, 1)
+    project.write(source(5))
+    for flags in ("", "--all-at-once"):
+        printed = project.run(f"cluster restart {flags}", exits=78)
+        assert "module bank has other source code" in printed
+        assert "cluster deploy" in printed
+    assert charge(project) == START - 2
+    query = "    @zraft.query\n    def rest(self) -> int:\n        return self.balance\n"
+    project.write(f"{source(1)}\n{query}")
+    project.run("cluster restart")
+    assert project.run("call Account.rest") == f"{START - 2}\n"
+
+
+def test_a_restart_refuses_an_edited_library_of_the_same_version(place):
+    library = "__version__ = '1.0'\nFEE = {}\n"
+    project = charged_once(place, 1)
+    (project.directory / "fees.py").write_text(library.format(1))
+    project.write(f"import fees\n{source('fees.FEE')}")
+    project.run("cluster deploy")
+    (project.directory / "fees.py").write_text(library.format(50))
+    assert "module fees has other source code" in project.run("cluster restart", exits=78)
+    project.run("cluster deploy")
+    assert charge(project) == START - 51
+
+
 def test_a_counter_field_is_refused_in_a_deploy_but_starts_and_is_restored(place):
     project = charged_once(place, 1)
     with_counter = "    counts: dict[str, int] = __import__('collections').Counter()\n    balance:"

@@ -47,10 +47,10 @@ def test_a_restart_is_not_refused_for_a_lock_that_the_running_node_holds(running
     place, project = running
     lock = f"LOCK = open({str(place.base / 'lock')!r}, 'w')"
     project.write(f"{SOUND}\nimport fcntl as f\n{lock}\nf.flock(LOCK, f.LOCK_EX | f.LOCK_NB)\n")
-    project.run("cluster restart --all-at-once")  # from now on, the node has the lock
+    project.run("node restart n1")  # from now on, the node has the lock
     project.run("cluster restart --all-at-once")
     project.write(SOUND)
-    project.run("cluster restart --all-at-once")
+    project.run("node restart n1")
 
 
 def test_an_import_that_hangs_is_ended_and_one_that_leaves_a_thread_is_not_awaited(running):

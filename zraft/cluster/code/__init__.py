@@ -6,6 +6,7 @@ holding         the hold, which both take
 trial           trying a migration on a copy of the state
 preflight       the checks of all hosts before a restart or a deploy
 installed       comparing the installed classes with those in the log
+edits           refusing a restart with code that needs a deploy
 import_watch    noticing what an import does that would not work in a node
 checks          starting the children that load the classes
 child           running a job that imports the classes in a child process

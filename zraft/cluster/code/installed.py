@@ -18,6 +18,7 @@ import msgspec
 
 from zraft.advice import suggest
 from zraft.cluster.code.checks import refuse_import_faults
+from zraft.cluster.code.edits import check_only_adds, check_same_python, code_changes
 from zraft.cluster.code.import_watch import ImportWatch
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.connect.view import ClusterView, load_access_file
@@ -89,6 +90,11 @@ def check_installed(
         check_all_fit(classes, versions, held=request.held)
         for logged in reply.classes:
             check_layouts(classes[logged.name], logged.layouts)
+        is_same_host = cluster.member(request.against) is not None
+        changes = "" if request.held else code_changes(build, reply, is_same_host=is_same_host)
+        if changes:
+            check_only_adds(classes, reply.classes, changes)
+            check_new_code(classes, import_faults)
     due = [
         (cast("DatabaseMachine", classes[logged.name]), logged.number)
         for logged in versions
@@ -128,17 +134,6 @@ def check_new_code(classes: Mapping[str, ObjectMachine], import_faults: list[str
     for one in classes.values():
         if isinstance(one, ObjectMachine):
             one.check_initial_values()
-
-
-def check_same_python(installed: Build, running: Build) -> None:
-    """Refuse to restart nodes on another Python while commands run."""
-    if running.python and running.python != installed.python:
-        raise ConfigError(
-            f"the nodes would restart with Python {installed.python} instead of {running.python}",
-            why="it may give a command another result, and all writes would stop while the old "
-            "and the new nodes disagree",
-            try_=suggest("cluster deploy", note="holds the commands meanwhile"),
-        )
 
 
 def check_all_fit(

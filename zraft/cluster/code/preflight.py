@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from zraft.advice import Text, suggest
+from zraft.cluster.code.edits import has_other_code
 from zraft.cluster.connect.supervisors.record import has_users_code
 from zraft.cluster.connect.supervisors.remote import SILENT, Host, host_of
 from zraft.cluster.connect.view import ClusterView
@@ -96,7 +97,7 @@ def compare_hosts(installed: Mapping[str, ClassesReply]) -> list[str]:
     for host, other in others:
         changes = Build(other.build).changes_since(Build(first.build))
         difference = f"compared with {first_host}, on {host} {changes or 'the classes differ'}"
-        if other.shape != first.shape or _has_other_code(first.build, other.build):
+        if other.shape != first.shape or has_other_code(first.build, other.build):
             raise ConfigError(
                 "the hosts have different code; nothing was changed",
                 why=difference,
@@ -110,20 +111,6 @@ def compare_hosts(installed: Mapping[str, ClassesReply]) -> list[str]:
         if changes:
             warnings.append(f"{difference}; so a command may give them different results")
     return warnings
-
-
-def _has_other_code(first: Mapping[str, str], second: Mapping[str, str]) -> bool:
-    """Compare two builds, but not in what follows from a host's operating system.
-
-    That is SQLite, and which modules one version of a library imports.
-    """
-
-    def identity(part: str) -> str:
-        version, _, source_hash = part.partition("#")
-        return version or source_hash
-
-    names = first.keys() & second.keys() - {"SQLite"}
-    return any(identity(first[name]) != identity(second[name]) for name in names)
 
 
 def _refusal(cluster: ClusterView, host: Host | None, failure: ControlFailure) -> ZraftError:

@@ -115,6 +115,11 @@ class VersionedRunner(DurableRunner):
         return {}
 
     @property
+    def method_names(self) -> list[str]:
+        """See `ObjectMachine.method_names`."""
+        return self._class.method_names
+
+    @property
     def added_commands(self) -> set[str]:
         """The commands that the class has at that version, and the log does not."""
         return self._class.added_commands

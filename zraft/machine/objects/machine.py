@@ -371,6 +371,11 @@ class ObjectMachine:
         """The version in force, as the log has recorded it."""
         return ClassVersion(self.version, self._commands, self.schema)
 
+    @property
+    def method_names(self) -> list[str]:
+        """The commands and queries of the installed class, at its newest version."""
+        return sorted(in_force(self.kind, self.newest_version))
+
     def describe(
         self, number: int, *, with_schema: bool = False, level: int = WITH_STRICT_OBJECTS
     ) -> ClassVersion:

@@ -315,7 +315,14 @@ class Control:
         user_code = self._server.user_code
         return LoggedClasses(
             [
-                LoggedClass(logged.number, logged.commands, logged.schema, name, machine.layouts)
+                LoggedClass(
+                    logged.number,
+                    logged.commands,
+                    logged.schema,
+                    name,
+                    machine.layouts,
+                    machine.method_names,
+                )
                 for name, machine in self._server.replica.classes.items()
                 if (logged := machine.logged).number
             ],
