@@ -6,12 +6,12 @@ import pytest
 from tests.support.deploys import FORMS, Nodes
 from zraft.machine.base import Ctx
 from zraft.machine.holds import RolloutChange, changed_rollout
-from zraft.machine.levels import NEWEST
+from zraft.machine.levels import NEWEST, encode_level
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.machine.objects.calls import encode_call
 from zraft.machine.objects.classes import newest_methods
 from zraft.protocol.client import Consistency, Flag
-from zraft.protocol.entries import pack
+from zraft.protocol.entries import decode_entry, pack
 from zraft.protocol.watched_queries import WatchedQuery
 
 PAY = "def pay(self, amount: int) -> int:\n"
@@ -49,3 +49,25 @@ def test_a_watched_query_sees_a_repair_at_the_same_index():
     after, _ = msgspec.msgpack.decode(nodes.only_answer(request).body)
     assert nodes.servers[3].replica.restores == 1
     assert after not in (b"", before)
+
+
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_the_level_rises_only_if_the_replay_gives_the_old_results(is_edited):
+    """Otherwise the advice to go back would lead to a release that refuses the log."""
+    nodes = Nodes(FORMS[0], 3, NEWEST.number - 1)
+    assert nodes.call("pay", 5) == 6
+    nodes.install(*[(PAY, PAY + "        amount += 1\n")] * is_edited)
+    nodes._settings = nodes._settings._replace(level=NEWEST.number)
+    for node in nodes.ids:
+        nodes.servers[node].replica.close()
+        nodes.restart(node)
+    nodes.run_for(5000)
+    logs = [server.raft.state.log for server in nodes.servers.values()]
+    entries = [
+        decode_entry(log.payload(index))
+        for log in logs
+        for index in range(log.released_index + 1, log.last_index + 1)
+    ]
+    has_risen = any(one.body == encode_level(NEWEST.number) for one in entries)
+    assert (has_risen, bool(nodes.exits)) == (not is_edited, is_edited)
+    nodes.close()

@@ -59,7 +59,7 @@ def make_server_with_user_code(
         interval=limits.digest_interval,
         on_diverged=verifier.on_diverged,
     )
-    versions = ClassUpgrader(raft, replica, report)
+    versions = ClassUpgrader(raft, replica, report, verifier.has_replayed)
     code_ahead = CodeAhead(raft, versions, verifier)
     verifier.reports.needed_versions = code_ahead.needed_versions
     with verifier.naming_changes():

@@ -15,7 +15,7 @@ From level 8 on, the leader also records the version in force again, if the clas
 command, or has changed its commands (`zraft.node.server.user_code.holds`).
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from enum import Enum, auto
 
 from zraft.core.model import Command, EntryId, EntryType
@@ -57,11 +57,14 @@ class Readiness(Enum):
 class ClassUpgrader(LevelUpgrader):
     """A `LevelUpgrader` that also proposes the versions of classes."""
 
-    def __init__(self, raft: Raft, replica: Replica, report: EventReporter) -> None:
+    def __init__(
+        self, raft: Raft, replica: Replica, report: EventReporter, has_replayed: Callable[[], bool]
+    ) -> None:
         """Announce the version of the class, or the fingerprint of those beside the store."""
         super().__init__(raft, replica, report)
         self.oversized: dict[tuple[str, int], str] = {}
         """A sentence for each class and version whose entry no frame could carry."""
+        self._has_replayed = has_replayed
         self._whole = replica.machine if isinstance(replica.machine, Versioned) else None
         self._announces_number = self._whole is not None  # instead of a fingerprint
         self._seen_version = 0
@@ -145,6 +148,8 @@ class ClassUpgrader(LevelUpgrader):
 
     def _propose(self, level: int, now_ms: int) -> None:
         raft, version = self._raft, None
+        if level > self.logged_level and not self._has_replayed():
+            return  # if the replay fails, the way back may need the last release
         if self._whole is not None:
             if self._replica.applied.term < raft.term:
                 return  # the log may have a version that is not applied yet

@@ -193,6 +193,10 @@ class ResultVerifier:
         texts = cause and f"waits for a snapshot, because {cause.what}", self.findings.unchecked
         return [text for text in texts if text]
 
+    def has_replayed(self) -> bool:
+        """Return whether this process has reproduced the results that earlier ones settled."""
+        return self.settled_index >= self._recorder.verified.index
+
     def is_settled(self) -> bool:
         """Return whether all of the present state is settled."""
         return not self._unsettled_index()
