@@ -157,8 +157,7 @@ def test_without_the_extra_s3_says_what_to_install(no_obstore):
 
 
 def test_rule_16_a_slow_transfer_has_more_than_30_seconds(closed_port):
-    options = open_destination("s3://bucket/prod")._store.client_options
-    assert (options["timeout"], options["read_timeout"]) == ("1day", "2m")
+    assert open_destination("s3://bucket/prod")._store().client_options["timeout"] == "1day"
 
 
 @pytest.mark.slow

@@ -25,7 +25,11 @@ lazy from zraft.cluster.backup.continuous import fetch as fetching
 lazy from zraft.cluster.backup.continuous import follow as following
 lazy from zraft.cluster.backup.continuous.chains import ListResult, list_chains
 lazy from zraft.cluster.backup.continuous.changes import ChainEnded
-lazy from zraft.cluster.backup.continuous.destinations import open_destination
+lazy from zraft.cluster.backup.continuous.destinations import (
+    FETCH_TIMEOUT_MS,
+    TIMEOUT_MS,
+    open_destination,
+)
 lazy from zraft.cluster.backup.continuous.follow import (
     ChainBegan,
     ChainDeleted,
@@ -57,17 +61,19 @@ def follow(
     Ctrl-C ends it after a last round. S3 takes its key, region and endpoint from AWS_* variables.
     """
     timeout_s = run.timeout_ms(REQUEST_TIMEOUT_MS) / 1000
-    spec = following.FollowSpec(
-        cluster=run.cluster,
-        environ=run.environ,
-        connect=lambda: Client(run.cluster, environ=run.environ, timeout=timeout_s),
-        every_ms=_interval_ms(every, "--every"),
-        full_every_ms=_interval_ms(full_every, "--full-every"),
-        keep_ms=parse_duration_ms(keep, "--keep"),
-        full_only=full_only,
-        destination=open_destination(dest),
-    )
     with _stop_requests() as should_stop:
+        spec = following.FollowSpec(
+            cluster=run.cluster,
+            environ=run.environ,
+            connect=lambda: Client(run.cluster, environ=run.environ, timeout=timeout_s),
+            every_ms=_interval_ms(every, "--every"),
+            full_every_ms=_interval_ms(full_every, "--full-every"),
+            keep_ms=parse_duration_ms(keep, "--keep"),
+            full_only=full_only,
+            destination=open_destination(
+                dest, timeout_ms=run.timeout_ms(TIMEOUT_MS), should_stop=should_stop
+            ),
+        )
         result = following.follow(
             spec, TransferReporter(run.out), lambda event: _print_event(event, run.out), should_stop
         )
@@ -90,7 +96,7 @@ def list_(
 ) -> int:
     """List the chains that `backup follow` has stored. It needs no cluster."""
     max_age_ms = None if max_age is None else _interval_ms(max_age, "--max-age")
-    result = list_chains(open_destination(dest), max_age_ms)
+    result = list_chains(open_destination(dest, timeout_ms=run.timeout_ms(TIMEOUT_MS)), max_age_ms)
     run.out.result(result, lambda: _print_chains(result, run.out))
     if not (result.ok or run.out.machine):
         run.out.warning(f"{result.destination} has no whole chain from the last {max_age}")
@@ -115,6 +121,7 @@ def fetch(
     """Write the newest state that `backup follow` has stored into a backup, and verify that.
 
     It needs no cluster. If a file is missing or damaged, it exits with 65, and writes nothing.
+    It waits for a failing S3 until that has made no progress for --timeout, by default 2h.
     """
     if path == "-" or is_url(path):
         raise ControlError(
@@ -124,7 +131,11 @@ def fetch(
         path=Path(path).absolute(),
         before_us=None if before is None else parse_time("--before", before),
         chain=chain,
-        destination=open_destination(dest),
+        destination=open_destination(
+            dest,
+            timeout_ms=run.timeout_ms(FETCH_TIMEOUT_MS),
+            on_retry=lambda text: None if run.out.machine else run.out.warning(text),
+        ),
     )
     result = fetching.fetch(spec, TransferReporter(run.out))
 

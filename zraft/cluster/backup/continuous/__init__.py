@@ -8,6 +8,8 @@ records       the format of a record
 destinations  the calls that a destination has
 folder        a destination in the file system
 s3            a destination in a bucket; only this imports obstore
+s3_errors     what an error of obstore means
+background    blocking calls that can be given up
 
 "Rule N" refers to the table in docs/internals/design.md.
 """

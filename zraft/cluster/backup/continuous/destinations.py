@@ -2,13 +2,15 @@
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Protocol
 
 from zraft.cluster.backup.continuous.folder import Folder
 from zraft.errors import ConfigError, ControlError
 from zraft.inputs.text import install_hint, is_url
+
+TIMEOUT_MS, FETCH_TIMEOUT_MS = 60_000, 2 * 3_600_000
 
 _S3_URL = re.compile(r"s3://([A-Za-z0-9._-]+)(?:/(.*))?")
 _CREDENTIALS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
@@ -43,8 +45,20 @@ class Destination(Protocol):
         """Delete files of one chain."""
 
 
-def open_destination(text: str) -> Destination:
+def open_destination(
+    text: str,
+    *,
+    timeout_ms: int = TIMEOUT_MS,
+    on_retry: Callable[[str], None] | None = None,
+    should_stop: Callable[[], bool] = lambda: False,
+) -> Destination:
     """Return the destination that a user has named. This sends no request.
+
+    Args:
+        timeout_ms: how long a call waits for S3 to make progress.
+        on_retry: with it, `get` and `paths` outlast errors that may pass, until that timeout, and
+            go on where they were. It gets a message about once a minute, in the calling thread.
+        should_stop: once it is true, S3 may be silent for only a few seconds.
 
     Raises:
         ControlError: it is neither a path nor a URL of S3 (exit 2).
@@ -73,4 +87,11 @@ def open_destination(text: str) -> Destination:
             f"{text} needs the package {error.name}", try_=install_hint("s3")
         ) from None
     key_id, secret = (os.environ[name] for name in _CREDENTIALS)
-    return Bucket(url[1], (url[2] or "").strip("/"), key_id, secret)
+    return Bucket(
+        url[1],
+        (url[2] or "").strip("/"),
+        (key_id, secret),
+        timeout_ms=timeout_ms,
+        on_retry=on_retry,
+        should_stop=should_stop,
+    )

@@ -1,13 +1,14 @@
 """Turning a chain into an ordinary backup. It is exactly the state of one file's time, or none."""
 
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise, takewhile
 from pathlib import Path
 
 from zraft.advice import suggest
 from zraft.cluster.backup.backups import fold_of, verify_backup
+from zraft.cluster.backup.continuous.background import in_background
 from zraft.cluster.backup.continuous.chains import (
     QUIET_MS,
     Chain,
@@ -206,12 +207,11 @@ def _changes(
 
 def _contents(destination: Destination, files: list[ChainFile]) -> Iterator[bytes]:
     """Yield the files in order. Only their first pieces are read ahead, to spare the memory."""
-    with ThreadPoolExecutor(READS_AT_ONCE) as pool:
-        for start in range(0, len(files), READS_AT_ONCE):
-            streams = [destination.get(file.path) for file in files[start : start + READS_AT_ONCE]]
-            firsts = pool.map(lambda stream: next(stream, b""), streams)
-            for first, rest in zip(firsts, streams, strict=True):
-                yield b"".join([first, *rest])
+    for start in range(0, len(files), READS_AT_ONCE):
+        streams = [destination.get(file.path) for file in files[start : start + READS_AT_ONCE]]
+        firsts = [in_background(partial(next, stream, b"")) for stream in streams]
+        for first, rest in zip(firsts, streams, strict=True):
+            yield b"".join([first.result(), *rest])
 
 
 def _fold(backup: Backup, changes: Changes, path: Path, report: Reporter) -> None:
