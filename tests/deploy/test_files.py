@@ -147,6 +147,11 @@ def test_one_label_selects_the_pods() -> None:
     assert policy["ingress"][0]["from"] == [{"podSelector": {"matchLabels": a}} for a in admitted]
 
 
+@pytest.mark.parametrize("name", ["Containerfile", "ansible/zraft.yaml"])
+def test_an_installation_has_the_extras_of_all_commands(name: str) -> None:
+    assert "[web,etcd,sqlite,s3]" in (DEPLOY / name).read_text()
+
+
 def test_the_image_is_the_one_that_the_files_use(pod: Any) -> None:
     """One version, one user, one place for the data."""
     text = (DEPLOY / "Containerfile").read_text()

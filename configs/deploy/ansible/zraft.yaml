@@ -49,7 +49,7 @@
     # Ansible's own module for pip would need a further package on each host.
     - name: Install the wheels
       ansible.builtin.command:
-        argv: "{{ [directory + '/bin/pip', 'install', own_wheel + '[web,etcd]'] + class_wheels }}"
+        argv: "{{ [directory + '/bin/pip', 'install', own_wheel + '[web,etcd,sqlite,s3]'] + class_wheels }}"
         chdir: "{{ directory }}"
       register: installed
       changed_when: "'Successfully installed' in installed.stdout"
