@@ -140,7 +140,6 @@ def test_a_fetch_has_no_session_that_would_run_a_fetched_write_again(live, kv, d
 
     kv.incr("visits")
     with driven(live, dest, time) as copy:
-        assert sessions() > 0  # those of a full backup know all of its writes
         kv.incr("visits")
         copy.round()
         assert sessions() == 0

@@ -10,6 +10,8 @@ snapshot_files  the snapshots in one directory
 reporter        the callbacks for progress and warnings
 backups         writing a backup from a member's directory, and verifying one
 fold            drops the store's history from a snapshot, and adds later changes
+scrubbing       erases the remains of deleted rows in the store's SQLite databases
+unused_bytes    finds them in an SQLite file
 trial_process   tries the due migrations on a temporary backup
 migrations      names the migration in a log entry, and leaves it out of a replay
 etcd_backups    a snapshot of etcd as a backup

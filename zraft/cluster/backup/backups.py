@@ -6,7 +6,8 @@
     verify   checks every byte, loads all of it into a fresh state machine, and compares the digest
              with the one in the backup.
 
-`copy` and `save` leave out the store's history (`fold`).
+`copy` and `save` leave out deleted values: the store's history, the sessions, and the remains in
+SQLite's pages (`fold`). `is_final` tells them that no records will follow, so they can erase more.
 
 The node writes its log while this module reads it; `storage.inspection` explains why that is safe.
 If the log was compacted between the two reads, a newer snapshot has the entries: both are read
@@ -15,12 +16,13 @@ again.
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from itertools import chain, repeat
 from pathlib import Path
 from typing import Any, cast
 
 from zraft.advice import quoted, suggest
-from zraft.cluster.backup.fold import Changes, Fold
+from zraft.cluster.backup.fold import Changes, Fold, without_sessions
 from zraft.cluster.backup.migrations import (
     Migration,
     migration_in,
@@ -94,6 +96,7 @@ def copy_snapshot(
     origin: BackupOrigin,
     *,
     index: int,
+    is_final: bool = False,
     progress: Progress = _silent,
 ) -> Backup | None:
     """Write a member's newest snapshot as a backup; return None if it lacks the entry `index`.
@@ -116,16 +119,20 @@ def copy_snapshot(
                 return None
             level, sections = level_in(head[1]), chain([head], sections)
             with kept_whole(source):  # a stream may be slow, and cannot begin again
-                if _has_history(origin, level):
-                    first_pass = counted_sections(read_chunks(source, meta), "checked", progress)
-                    fold = fold_of(source, meta, first_pass)
-                    meta, sections = fold.meta, fold.sections(sections)
+                read = partial(_checked_chunks, source, meta, progress)
+                meta, sections = _without_deleted(
+                    source, meta, origin, sections, read, is_final=is_final
+                )
                 recorded = _for_level(origin, level)
                 return write_backup(path, member.cluster_id, meta, recorded, sections)
         except StorageError:
             if source.exists():  # otherwise a newer snapshot has replaced it
                 raise
     raise _kept_changing(member)
+
+
+def _checked_chunks(source: Path, meta: SnapshotMeta, progress: Progress) -> Iterator[Section]:
+    return counted_sections(read_chunks(source, meta), "checked", progress)
 
 
 def save_backup(
@@ -136,6 +143,7 @@ def save_backup(
     index: int,
     writing: bool,
     skip: Collection[int] = (),
+    is_final: bool = False,
     progress: Progress = _silent,
 ) -> Backup:
     """Write a backup of the state after entry `index`, from the member's disk in `directory`.
@@ -172,21 +180,54 @@ def save_backup(
         applied.index, applied.term, configuration, applied.log_time_ms, replica.digest()
     )
     with closing(replica):
-        sections = counted_sections(replica.snapshot(), "written", progress)
-        if _has_history(origin, replica.level):
-            fold = Fold(meta, zip(repeat(MACHINE), replica.machine.snapshot()))
-            meta, sections = fold.meta, fold.sections(sections)
+        meta, sections = _without_deleted(
+            directory,
+            meta,
+            origin,
+            counted_sections(replica.snapshot(), "written", progress),
+            lambda: zip(repeat(MACHINE), replica.machine.snapshot()),
+            is_final=is_final,
+        )
         return write_backup(path, member.cluster_id, meta, origin, sections)
 
 
-def fold_of(
-    path: Path, meta: SnapshotMeta, sections: Iterable[Section], changes: Changes | None = None
-) -> Fold:
-    """Return the `Fold` of a file's sections. Raises CorruptLogError if they are damaged."""
+def rewrite_backup(backup: Backup, path: Path, changes: Changes | None = None) -> Backup:
+    """Write a backup again, with later changes and without deleted values; no records may follow.
+
+    Raises:
+        StorageError: the backup is damaged, a disk operation failed, or `path` exists.
+    """
+    read = partial(read_sections, backup)
+    meta, sections = _without_deleted(
+        backup.path, backup.meta, backup.origin, read(), read, changes=changes, is_final=True
+    )
+    return write_backup(path, backup.cluster_id, meta, backup.origin, sections)
+
+
+def _without_deleted(
+    source: Path,
+    meta: SnapshotMeta,
+    origin: BackupOrigin,
+    sections: Iterator[Section],
+    read_store: Callable[[], Iterable[Section]],
+    *,
+    changes: Changes | None = None,
+    is_final: bool,
+) -> tuple[SnapshotMeta, Iterator[Section]]:
+    """Return a snapshot as a backup has it. Raises CorruptLogError if it is damaged."""
+    head = next(sections)
+    level, sections = level_in(head[1]), chain([head], sections)
     try:
-        return Fold(meta, sections, changes)
+        if _has_history(origin, level):
+            fold = Fold(meta, read_store, changes, is_final=is_final)
+            meta, sections = fold.meta, fold.sections(sections)
+        elif changes is not None:
+            raise DecodeError("it has no store that records could change")
+        return (
+            without_sessions(meta, sections) if level.number <= NEWEST.number else (meta, sections)
+        )
     except DecodeError as error:
-        raise corrupt("its store is damaged", path, 0, error.what) from error
+        raise corrupt("its store is damaged", source, 0, error.what) from error
 
 
 def _has_history(origin: BackupOrigin, level: Level) -> bool:

@@ -1,18 +1,20 @@
-"""Rewriting the store's part of a snapshot: without its history, and with later changes.
+"""Rewriting the store's part of a snapshot: without deleted values, and with later changes.
 
 A restore discards the history, so in a backup it would only keep deleted values readable.
 
-No state machine is loaded. The snapshot is read twice: a backup begins with its digest, so the
-first pass computes that, and the second writes. The digest is a sum, in which only the store's
-share is replaced. The first pass also checks the old share, or the new one would hide damage.
+No state machine is loaded. The snapshot is read three times. The first pass finds what `scrubbing`
+is to erase. A backup begins with its digest, so the second computes that, and the third writes.
+The digest is a sum, in which only the store's share is replaced. The second pass also checks the
+old share, or the new one would hide damage.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from heapq import merge
 from itertools import chain, groupby, repeat
 from operator import itemgetter
 
+from zraft.cluster.backup.scrubbing import Scrubber
 from zraft.core.model import SnapshotMeta
 from zraft.errors import DecodeError
 from zraft.machine.hashing import MASK, MULTIPLIER
@@ -40,21 +42,30 @@ def store_reader(sections: Iterable[Section]) -> SnapshotDecoder:
 
 
 class Fold:
-    """The new snapshot of a store that has a history. Without changes, its memory is bounded."""
+    """The new snapshot of a store that has a history. It holds no items but the changes."""
 
     def __init__(
-        self, meta: SnapshotMeta, sections: Iterable[Section], changes: Changes | None = None
+        self,
+        meta: SnapshotMeta,
+        read: Callable[[], Iterable[Section]],
+        changes: Changes | None = None,
+        *,
+        is_final: bool,
     ) -> None:
-        """Make the first pass. Raises DecodeError if the store is not what the nodes computed."""
+        """Make two passes. Raises DecodeError if the store is not what the nodes computed.
+
+        `is_final` means that no records will be applied to the result.
+        """
         self._changes = changes
+        self._scrubber = Scrubber(lambda: self._new_rows(store_reader(read())), is_final=is_final)
         self._log_time_ms = meta.log_time_ms
         self._store = store = StreamedStore()
         self._used_leases: set[int] = set()
         self._old_sum = 0
-        reader, changed = store_reader(sections), {} if changes is None else changes.rows
+        reader, changed = store_reader(read()), {} if changes is None else changes.rows
         for row in chain.from_iterable(reader.items()):
             is_kept = row[0] not in changed
-            self._old_sum += self._count(row) if is_kept else item_hash(*row[:2], row[3], row[5])
+            self._old_sum += self._count(row) if is_kept else _hash(row)
         for row in filter(None, changed.values()):
             self._count(row)
         bounds, history_digest = reader.hash_history(item_hash)
@@ -68,20 +79,22 @@ class Fold:
         self.meta = meta._replace(digest=(meta.digest - _share(old) + _share(store.header)) & MASK)
 
     def sections(self, sections: Iterable[Section]) -> Iterator[Section]:
-        """Make the second pass, over the same sections."""
+        """Make the last pass, over the same sections."""
         for name, group in groupby(sections, itemgetter(0)):
             if name == MACHINE:
                 reader = store_reader(group)
-                rows = self._new_rows(chain.from_iterable(reader.items()))
+                rows = map(self._scrubber.scrubbed, self._new_rows(reader))
                 leases = self._new_leases(_leases_after_history(reader))
                 yield from zip(repeat(MACHINE), self._store.chunks(rows, leases))
             else:
                 yield from group
 
     def _count(self, row: Row) -> int:
+        """Count a row as it will be written, and return its hash as it is."""
         if self._changes is not None and row[5]:
             self._used_leases.add(row[5])
-        return self._store.count(row)
+        hashed = self._store.count(new := self._scrubber.scrubbed(row))
+        return hashed if new is row else _hash(row)
 
     def _summed_leases(self, reader: SnapshotDecoder) -> Iterator[Sequence[int]]:
         for lease, ttl_ms, ends_ms, kind in reader.lease_rows():
@@ -90,7 +103,8 @@ class Fold:
             self._old_sum += lease_hash(lease, ends_ms, kind)
             yield lease, ttl_ms, ends_ms, kind
 
-    def _new_rows(self, old: Iterator[Row]) -> Iterator[Row]:
+    def _new_rows(self, reader: SnapshotDecoder) -> Iterator[Row]:
+        old = chain.from_iterable(reader.items())
         if self._changes is None:
             return old
         changed = self._changes.rows
@@ -117,7 +131,8 @@ def without_sessions(
 ) -> tuple[SnapshotMeta, Iterator[Section]]:
     """Return a snapshot without its client sessions. Raises DecodeError.
 
-    Sessions that are older than the store would deny its later writes, and run them again.
+    Their results can quote deleted values. And sessions that are older than the store would deny
+    its later writes, and run them again.
     """
     groups = (group for _, group in groupby(sections, itemgetter(0)))
     first = next(groups)
@@ -125,6 +140,10 @@ def without_sessions(
     digest = meta.digest - table.digest * MULTIPLIER  # its weight in `Replica.digest`
     empty = zip(repeat(SESSIONS), SessionTable().freeze())
     return meta._replace(digest=digest & MASK), chain([head], empty, chain.from_iterable(groups))
+
+
+def _hash(row: Row) -> int:
+    return item_hash(*row[:2], row[3], row[5])
 
 
 def _share(header: Header) -> int:

@@ -36,6 +36,7 @@ class SaveSpec:
     node: str
     index: int  # an entry that the node has applied, and that the backup must contain
     begun_ms: int  # by `clock.now_ms`, before that entry; the backup's age counts from then
+    is_final: bool = False  # no records will follow; `save_cluster` sets it
 
 
 def commit_barrier(client: Client, timeout_ms: int) -> Answer:
@@ -52,7 +53,7 @@ def commit_barrier(client: Client, timeout_ms: int) -> Answer:
 def save_cluster(view: ClusterView, spec: SaveSpec, report: Reporter) -> SaveResult:
     """Write a backup to a new file or a stream, and tell all hosts about it."""
     with report.working("saving"):
-        backup, node = write_cluster_backup(view, spec, report)
+        backup, node = write_cluster_backup(view, replace(spec, is_final=True), report)
         finished = RecordBackup(index=backup.meta.index, age_ms=clock.now_ms() - spec.begun_ms)
         missed = announce_backup(view.directory, view.file, finished)
     took_ms = clock.now_ms() - spec.begun_ms
@@ -96,7 +97,9 @@ def _write(view: ClusterView, spec: SaveSpec, report: Reporter) -> Backup:
     except ZraftError as error:  # with a full disk, a backup is needed all the more
         failure = error
     with disk_of(view, node, "everything" if failure else "snapshots") as directory:
-        if backup := copy_snapshot(directory, path, origin, index=index, progress=progress):
+        if backup := copy_snapshot(
+            directory, path, origin, index=index, is_final=spec.is_final, progress=progress
+        ):
             return backup
         is_remote = view.file.member(node) is None
         if is_remote and has_state_files(open_member(directory, needs_log=False)):
@@ -109,4 +112,12 @@ def _write(view: ClusterView, spec: SaveSpec, report: Reporter) -> Backup:
         if failure:
             why = f" ({failure.why})" if failure.why else ""
             report.warning(f"{failure.what}{why}; this command loads the whole state instead")
-        return save_backup(directory, path, origin, index=index, writing=True, progress=progress)
+        return save_backup(
+            directory,
+            path,
+            origin,
+            index=index,
+            writing=True,
+            is_final=spec.is_final,
+            progress=progress,
+        )

@@ -5,13 +5,15 @@ import tracemalloc
 
 import pytest
 
-from tests.support.data_directories import append, make_cluster, payload, put
+from tests.support.data_directories import CODEC, append, make_cluster, payload, put
 from zraft.cluster.backup.backups import copy_snapshot, save_backup, verify_backup
-from zraft.core.model import EntryType, SnapshotMeta
+from zraft.core.model import Command, EntryType, SnapshotMeta
 from zraft.errors import CorruptLogError
 from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import (
+    Get,
     Set,
+    Txn,
     encode_bounds,
     encode_delete,
     encode_get,
@@ -19,11 +21,13 @@ from zraft.machine.kv.commands import (
     encode_list_leases,
     encode_put,
     encode_set,
+    encode_txn,
 )
 from zraft.machine.kv.history import Bounds
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_TXN_LIMIT, encode_level
 from zraft.machine.replica import Replica
+from zraft.machine.session_ops import SessionLimits, encode_open
 from zraft.storage.backups import BackupOrigin, read_sections
 from zraft.storage.snapshots.store import SnapshotStore
 
@@ -79,6 +83,19 @@ def test_a_backup_has_the_present_state_and_no_earlier_value(tmp_path, level):
     assert restored.machine._keys.leases.counts == saved.machine._keys.leases.counts
 
 
+def test_a_backup_has_no_deleted_value_in_the_result_of_a_session(tmp_path):
+    opening = Command(encode_open(SessionLimits(60_000)), EntryType.SESSION)
+    reading = Command(encode_txn(Txn([], [Get(b"card")], [])), EntryType.COMMAND, 4, 1, 1)
+    in_session = [CODEC.encode(one, term=1, log_time_ms=10) for one in (opening, reading)]
+    directory, saved = node_with(tmp_path, [*entries()[:3], *in_session, *entries()[3:]])
+    assert any(b"secret" in chunk for chunk in saved.sessions.freeze())
+    for backup in (
+        copy_snapshot(directory, tmp_path / "copied", ORIGIN, index=10),
+        save_backup(directory, tmp_path / "replayed", ORIGIN, index=10, writing=False),
+    ):
+        assert b"secret" not in verify_backup(backup.path).path.read_bytes()
+
+
 @pytest.mark.parametrize("word", [b"present", b"deleted"])
 def test_a_snapshot_with_right_checksums_and_a_wrong_value_is_not_saved(tmp_path, word):
     """As after a flipped bit in the node's memory. A new digest would hide that from `verify`."""
@@ -88,7 +105,7 @@ def test_a_snapshot_with_right_checksums_and_a_wrong_value_is_not_saved(tmp_path
     assert not (tmp_path / "b.zbak").exists()
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_copy_holds_neither_keys_nor_leases_in_memory(tmp_path):
     values = [payload(1, encode_put(b"%d" % (n % 300), os.urandom(50_000))) for n in range(400)]
     leased = [payload(1, encode_set(Set(b"s%d" % n, b"", ttl_ms=9_000))) for n in range(12_000)]

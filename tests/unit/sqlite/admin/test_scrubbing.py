@@ -52,7 +52,7 @@ def test_two_files_that_differ_only_in_their_deleted_rows_become_the_same(tmp_pa
 
 def test_an_export_lacks_deleted_and_overwritten_values(site, tmp_path):
     site.connect().executescript("""
-        CREATE TABLE dbstat (hides_that_of_sqlite);
+        PRAGMA secure_delete = OFF;
         INSERT INTO t VALUES ('a secret row'), (1), ('a secret value'), (2);
         INSERT INTO t VALUES (printf('%.*c', 20000, '.') || 'secret' || printf('%.*c', 9000, '.'));
         DELETE FROM t WHERE rowid IN (2, 6);

@@ -149,7 +149,8 @@ class ClusterReader:
 def newest_item(backup: Backup) -> Rows:
     """Return the sample of a full backup: the key that was put last, if it has any."""
     rows = chain.from_iterable(store_reader(read_sections(backup)).items())
-    row = max(rows, key=lambda row: row[3], default=None)
+    # Of one write's keys, the last. For SQLite, that is no block, whose value may be scrubbed.
+    row = max(rows, key=lambda row: (row[3], row[0]), default=None)
     return {} if row is None else {row[0]: row}
 
 

@@ -7,7 +7,7 @@ from itertools import pairwise, takewhile
 from pathlib import Path
 
 from zraft.advice import suggest
-from zraft.cluster.backup.backups import fold_of, verify_backup
+from zraft.cluster.backup.backups import rewrite_backup, verify_backup
 from zraft.cluster.backup.continuous.background import in_background
 from zraft.cluster.backup.continuous.chains import (
     QUIET_MS,
@@ -19,7 +19,7 @@ from zraft.cluster.backup.continuous.chains import (
 from zraft.cluster.backup.continuous.destinations import Destination
 from zraft.cluster.backup.continuous.folder import write_file
 from zraft.cluster.backup.continuous.records import decode_record
-from zraft.cluster.backup.fold import Changes, store_reader, without_sessions
+from zraft.cluster.backup.fold import Changes, store_reader
 from zraft.cluster.backup.reporter import Reporter, counted
 from zraft.cluster.backup.revisions import saved_store
 from zraft.errors import (
@@ -32,7 +32,7 @@ from zraft.errors import (
 )
 from zraft.inputs.times import format_time
 from zraft.protocol.results import Result
-from zraft.storage.backups import Backup, check_unused, open_backup, read_sections, write_backup
+from zraft.storage.backups import Backup, check_unused, open_backup, read_sections
 from zraft.storage.files import OS_FILES, DiskStep, sync_rename
 from zraft.storage.scratch import Scratch
 
@@ -168,9 +168,10 @@ def _assemble(
         found = f"{backup.cluster_id:016x}", 0 if store is None else store.revision
         if found != (files[0].cluster_id, files[0].revision):
             raise _Unusable(0, "damaged", "it is another backup than its name says")
-        if len(files) == 1:
-            return verify_backup(full, report.progress)
-        _fold(backup, _changes(destination, backup, files, report), result, report)
+        changes = _changes(destination, backup, files, report) if files[1:] else None
+        report.progress("applying the records")
+        rewrite_backup(backup, result, changes)
+        del changes
     except (CorruptLogError, DecodeError) as error:
         raise _Unusable(0, "damaged", error.why) from error
     full.unlink()
@@ -212,13 +213,6 @@ def _contents(destination: Destination, files: list[ChainFile]) -> Iterator[byte
         firsts = [in_background(partial(next, stream, b"")) for stream in streams]
         for first, rest in zip(firsts, streams, strict=True):
             yield b"".join([first.result(), *rest])
-
-
-def _fold(backup: Backup, changes: Changes, path: Path, report: Reporter) -> None:
-    report.progress("applying the records")
-    fold = fold_of(backup.path, backup.meta, read_sections(backup), changes)
-    meta, sections = without_sessions(fold.meta, fold.sections(read_sections(backup)))
-    write_backup(path, backup.cluster_id, meta, backup.origin, sections)
 
 
 def _refusal(unusable: _Unusable, chain: Chain, chains: list[Chain]) -> ForeignDataError:

@@ -37,6 +37,7 @@ def recover(
             index=plan.survivor.last_id.index,
             writing=False,
             skip=plan.spec.skip,
+            is_final=True,
             progress=report.progress,
         )
     try:

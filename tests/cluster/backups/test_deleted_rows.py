@@ -1,0 +1,52 @@
+"""No way to take a backup of a real cluster keeps the deleted rows of `zraft.sqlite`."""
+
+import zlib
+from contextlib import closing
+
+import pytest
+
+from tests.cluster.backups.following import Clock, client_of, driven, fetched
+from tests.cluster.cli.test_cli import InProcessShell
+from tests.cluster.harness import STEADY, live_cluster
+from zraft.cluster.backup.backups import verify_backup
+from zraft.cluster.backup.fold import store_reader
+from zraft.sqlite.connecting import open_in
+from zraft.sqlite.store.cluster import SharedCluster
+from zraft.storage.backups import read_sections
+
+pytestmark = [pytest.mark.cluster, pytest.mark.local_paths, pytest.mark.thorough]
+
+
+def words_in(items):
+    blocks = b"".join(zlib.decompress(item[1]) for item in items if b"/b/" in item[0])
+    return {word for word in ("kept", "gone", "late") if word.encode() in blocks}
+
+
+def items_of(path):
+    reader = store_reader(read_sections(verify_backup(path)))
+    return [row for rows in reader.items() for row in rows]
+
+
+def test_saved_followed_and_fetched_backups_lack_deleted_rows(tmp_path, monkeypatch):
+    (dest := tmp_path / "copy").mkdir()
+    with (
+        live_cluster(1, settings=STEADY) as live,
+        client_of(live) as client,
+        closing(open_in(SharedCluster(client), "shop", isolation_level=None)) as db,
+    ):
+        db.executescript("""
+            PRAGMA secure_delete = OFF;
+            CREATE TABLE t (v);
+            INSERT INTO t VALUES ('kept'), ('gone'), (printf('%.*c', 9000, '.') || 'gone');
+            DELETE FROM t WHERE v LIKE '%gone';
+        """)
+        assert words_in(client.kv.scan()) == {"kept", "gone"}
+        InProcessShell(live).run("backup", "save", str(tmp_path / "saved"))
+        assert words_in(items_of(tmp_path / "saved")) == {"kept"}
+
+        with driven(live, dest, Clock(monkeypatch)) as follower:
+            assert words_in(items_of(next(dest.glob("*/*.zbak")))) == {"kept"}
+            db.execute("INSERT INTO t VALUES ('late')")
+            follower.round()
+            assert follower.endings == []  # although the backup's blocks differ from the cluster's
+        assert words_in(fetched(dest, tmp_path / "fetched").items) == {"kept", "late"}
