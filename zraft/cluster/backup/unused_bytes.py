@@ -58,8 +58,8 @@ class UnusedBytes:
         if size < 512 or size.bit_count() != 1:
             return False
         self._header, self._page_bytes = piece[: _FILE_HEADER.size], size
-        self._usable = size - reserved
-        self._least_local = (self._usable - 12) * 32 // 255 - 23
+        self._usable: int = size - reserved
+        self._least_local: int = (self._usable - 12) * 32 // 255 - 23
         return True
 
     def settle(self, size_bytes: int, *, spared_bytes: int = 0) -> None:

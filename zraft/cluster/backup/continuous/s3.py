@@ -6,7 +6,7 @@ The timeouts are ours, because they count from the last progress (rule 16).
 """
 
 import re
-from collections.abc import Buffer, Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from functools import cache, partial
@@ -72,9 +72,10 @@ class Bucket:
 
     def _upload(self, path: str, source: bytes | _Pieces, **config: str) -> None:
         """obstore shows nothing of a part's way. So it may be slow, while S3 answers a `HEAD`."""
-        is_whole, answered_ms = isinstance(source, bytes), 0
-        in_flight = min(len(source), IN_FLIGHT_BYTES) if is_whole else IN_FLIGHT_BYTES
-        store = self._store(IN_FLIGHT_BYTES // SLOWEST_BYTES_PER_MS, not is_whole, **config)
+        in_parts, in_flight, answered_ms = True, IN_FLIGHT_BYTES, 0
+        if isinstance(source, bytes):
+            in_parts, in_flight = False, min(len(source), IN_FLIGHT_BYTES)
+        store = self._store(IN_FLIGHT_BYTES // SLOWEST_BYTES_PER_MS, in_parts, **config)
 
         def send(deliver: Callable[[None], None]) -> None:
             content = source if isinstance(source, bytes) else source.read(partial(deliver, None))
@@ -96,13 +97,13 @@ class Bucket:
         """See `Destination`."""
         piece, offset = bytearray(), 0
 
-        def download_rest(deliver: Callable[[Buffer], None]) -> None:
+        def download_rest(deliver: Callable[[memoryview], None]) -> None:
             got = self._store().get(path, options={"range": {"offset": offset}} if offset else {})
             for chunk in got.stream(PROGRESS_BYTES):
-                deliver(chunk)
+                deliver(memoryview(chunk))
 
         with self._errors("read", path):
-            for chunk in map(memoryview, self._retried(download_rest)):
+            for chunk in self._retried(download_rest):
                 piece += chunk
                 offset += len(chunk)
                 if len(piece) >= PIECE_BYTES:
