@@ -49,7 +49,7 @@ def test_the_class_opens_no_local_file(name, tmp_path, monkeypatch):
 
 def test_the_vfs_learns_the_timeout(disk):
     disk.connect(timeout=1.5)
-    assert disk.pragmas == [("busy_timeout", "1500")]
+    assert disk.pragmas == [("busy_timeout", "1500"), ("secure_delete", "FAST")]
 
 
 @pytest.mark.parametrize("uri", [False, True])
