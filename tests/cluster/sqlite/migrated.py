@@ -274,6 +274,13 @@ CASES = {
     "null": add(models.IntegerField(db_default=None, null=True)),
     "key": add(key("note", db_default=1), "Page"),
     "wrong key": add(key("note", db_default=9), "Page", error="IntegrityError"),
+    "indexed, and renamed": Case(
+        [
+            m.AddField("Page", "new", models.IntegerField(db_default=1, db_index=True)),
+            m.RenameField("Page", "new", "rank"),
+        ],
+        "",
+    ),
     "only a default": copied(models.IntegerField(default=4)),
     "a function": copied(models.IntegerField(db_default=Abs(-4))),
     "float as text": add(models.TextField(db_default=models.Value(1e-7, models.FloatField()))),
