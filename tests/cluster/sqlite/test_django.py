@@ -203,7 +203,7 @@ def test_every_public_attribute_answers_as_in_djangos_own_backend(project):
     options = {"transaction_mode": "IMMEDIATE"}
     engine = "django.db.backends.sqlite3"
     project.others["own"] = {"ENGINE": engine, "NAME": "own.db", "OPTIONS": options}
-    intended = ["client.executable_name", "connection.alias", "features.can_use_chunked_reads"]
+    intended = ["client.executable_name", "connection.alias"]
     locks = [
         f"features.has_select_for_update{end}" for end in ("", "_nowait", "_of", "_skip_locked")
     ]
@@ -343,7 +343,51 @@ def test_rule_13_a_loop_over_an_iterator_can_save_after_another_has_committed(pr
     assert printed == ["5"]
 
 
+def test_an_iterator_keeps_no_large_result_in_memory(project):
+    printed = project.run("""
+        import tracemalloc
+        from zraft.sqlite import open_results
+
+        open_results.SPOOL_MEMORY_BYTES = 10_000
+        create_table()
+        Item.objects.bulk_create(Item(count=n) for n in range(2050))
+        items = Item.objects.extra({"padding": "zeroblob(10000)"}).order_by("id")
+        tracemalloc.start()
+        counts = [item.count for item in items.iterator(chunk_size=10)]
+        print(counts == [*range(2050)], tracemalloc.get_traced_memory()[1] < 10_000_000)
+    """)
+    assert printed == ["True", "True"]
+
+
 # Persistent connections
+
+
+def test_no_request_reads_the_snapshot_of_an_earlier_one(project):
+    project.database["CONN_MAX_AGE"] = None
+    printed = project.run("""
+        create_table()
+        Item.objects.bulk_create(Item() for _ in range(5))
+        query = "SELECT count FROM shop_item"
+
+        def in_a_forgotten_transaction():
+            connection.cursor().execute("BEGIN")
+            return connection.cursor().execute(query)
+
+        for begin in (
+            lambda: connection.cursor().execute(query),
+            lambda: connection.chunked_cursor().execute(query),
+            lambda: Item.objects.iterator(chunk_size=1),
+            lambda: connection.connection.execute(query),
+            in_a_forgotten_transaction,
+        ):
+            first = connection.connection
+            next(forgotten := iter(begin()))
+            close_old_connections()
+            run_sql(NAME, "UPDATE shop_item SET count = count + 1")
+            print(value(query), "kept" if connection.connection is first else "replaced")
+    """)
+    assert " ".join(printed) == "1 kept 2 kept 3 kept 4 replaced 5 replaced"
+
 
 REQUESTS = """
     def request():
