@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
-from typing import Any
+from typing import Any, TypeGuard
 
 from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
@@ -13,7 +13,16 @@ from django.core.exceptions import ImproperlyConfigured
 
 from zraft.client.sync.client import Client
 from zraft.django.budget import MAX_OPERATIONS
-from zraft.django.entries import MISSING, NEVER_MS, Name, decode, encode, slot_of
+from zraft.django.entries import (
+    MISSING,
+    NEVER_MS,
+    Name,
+    decode,
+    encode,
+    is_signed,
+    renewed,
+    slot_of,
+)
 from zraft.django.retries import attempts
 from zraft.django.space import Space
 from zraft.errors import Full
@@ -77,13 +86,20 @@ class Cache(BaseCache):
 
     def _entry(self, slot: bytes, value: Any, deadline_ms: int) -> Put | None:
         """Return a new entry; None if it is too large."""
-        entry = encode(slot, value, deadline_ms)
+        return self._unless_too_large(encode(slot, value, deadline_ms))
+
+    def _unless_too_large(self, entry: Put) -> Put | None:
         return entry if Name.of(entry.key).size_bytes <= self._max_entry_bytes else None
 
+    def _has_expired(self, item: KeyValue) -> bool:
+        return Name.of(item.key).deadline_ms <= self._space.now_ms()
+
     def _value(self, item: KeyValue | None) -> Any:
-        if item is None or Name.of(item.key).deadline_ms <= self._space.now_ms():
-            return MISSING
-        return decode(item)
+        return MISSING if item is None or self._has_expired(item) else decode(item)
+
+    def _has_value(self, item: KeyValue | None) -> TypeGuard[KeyValue]:
+        """Unlike `_value`, this works after a deploy has moved the value's class."""
+        return item is not None and not self._has_expired(item) and is_signed(item)
 
     def _batches(self, entries: Mapping[bytes, Put]) -> Iterator[dict[bytes, Put]]:
         """Split entries into transactions, each of them no larger than the largest entry."""
@@ -110,21 +126,30 @@ class Cache(BaseCache):
         values = map(self._value, self._space.read_many([*slots.values()]))
         return {key: one for key, one in zip(slots, values, strict=True) if one is not MISSING}
 
+    def has_key(self, key: Any, version: int | None = None) -> bool:
+        """Return whether a key has a value."""
+        return self._has_value(self._space.read(self._slot(key, version)))
+
     def set(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> None:
         """Store a value. If it is too large, or the store is full, delete the key's old value."""
-        self.set_many({key: value}, timeout, version)
+        self._store({self._slot(key, version): value}, timeout)
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
         """Store values as `set` does. Return the keys of those that could not be stored."""
         keys = {self._slot(key, version): key for key in data}
+        failed = self._store({slot: data[key] for slot, key in keys.items()}, timeout)
+        return [keys[slot] for slot in failed]
+
+    def _store(self, values: Mapping[bytes, Any], timeout: Any) -> list[bytes]:
+        """Store values in their slots. Return the slots that were emptied instead."""
         if not (deadline_ms := self._deadline_ms(timeout)):
-            self._space.delete_prefixes(keys)
+            self._space.delete_prefixes(values)
             return []
-        made = {slot: self._entry(slot, data[key], deadline_ms) for slot, key in keys.items()}
+        made = {slot: self._entry(slot, value, deadline_ms) for slot, value in values.items()}
         failed = [slot for slot, entry in made.items() if entry is None]
         for batch in self._batches({slot: entry for slot, entry in made.items() if entry}):
             try:
@@ -132,7 +157,7 @@ class Cache(BaseCache):
             except Full:
                 failed += batch
         self._space.delete_prefixes(failed)
-        return [keys[slot] for slot in failed]
+        return failed
 
     def add(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -140,7 +165,7 @@ class Cache(BaseCache):
         """Store a value unless the key has one, atomically. Return whether it was stored."""
         slot = self._slot(key, version)
         for _ in attempts():
-            if self._value(item := self._space.read(slot)) is not MISSING:
+            if self._has_value(item := self._space.read(slot)):
                 return False
             if (entry := self._entry(slot, value, self._deadline_ms(timeout))) is None:
                 return False
@@ -165,9 +190,9 @@ class Cache(BaseCache):
             return self.delete(key, version)  # which a full store allows
         slot = self._slot(key, version)
         for _ in attempts():
-            if (value := self._value(item := self._space.read(slot))) is MISSING:
+            if not self._has_value(item := self._space.read(slot)):
                 return False
-            if (entry := self._entry(slot, value, deadline_ms)) is None:
+            if (entry := self._unless_too_large(renewed(slot, item, deadline_ms))) is None:
                 return False
             if self._space.replace(slot, item, entry):
                 break

@@ -71,23 +71,39 @@ def encode(slot: bytes, value: object, deadline_ms: int) -> Put:
     """Return a new entry."""
     data = pickle.dumps(value, PICKLE_PROTOCOL)
     kind = Kind.INTEGER if type(value) is int else Kind.SMALL
-    if len(data) > SMALL_BYTES:
-        kind = Kind.LARGE
+    return _signed(slot, data, Kind.LARGE if len(data) > SMALL_BYTES else kind, deadline_ms)
+
+
+def renewed(slot: bytes, item: KeyValue, deadline_ms: int) -> Put:
+    """Return an entry that `is_signed` with another deadline. Its class need not exist any more."""
+    if item.version > 1:  # an integer, of which the version is a part
+        return encode(slot, decode(item), deadline_ms)
+    return _signed(slot, item.value[SIGNATURE_BYTES:], Name.of(item.key).kind, deadline_ms)
+
+
+def _signed(slot: bytes, data: bytes, kind: int, deadline_ms: int) -> Put:
     size_bytes = KEY_BYTES + len(slot) + NAME_BYTES + SIGNATURE_BYTES + len(data)
     nonce = os.urandom(6).hex().encode()
     key = b"%s.%d.%d.%s" % (first_key(slot, deadline_ms), kind, size_bytes, nonce)
     return Put(key, _signature(key, data, settings.SECRET_KEY) + data)
 
 
-def decode(item: KeyValue) -> Any:
-    """Return an entry's value, or MISSING unless this project has signed it for this key."""
+def is_signed(item: KeyValue) -> bool:
+    """Return whether this project has signed an entry for its key."""
     signature, data = item.value[:SIGNATURE_BYTES], item.value[SIGNATURE_BYTES:]
-    for secret in (settings.SECRET_KEY, *settings.SECRET_KEY_FALLBACKS):
-        if hmac.compare_digest(signature, _signature(item.key, data, secret)):
-            value = pickle.loads(data)  # noqa: S301
-            # Each put of an entry after its first one adds 1: see `Space.add_one`.
-            return value + item.version - 1 if type(value) is int else value
-    return MISSING
+    return any(
+        hmac.compare_digest(signature, _signature(item.key, data, secret))
+        for secret in (settings.SECRET_KEY, *settings.SECRET_KEY_FALLBACKS)
+    )
+
+
+def decode(item: KeyValue) -> Any:
+    """Return an entry's value, or MISSING unless it `is_signed`."""
+    if not is_signed(item):
+        return MISSING
+    value = pickle.loads(item.value[SIGNATURE_BYTES:])  # noqa: S301
+    # Each put of an entry after its first one adds 1: see `Space.add_one`.
+    return value + item.version - 1 if type(value) is int else value
 
 
 def _signature(key: bytes, data: bytes, secret: str | bytes) -> bytes:

@@ -174,6 +174,27 @@ def test_only_what_the_project_has_signed_for_that_key_is_unpickled(process, cli
     assert (cache.get("a", "miss"), LOADED) == (None, [True])
 
 
+def test_only_a_read_of_a_value_needs_its_class(process, settings, monkeypatch):
+    cache = process()
+    cache.set("report", Noticed(), 100)
+    with monkeypatch.context() as deploy:
+        deploy.delitem(globals(), "notice")
+        assert not cache.add("report", 1)
+        assert cache.has_key("report")
+        assert asyncio.run(cache.ahas_key("report"))
+        assert cache.touch("report", None)
+    monkeypatch.setitem(globals(), "notice", lambda: "loaded")
+    assert cache.get("report") == "loaded"
+    settings.SECRET_KEY = "another"  # a touch must not sign what a stranger has written
+    assert (cache.has_key("report"), cache.touch("report")) == (False, False)
+
+
+def test_a_key_need_not_be_hashable(process):
+    cache = process()
+    cache.set([358], "result")
+    assert cache.get([358]) == "result"
+
+
 def test_a_host_with_a_new_secret_key_invalidates_for_one_with_the_old(process, settings):
     process().set("session", "ada")
     settings.SECRET_KEY = "two"
