@@ -128,6 +128,17 @@ def test_a_listed_commit_is_shown_and_then_undone_once(zraft):
     assert "--at: cannot read" in undo("--at", "noon", expect=2)
 
 
+def test_the_advice_for_a_doubtful_id_leads_to_the_undo(zraft):
+    shell, undo = (partial(zraft, "sqlite", verb, "reused") for verb in ("shell", "undo"))
+    shell("CREATE TABLE t (k INTEGER PRIMARY KEY, name, a, b); INSERT INTO t VALUES (1, 'x', 1, 1)")
+    shell("UPDATE t SET a = 0; UPDATE t SET b = 2")
+    time = undo("--limit", "2", "--field", "commits.0.time").strip()
+    assert "add --natural-key t.COLUMN" in undo("--at", time, "--yes", expect=5)
+    asked = undo("--at", time, "--natural-key", "t.name", expect=2)
+    zraft(*shlex.split(re.search(r"try: zraft (.* --yes)", asked)[1]))
+    assert rows(zraft, "reused", "SELECT * FROM t") == [[1, "x", 1, 2]]
+
+
 @pytest.mark.parametrize(("end", "encoding"), [("\n", "utf-8"), ("\r\n", "utf-16")])
 def test_a_dump_loads_exactly(zraft, end, encoding):
     text, name = "a;\r\n.quit\r-- 'größe'\n", f"dump-{encoding}"

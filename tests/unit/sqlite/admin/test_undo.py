@@ -31,6 +31,7 @@ class App:
     def __init__(self, site):
         self.site, self.db = site, as_the_program(site.connect())
         self.ideal = as_the_program(connect(":memory:", isolation_level=None))
+        self.natural_keys = []
         self.ideal.execute("CREATE TABLE t AS SELECT 0 AS v")
         site.connections.append(self.ideal)
 
@@ -50,7 +51,7 @@ class App:
 
     def reversal(self, process=None):
         database = database_in(process or self.site.process(), "db")
-        return closing(Reversal(database, self.time_us, Report(), wait_s=1))
+        return closing(Reversal(database, self.time_us, Report(), 1, self.natural_keys))
 
     def undo(self, process=None):
         with self.reversal(process) as reversal:
@@ -134,7 +135,7 @@ UNDONE = {
     "swapped unique values": (
         UNIQUE,
         "UPDATE a SET v = k; UPDATE a SET v = substr('yzx', k, 1)",
-        "UPDATE a SET w = 0",
+        "UPDATE a SET w = 0 WHERE k < 3",
     ),
     "replace": (table("k PRIMARY KEY, v UNIQUE, w"), "REPLACE INTO a VALUES (1, 'y', 0)", LATER),
     "triggers and cascades": (AUDITED, MIXED, LATER),
@@ -207,7 +208,7 @@ REFUSED = {
         "INSERT INTO a VALUES (9, 'y', 0)",
     ),
     "row k = 3: it clashes with a later commit (CHECK": (
-        table("k INTEGER PRIMARY KEY, v, w, u DEFAULT 99 CHECK (w < u)"),
+        table("k INTEGER PRIMARY KEY AUTOINCREMENT, v, w, u DEFAULT 99 CHECK (w < u)"),
         "UPDATE a SET w = 0",
         "UPDATE a SET u = 25",
     ),

@@ -47,6 +47,9 @@ def undo(
     at: str | None = option("TIME", "Undo the first commit at or after this time."),
     yes: bool = switch("Do it without asking."),
     limit: int = option("N", "List at most N commits.", default=20, min=1),
+    natural_key: list[str] | None = option(
+        "TABLE.COLUMN", "Tells the rows of a table apart where ids may have been reused."
+    ),
 ) -> None:
     """Reverse one commit, wholly or not at all. Without --at, list the recent commits.
 
@@ -55,7 +58,7 @@ def undo(
     """
     need_apsw()
     if at is not None:
-        _reverse(run, name, parse_time("--at", at), yes=yes)
+        _reverse(run, name, parse_time("--at", at), natural_key or [], yes=yes)
     elif yes:
         raise ControlError(
             "--yes needs --at; nothing was undone",
@@ -92,16 +95,17 @@ def _list(run: CommandContext, name: str, limit: int) -> None:
     out.result(document, human)
 
 
-def _reverse(run: CommandContext, name: str, time_us: int, *, yes: bool) -> None:
+def _reverse(run: CommandContext, name: str, time_us: int, keys: list[str], *, yes: bool) -> None:
     with (
         opened(run, name) as database,
         exit_on_signals(),
-        closing(Reversal(database, time_us, run.out, turn_timeout_s(run))) as reversal,
+        closing(Reversal(database, time_us, run.out, turn_timeout_s(run), keys)) as reversal,
     ):
         tables = _tables(reversal)
         lines = [f"commit: {commit_text(reversal.commit)}", *map(_line, tables)]
         if not yes:
             again = suggest("sqlite undo", name, at=format_time(reversal.commit.time_us))
+            again = again.with_flags(*(f"--natural-key={key}" for key in keys))
             if not run.no_input:
                 run.out.write_err("".join(f"{escape_controls(line)}\n" for line in lines))
             try:

@@ -7,4 +7,5 @@ reversal        makes the copies, and runs the transaction
 tables          what the commit did to one table, and the reverse of that
 virtual_tables  full-text indexes and R-trees
 foreign_keys    finds the rows that the reverse leaves without a parent
+reused_ids      refuses to take a new row for a deleted one
 """

@@ -1,6 +1,6 @@
 """Makes copies from both sides of a commit, and reverses their difference in one transaction."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from itertools import zip_longest
 
@@ -17,7 +17,8 @@ from zraft.sqlite.admin.failures import explained
 from zraft.sqlite.admin.local_files import heed_signals
 from zraft.sqlite.admin.past import find_period
 from zraft.sqlite.admin.pinned import blocks_of, pinned_at
-from zraft.sqlite.admin.undo.foreign_keys import check_foreign_keys
+from zraft.sqlite.admin.undo.foreign_keys import check_foreign_keys, foreign_keys
+from zraft.sqlite.admin.undo.reused_ids import ReusedIds, find_natural_keys
 from zraft.sqlite.admin.undo.tables import Change, Obstacle, values, working_on
 from zraft.sqlite.admin.undo.virtual_tables import VirtualTable, shadow_tables, without_comments
 from zraft.sqlite.connecting import open_in
@@ -39,7 +40,12 @@ class Reversal:
     """
 
     def __init__(
-        self, database: StoredDatabase, time_us: int, report: Reporter, wait_s: float
+        self,
+        database: StoredDatabase,
+        time_us: int,
+        report: Reporter,
+        wait_s: float,
+        natural_keys: Iterable[str] = (),
     ) -> None:
         self._database, self._report = database, report
         self.changes: list[Change] = []
@@ -63,7 +69,10 @@ class Reversal:
             )
             self._db = stack.enter_context(closing(db))
             self._attach()
+            natural = find_natural_keys(self._db, natural_keys)
             self._find_changes(blocks)
+            self._foreign_keys = [*foreign_keys(self._db)]
+            self._reused_ids = ReusedIds(self.changes, self._foreign_keys, natural)
             self._db.execute("BEGIN")
             self._plan()  # so that most conflicts show before the question and the write lock
             self._db.execute("ROLLBACK")
@@ -81,7 +90,9 @@ class Reversal:
                 why=str(obstacle),
                 try_=(
                     suggest("sqlite export", name, "good.db", before=format_time(self._exact_us)),
-                    "do that at once; then copy what you need from good.db, or import all of it",
+                    "do that at once; then import good.db, or put a part of it back",
+                    "see docs/build/sqlite.md#put-rows-or-columns-back",
+                    *obstacle.advice,
                 ),
             ) from obstacle
 
@@ -175,6 +186,7 @@ class Reversal:
         for change in changes:
             with working_on(change.name):
                 change.check()
+        self._reused_ids.check()
         return changes, reindexed
 
     def apply(self) -> None:
@@ -191,7 +203,7 @@ class Reversal:
             for table, rows in reindexed.items():
                 table.index(rows)
             self._restore_sequences()
-            check_foreign_keys(self._db, self.changes)
+            check_foreign_keys(self._db, self.changes, self._foreign_keys)
             self._db.execute("COMMIT")
 
     def _restore_sequences(self) -> None:

@@ -15,6 +15,8 @@ from zraft.sqlite.dbapi.connection import Connection
 class Obstacle(Exception):
     """Why a commit cannot be undone."""
 
+    advice: tuple[str, ...] = ()
+
 
 def quote(name: str) -> str:
     """Return a name as SQL needs it."""
@@ -38,7 +40,7 @@ def working_on(table: str) -> Iterator[None]:
         raise Obstacle(f'only your program can change the table "{table}": {why}') from error
 
 
-def _same(a: str, b: str, columns: Iterable[str]) -> str:
+def same(a: str, b: str, columns: Iterable[str]) -> str:
     """Return the condition that two rows agree exactly: 'a' is not 'A', and 1 is not 1.0."""
     left, right = (
         ", ".join(f"+{row}.{column} COLLATE BINARY, typeof({row}.{column})" for column in columns)
@@ -49,14 +51,16 @@ def _same(a: str, b: str, columns: Iterable[str]) -> str:
 
 def _merged(column: str) -> str:
     """Return the old value if the commit has changed it, and otherwise the live one."""
-    return f"iif({_same('o', 'n', [column])}, l.{column}, o.{column})"
+    return f"iif({same('o', 'n', [column])}, l.{column}, o.{column})"
 
 
 def found_by(sought: str, known: str, key: Iterable[str]) -> str:
     """Return the condition that two rows have exactly the same key."""
-    # The first comparison can use an index. The `+` fixes the order of the join.
+    # One comparison has the collation of the index, which may differ from the column's. The `+`
+    # fixes the order of the join.
     equal = [f"{sought}.{column} = +{known}.{column}" for column in key]
-    return " AND ".join(f"{one} AND {one} COLLATE BINARY" for one in equal)
+    collations = "", " COLLATE BINARY", " COLLATE NOCASE"
+    return " AND ".join(one + collation for one in equal for collation in collations)
 
 
 class Table:
@@ -82,6 +86,8 @@ class Table:
             self.rowid = quote(min(["rowid", "_rowid_", "oid"], key=taken.__contains__))
             self.columns.append(self.rowid)
         self.key = self.primary_key or self.columns[-1:]
+        self.id = None if has_index else self.key[0]
+        """The key, if SQLite assigns it: an INTEGER PRIMARY KEY, or the rowid."""
 
     def describe(self, row: str) -> str:
         """Return an expression that names a row by its key."""
@@ -100,7 +106,7 @@ class Table:
         return (
             f"SELECT {', '.join(self.columns)} FROM {schema}.{self.sql_name} a WHERE NOT EXISTS"
             f" (SELECT 1 FROM {other}.{self.sql_name} b"
-            f" WHERE {place} AND {_same('a', 'b', self.columns)})"
+            f" WHERE {place} AND {same('a', 'b', self.columns)})"
         )
 
     def has_changed_since(self) -> bool:
@@ -125,11 +131,9 @@ class Change(Table):
             self.key, self._needs_whole_rows = [self.rowid], True
         for rows in self.old, self.new:
             db.execute(f"CREATE INDEX {quote(rows)} ON {rows} ({', '.join(self.key)})")
-        self._pairs = f"{self.new} n CROSS JOIN {self.old} o ON {found_by('o', 'n', self.key)}"
-        differ = ", ".join(f"max(NOT {_same('o', 'n', [column])})" for column in self.columns)
-        self.updates, *flags = db.execute(
-            f"SELECT count(*), {differ} FROM {self._pairs}"
-        ).fetchone()
+        self.pairs = f"{self.new} n CROSS JOIN {self.old} o ON {found_by('o', 'n', self.key)}"
+        differ = ", ".join(f"max(NOT {same('o', 'n', [column])})" for column in self.columns)
+        self.updates, *flags = db.execute(f"SELECT count(*), {differ} FROM {self.pairs}").fetchone()
         self.updated = [column for column, flag in zip(self.columns, flags, strict=True) if flag]
         self.inserts, self.deletes = (
             values(db, f"SELECT count(*) FROM {rows}")[0] - self.updates
@@ -144,16 +148,16 @@ class Change(Table):
 
     def merges(self) -> bool:
         """Return whether the reverse makes a row of old and later values, which never existed."""
-        rows = f"{self._pairs} CROSS JOIN {self._live} l ON {found_by('l', 'n', self.key)}"
-        is_intact = _same("l", "n", self.columns)
+        rows = f"{self.pairs} CROSS JOIN {self._live} l ON {found_by('l', 'n', self.key)}"
+        is_intact = same("l", "n", self.columns)
         return bool(values(self.db, f"SELECT 1 FROM {rows} WHERE NOT {is_intact} LIMIT 1"))
 
     def check(self) -> None:
         """Refuse the reverse if it would overwrite what a later commit has done."""
         key = self.key
-        is_intact = _same("l", "n", self.columns)
+        is_intact = same("l", "n", self.columns)
         if not self._needs_whole_rows:  # later changes to the row's other columns can stay
-            each = [f"({_same('o', 'n', [c])} OR {_same('l', 'n', [c])})" for c in self.updated]
+            each = [f"({same('o', 'n', [c])} OR {same('l', 'n', [c])})" for c in self.updated]
             each.append(f"l.{key[0]} NOT NULL")
             is_intact = f"iif(o.{key[0]} IS NULL, {is_intact}, {' AND '.join(each)})"
         conflicts = (
@@ -177,7 +181,7 @@ class Change(Table):
             with suppress(sqlite3.IntegrityError):
                 self.db.execute(
                     f"UPDATE OR ABORT {self._live} AS l SET {merged}"
-                    f" FROM {self._pairs} WHERE {is_live}"
+                    f" FROM {self.pairs} WHERE {is_live}"
                 )
                 return
         key, pair = ", ".join(self.key), f"{self.new} n WHERE {found_by('n', 'o', self.key)}"
