@@ -8,6 +8,7 @@ from zraft.advice import quoted
 from zraft.cluster.backup.reporter import Reporter
 from zraft.errors import Conflict, LockedError, StorageError
 from zraft.inputs.units import rounded_size
+from zraft.sqlite.admin import wal_mode
 from zraft.sqlite.admin.failures import explained, file_error
 from zraft.sqlite.admin.past import Period, find_period
 from zraft.sqlite.admin.pinned import blocks_of, newest_snapshot, pinned_at
@@ -67,6 +68,8 @@ def export_file(
             report.progress("erasing the remains of deleted rows")
             if damage := scrub(new):
                 report.warning(f"the database is damaged, so {path} keeps deleted rows: {damage}")
+            if wal_mode.is_marked(database, snapshot):
+                wal_mode.turn_on(new)
             # A program may have made the file meanwhile, or opened the old one.
             if check_target(path) and not may_replace:
                 raise Conflict(f"{path} exists; nothing was exported", try_="--yes overwrites it")

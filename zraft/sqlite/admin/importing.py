@@ -12,10 +12,11 @@ from zraft.cluster.backup.scratch import scratch_directory
 from zraft.cluster.backup.sqlite.source import unchanging
 from zraft.errors import Conflict, ZraftError
 from zraft.inputs.units import rounded_size
+from zraft.sqlite.admin import wal_mode
 from zraft.sqlite.admin.failures import explained
 from zraft.sqlite.admin.source import Source
 from zraft.sqlite.store.database import StoredDatabase
-from zraft.sqlite.store.layout import BLOCK_BYTES
+from zraft.sqlite.store.layout import BLOCK_BYTES, Head
 from zraft.sqlite.store.write_lock import WriteLock
 from zraft.sqlite.store.writer import Writer
 
@@ -42,7 +43,13 @@ def import_file(
             report.working("waiting for the turn to write"),
             explained(database.name, "nothing was imported"),
         ):
-            return source.size, _commit(database, blocks, source.size, may_replace, wait_s)
+            head, has_replaced = _commit(database, blocks, source.size, may_replace, wait_s)
+    if source.is_in_wal_mode:
+        try:
+            wal_mode.mark(database, head)
+        except ZraftError as error:  # the import itself has succeeded
+            report.warning(f"an export may not have this file's WAL mode: {error.what}")
+    return source.size, has_replaced
 
 
 def _reported(source: Source, report: Reporter, before_last: Callable[[], None]) -> Iterator[bytes]:
@@ -57,7 +64,7 @@ def _reported(source: Source, report: Reporter, before_last: Callable[[], None])
 
 def _commit(
     database: StoredDatabase, blocks: Iterator[bytes], size: int, may_replace: bool, wait_s: float
-) -> bool:
+) -> tuple[Head, bool]:
     write_lock = WriteLock(database)
     exists = write_lock.take(wait_s).head.commit > 0
     try:
@@ -78,7 +85,7 @@ def _commit(
         raise
     finally:
         write_lock.release()
-    return exists
+    return writer.snapshot.head, exists
 
 
 def _tidy_afresh(database: StoredDatabase, write_lock: WriteLock) -> None:

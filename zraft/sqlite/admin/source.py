@@ -19,7 +19,7 @@ from zraft.inputs.files import packing_of
 from zraft.sqlite import placeholder
 from zraft.sqlite.admin.failures import file_error
 from zraft.sqlite.admin.local_files import OF_THE_PAGES, open_unchanging, quick_check
-from zraft.sqlite.store.layout import BLOCK_BYTES, as_stored, count_blocks
+from zraft.sqlite.store.layout import BLOCK_BYTES, as_stored, count_blocks, is_in_wal_mode
 from zraft.storage.files import DiskStep
 
 # https://www.sqlite.org/fileformat.html#the_database_header
@@ -67,6 +67,8 @@ class Source:
         except sqlite3.Error as error:
             raise self._refusal("damaged", str(error)) from error
         self._pages, self.size = self._measure()
+        with DiskStep("read", path), path.open("rb") as file:  # a recovered copy has lost it
+            self.is_in_wal_mode = is_in_wal_mode(file.read(_HEADER.size))
 
     def _measure(self) -> tuple[int, int]:
         """Return the database's pages and bytes. The file may have room to grow after them."""
