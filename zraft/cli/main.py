@@ -141,7 +141,7 @@ MODULES = {
     "kv": ("kv.verbs",),
     "queue": ("queue.verbs", "queue.work"),
     "backup": ("backup.verbs", "backup.continuous"),
-    "sqlite": ("sqlite.verbs", "sqlite.shell", "sqlite.undo"),
+    "sqlite": ("sqlite.verbs", "sqlite.export", "sqlite.shell", "sqlite.undo"),
     "fault": ("fault.links", "fault.nodes", "fault.calls", "fault.active", "fault.crashes"),
     "call": ("shell.call",),
     "sql": ("shell.sql",),

@@ -18,6 +18,10 @@ import pytest
 from tests.cluster.harness import STEADY, live_cluster
 from tests.cluster.in_process import run_in_process
 from tests.cluster.reader import new_reader
+from zraft.cluster.backup.continuous.chains import first_file
+from zraft.cluster.backup.continuous.folder import Folder
+from zraft.cluster.backup.revisions import saved_store
+from zraft.storage.backups import open_backup
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -137,6 +141,61 @@ def test_the_advice_for_a_doubtful_id_leads_to_the_undo(zraft):
     asked = undo("--at", time, "--natural-key", "t.name", expect=2)
     zraft(*shlex.split(re.search(r"try: zraft (.* --yes)", asked)[1]))
     assert rows(zraft, "reused", "SELECT * FROM t") == [[1, "x", 1, 2]]
+
+
+def test_a_backup_with_a_class_gives_its_database_without_a_cluster(zraft, environ, tmp_path):
+    zraft("sqlite", "shell", "saved", "CREATE TABLE t AS SELECT 1")
+    zraft("backup", "save", "b.zbak")
+    export = partial(zraft, "sqlite", "export", environ={**environ, "ZRAFT_CLUSTER": "gone"})
+    printed = export("saved", "a.db", "--from", "b.zbak")
+    assert f"by pid {os.getpid()} on " in printed
+    with closing(sqlite3.connect(tmp_path / "a.db")) as db:
+        assert db.execute("SELECT * FROM t").fetchall() == [(1,)]
+    for words, code, text in [
+        ("saved a.db --from b.zbak", 2, "a.db --from b.zbak --yes"),
+        ("saved b.zbak --from ./b.zbak --yes", 2, "would overwrite the backup"),
+        ("saved c.db --from b.zbak --before 1d", 2, "need a continuous copy"),
+        ("saved c.db --chain x", 2, "--chain needs --from"),
+        ("./c.db saved --from b.zbak", 2, "cannot name a database"),
+        ("saved c.db --from https://example.org/b.zbak", 2, "no destination for backups"),
+        ("svaed c.db --from b.zbak", 4, "saved"),
+        ("saved c.db --from missing", 4, "no file or folder"),
+        ("saved c.db --from .", 4, "has no backups"),
+        ("saved c.db --from a.db", 65, "it is an SQLite database"),
+    ]:
+        assert text in export(*words.split(), expect=code)
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["a.db", "b.zbak"]
+
+
+def test_a_continuous_copy_gives_the_database_of_a_time(zraft, tmp_path):
+    copy = Folder(tmp_path / "copy")
+    (tmp_path / "copy").mkdir()
+    zraft("sqlite", "shell", "copied", "CREATE TABLE t (v)")
+    files = []
+    for value in 1, 2:
+        zraft("sqlite", "shell", "copied", f"INSERT INTO t VALUES ({value})")
+        zraft("backup", "save", f"{value}.zbak")
+        backup = open_backup(tmp_path / f"{value}.zbak")
+        files.append(first_file(backup.cluster_id, value * 10**9, saved_store(backup).revision))
+        copy.put(files[-1].path, backup.path.read_bytes())
+        backup.path.unlink()
+    export = partial(zraft, "sqlite", "export", "copied", "a.db", "--from", "copy", "--yes")
+    for words, count in ([], 2), (["--before", files[1].time], 1), (["--chain", files[0].chain], 1):
+        assert f"as of {files[count - 1].time}" in export(*words)
+        with closing(sqlite3.connect(tmp_path / "a.db")) as db:
+            assert db.execute("SELECT count(*) FROM t").fetchall() == [(count,)]
+    assert "no backup from before" in export("--before", files[0].time, expect=4)
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["a.db", "copy"]
+
+
+def test_without_a_terminal_a_long_transfer_writes_lines_of_progress(
+    zraft, environ, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("zraft.cli.commands.backup.continuous.LOG_EVERY_MS", -1)
+    zraft("sqlite", "shell", "long", "CREATE TABLE t (a)")
+    for verb in "export", "import":
+        done = run_in_process(["sqlite", verb, "long", "a.db", "--yes"], environ, cwd=tmp_path)
+        assert f"{verb}ed 4096 bytes of 8192 bytes" in done.stderr.decode()
 
 
 @pytest.mark.parametrize(("end", "encoding"), [("\n", "utf-8"), ("\r\n", "utf-16")])

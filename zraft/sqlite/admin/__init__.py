@@ -4,6 +4,7 @@ catalog      which databases there are, and their drop
 importing    a file becomes a database
 source       checks that file, and reads its blocks
 exporting    a database becomes a file
+backed_up    reads a database from a backup
 wal_mode     remembers from the import to the export that a file had WAL mode
 scrubbing    erases what that file has left of deleted rows
 local_files  opens and checks a file

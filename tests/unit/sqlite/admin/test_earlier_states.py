@@ -10,7 +10,7 @@ from tests.support.sqlite_bench import KEYS, LARGE, lose_request
 from tests.unit.sqlite.admin.test_files_in_and_out import Report, imported, make
 from zraft import clock
 from zraft.errors import Conflict, Full, NotFound
-from zraft.inputs.times import parse_time_us
+from zraft.inputs.times import format_time, parse_time_us
 from zraft.sqlite.admin.catalog import database_in, drop
 from zraft.sqlite.admin.exporting import export_file
 from zraft.sqlite.admin.past import recent_commits
@@ -67,6 +67,8 @@ class Story:
         with pytest.raises(NotFound, match=reason) as caught:
             self.export(time_us)
         assert list(self.path.parent.iterdir()) == []
+        backup = f"export db good.db --from DEST --before {format_time(time_us)}"
+        assert (backup in str(caught.value)) == (time_us <= NOW)
         offers = re.findall(r"has the times from (\S+) to (\S+)", str(caught.value))
         return [tuple(parse_time_us(text, NOW) for text in offer) for offer in offers]
 
@@ -197,7 +199,7 @@ def test_only_the_times_next_to_a_commit_without_a_stamp_are_refused(story, site
         assert story.refusal(time_us, "no stamp") == [(11, 20), (41, 60)]
     assert story.refusal(61, "no stamp") == story.refusal(NOW, "no stamp") == [(41, 60)]
     site.compact()
-    assert story.refusal(NOW, "(?s)no stamp.*restore a backup") == []
+    assert story.refusal(NOW, "(?s)no stamp.*a backup file") == []
 
 
 def test_the_old_stamp_of_a_kv_import_hides_no_later_state(story, site):

@@ -27,7 +27,7 @@ from zraft.inputs.units import rounded_size
 from zraft.system.interrupts import exit_on_signals
 lazy from zraft.sqlite.admin.catalog import exists
 lazy from zraft.sqlite.admin.failures import NoSuchDatabase, explained
-lazy from zraft.sqlite.admin.past import recent_commits
+lazy from zraft.sqlite.admin.past import from_a_backup, recent_commits
 lazy from zraft.sqlite.admin.undo.reversal import Reversal
 
 _COUNTS = ("inserts", "updates", "deletes")
@@ -83,6 +83,7 @@ def _list(run: CommandContext, name: str, limit: int) -> None:
     def human() -> None:
         if not commits:
             out.message(f'the store\'s history has no commit of "{name}" that could be undone')
+            out.hint(from_a_backup(name, "TIME"))
             return
         size = str if out.mode == "plain" else rounded_size
         rows = [[x["time"] or "-", size(x["size_bytes"]), x["writer"] or "-"] for x in commits]
@@ -90,6 +91,8 @@ def _list(run: CommandContext, name: str, limit: int) -> None:
         if total > limit:
             out.message(f"these are the last {limit}; --limit {total} lists all")
         out.hint(suggest("sqlite undo", name, at="TIME") + " shows one, and asks")
+        if total <= limit:
+            out.hint("for an older one: " + from_a_backup(name, "TIME"))
 
     document = document_of("zraft.sqlite.commits/1", name=name, commits=commits, more=total > limit)
     out.result(document, human)

@@ -1,4 +1,4 @@
-"""`zraft sqlite`: import, export, list and drop. APSW is imported late, so help needs none."""
+"""`zraft sqlite`: import, list and drop. APSW is imported late, so help needs none."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Annotated
 
 from zraft.advice import suggest
+from zraft.cli.commands.backup.continuous import TransferReporter
 from zraft.cli.commands.shell.remote import advice_on_class
 from zraft.cli.confirm import confirm
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import Cell, document_of
 from zraft.cli.parameters import argument, switch
-from zraft.cli.shared.before import Before, parse_time
 from zraft.cli.shared.connect import connected
 from zraft.errors import ConfigError, ControlError, PermissionDenied
 from zraft.inputs.files import STDIN
@@ -24,7 +24,6 @@ from zraft.inputs.units import rounded_size
 from zraft.system.interrupts import exit_on_signals
 lazy from zraft.sqlite.admin import catalog
 lazy from zraft.sqlite.admin.catalog import Summary, database_in, exists, summaries, summary
-lazy from zraft.sqlite.admin.exporting import check_target, export_file
 lazy from zraft.sqlite.admin.failures import NoSuchDatabase
 lazy from zraft.sqlite.admin.importing import import_file
 lazy from zraft.sqlite.admin.source import check_kind
@@ -90,7 +89,7 @@ def import_(
     The file may be open, but must not change meanwhile. It stays as it is.
     """
     need_apsw()
-    path = _path(file)
+    path = path_of(file)
     with opened(run, name) as database:
         check_kind(path)
         if not yes and exists(database):
@@ -99,7 +98,11 @@ def import_(
             yes = True
         with exit_on_signals():
             size, has_replaced = import_file(
-                database, path, run.out, may_replace=yes, wait_s=turn_timeout_s(run)
+                database,
+                path,
+                TransferReporter(run.out),
+                may_replace=yes,
+                wait_s=turn_timeout_s(run),
             )
 
     def human() -> None:
@@ -109,59 +112,6 @@ def import_(
 
     fields = {"name": name, "file": file, "size_bytes": size, "replaced": has_replaced}
     run.out.result(document_of("zraft.sqlite.import/1", **fields), human)
-
-
-@command(
-    app,
-    "sqlite export",
-    examples=[
-        "zraft sqlite export shop copy.sqlite3",
-        "zraft sqlite export shop good.db --before 14:05",
-        "zraft sqlite export shop good.db --before 10min",
-    ],
-)
-def export(
-    run: CommandContext,
-    name: Name,
-    file: File,
-    yes: bool = switch("Overwrite a file without asking."),
-    before: Before = None,
-) -> None:
-    """Write a database to an SQLite file, as it is at one moment. Writers can go on.
-
-    With --before, that is an earlier moment from the store's history, which by default lasts for
-    at most an hour.
-    """
-    need_apsw()
-    path, before_us = _path(file), None if before is None else parse_time("--before", before)
-    with opened(run, name) as database:
-        if check_target(path) and not yes and (before or exists(database)):
-            # The exact time, because a duration means a later one when the command is repeated.
-            exact = None if before_us is None else format_time(before_us)
-            again = suggest("sqlite export", name, file, before=exact)
-            confirm(run, f"Overwrite {file}", flag="--yes", again=again)
-            yes = True
-        with exit_on_signals():
-            size, period = export_file(
-                database, path, run.out, may_replace=yes, before_us=before_us
-            )
-    document = document_of("zraft.sqlite.export/1", name=name, file=file, size_bytes=size)
-    lines = [f'OK  exported "{name}" to {file} ({rounded_size(size)})']
-    if period:
-        last, first = period.last_commit, period.next_commit
-        document |= {"last_commit": commit_fields(last), "next_commit": commit_fields(first)}
-        document["dropped"] = period.is_dropped
-        lines.append(f"last commit in the file: {commit_text(last)}")
-        if period.is_dropped:
-            lines.append(
-                "then a drop, whose time is unknown: the file has the last state before it"
-            )
-        lines.append(f"first commit left out:   {commit_text(first)}")
-        if not (first or period.is_dropped):
-            lines.append(
-                "so this is the present state; to undo its last commit, give that commit's time"
-            )
-    run.out.result(document, lambda: run.out.lines(lines))
 
 
 def commit_fields(stamp: Stamp | None) -> dict[str, str] | None:
@@ -174,7 +124,8 @@ def commit_text(stamp: Stamp | None) -> str:
     return f"{format_time(stamp.time_us)} by {stamp.writer}" if stamp else "none"
 
 
-def _path(file: str) -> Path:
+def path_of(file: str) -> Path:
+    """Return the path of the argument FILE."""
     if file in {STDIN, ""}:
         raise ControlError("FILE must name a file", why="a database cannot pass through a pipe")
     return Path(file)
