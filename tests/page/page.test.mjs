@@ -91,15 +91,65 @@ test("going back gives the same state as going there", () => {
   }
 });
 
-test("a long story forgets its beginning and nothing else", () => {
+// Add a story again and again, as a live page does; `shown` is its playhead.
+function repeat(history, events, count, shown = Infinity) {
+  const apart = events.at(-1).t - events[0].t + 1;
+  const shift = history.time.now + 1 - events[0].t;
+  for (let i = 0; i < count; i++) {
+    history.add(copy(events).map(event => ({ ...event, t: event.t + shift + i * apart })));
+    history.forget(shown);
+  }
+}
+
+test("a long story of turning points forgets its beginning and nothing else", () => {
   const before = usedMb();
   const history = new History(names);
-  for (let i = 0; i < 1800; i++) history.add(copy(all).map(event => ({ ...event, t: event.t + i * 3000 })));
-  assert.ok(history.events.length <= 30_000 && history.gone > 0);
+  repeat(history, all, 2800);
+  assert.ok(history.events.length <= 50_100 && history.events[0].i > 0);
   const first = history.time.shown[0];
   assert.equal(history.state(first).nodes.n1.name, "n1");
   assert.deepEqual(history.state(history.time.end).nodes, history.head.nodes);
   assert.ok(usedMb() - before < 40, "half of what a page may need");
+});
+
+test("writes push out neither a turning point with its causes, nor the picture of someone who has paused", () => {
+  const history = told([...began, ...election]);
+  repeat(history, write, 300);
+  repeat(history, death, 1);
+  const asked = history.events.at(-1);
+  const chain = why(history, asked);
+  repeat(history, write, 300);
+  const paused = history.time.end;
+  repeat(history, write, 1);
+  const moments = [history.time.shown[asked.i], paused];
+  const pictures = () => moments.map(at => [copy(history.state(at)), history.time.toReal(at), history.airborne(at)]);
+  const before = pictures();
+  history.learn(Array.from({ length: 5000 }, (_, i) => [i + 2, 1, "x=2"]));
+  repeat(history, write, 5000, paused);
+  assert.ok(history.events.length < history.taken - 9000 && history.texts.size < 3000);
+  assert.deepEqual(pictures(), before);
+  assert.equal(history.texts.get(1).get(1), "x=1");
+  assert.deepEqual(why(history, asked), chain);
+  assert.equal(chain.length, 3);
+});
+
+test("the playhead skips what is forgotten, and another future keeps the gap", () => {
+  const history = told([...began, ...election]);
+  repeat(history, write, 5000);
+  const after = history.events.findIndex((event, position) => event.i !== position);
+  const [from, to] = history.time.shown.slice(after - 1);
+  const player = new Player(history);
+  player.seek((from + to) / 2);
+  assert.equal(player.at, to);
+  const before = copy(history.state(to));
+  history.cut(to);
+  assert.deepEqual(history.head, before);
+  assert.ok(history.events[after].i > after);
+});
+
+test("a recording is kept whole", () => {
+  const events = Array.from({ length: 31_000 }, (_, t) => ({ ...write[1], t }));
+  assert.equal(told(events).events.length, events.length);
 });
 
 function usedMb() {
@@ -116,15 +166,6 @@ test("another future begins where it was cut", () => {
   assert.equal(lanes.n1.at(-1).role, "down");
   history.add([{ ...copy(death)[0], name: "n2" }]);
   assert.equal(history.head.nodes.n1.up, true);
-});
-
-test("another future keeps what was true before anything that is known", () => {
-  const history = told(all);
-  const before = structuredClone(history.state(history.time.shown[12]));
-  history.forget(8);
-  history.cut(history.time.shown[12 - 8]);
-  assert.deepEqual(history.head, before);
-  assert.deepEqual(history.state(history.time.end), before);
 });
 
 test("a message that is lost on its way stops where it is, also in another future", () => {

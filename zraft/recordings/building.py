@@ -24,12 +24,13 @@ from zraft.cluster.logs.merge import Line
 from zraft.cluster.logs.search import Filters, search
 from zraft.cluster.logs.streams import STDERR, Stream
 from zraft.errors import EXIT_IO, ControlError
+from zraft.events.catalog import EVENTS
 from zraft.inputs.text import printable
 from zraft.machine.kv.describe import entry_text, operation_text
 from zraft.recordings.calls import page_calls
 from zraft.testing.live.directory import read_document
 from zraft.testing.live.run.calls import read_kept_calls, without_keys
-from zraft.web.feed import OMITTED_EVENTS, Carryover, Event, Feed, is_beat
+from zraft.web.feed import OMITTED_EVENTS, Carryover, Event, Feed, is_beat, state_in
 from zraft.web.texts import EntryTexts, Text
 
 if TYPE_CHECKING:
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
 
 MAX_EVENTS = 30_000
 """The page's limit, which keeps it responsive. The newest events are kept."""
+MAX_OLDER = 10_000
+"""Events before those, without messages and writes: a busy minute must not push out an election."""
 MAX_HEARTBEATS = 30_000
 """Heartbeats are counted apart, so that a quiet hour does not push out the election before it."""
 IDLE_BYTES = 32 << 20
@@ -46,6 +49,7 @@ IDLE_BYTES = 32 << 20
 LOGS, VERDICT, HISTORY = "logs", "run.json", "history.jsonl"  # in the directory of a `check run`
 ENTRIES = "entries.json"  # in that of a `zraft run`
 ENTRIES_SCHEMA = "zraft.run.entries/1"
+_TRACED = frozenset(name for name, spec in EVENTS.items() if spec.stream == "trace")
 _WHEN = attrgetter("when")
 
 
@@ -73,7 +77,7 @@ class _Entries(msgspec.Struct, tag_field="schema", tag=ENTRIES_SCHEMA):
 class PageRecording(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The data of an exported page. `at`: start position; `repeat`: the command to reproduce it.
 
-    `more`: earlier events were left out. `more_heartbeats`: earlier heartbeats were.
+    `more`: some earlier events were left out. `more_heartbeats`: earlier heartbeats were.
     `calls`: those of the command of a `zraft run`, which made `total_calls`. `scripted`: each
     write was chosen, so the page tells of all.
     """
@@ -272,7 +276,7 @@ def _record_logs(directory: Path, title: str, last_ms: int | None) -> tuple[Page
         merged = heapq.merge(earlier, part.blocks.lines(), key=_WHEN)
         lines = (line for line in merged if "seq" in line.fields and not line.old)
         recording, times = _record(title, lines, part.since_ns)
-        recording.more |= part.since_ns > wanted_ns or bool(files.take_gaps())
+        recording.more |= part.is_cut or bool(files.take_gaps())
     if not recording.names or not recording.events:
         raise _nothing_there(directory)
     recording.more_heartbeats |= part.idle_bytes > IDLE_BYTES
@@ -300,12 +304,16 @@ def _clocks(line: Line) -> tuple[int, int]:
 
 
 class _Part:
-    """The blocks of the newest lines, as many as a recording holds; complete from `since_ns`."""
+    """The blocks of the newest lines, as many as a recording holds.
 
-    def __init__(self, streams: Iterable[Stream], wanted_ns: int) -> None:
+    The logs are complete from `since_ns`, and so are the traces unless it `is_cut`.
+    """
+
+    def __init__(self, streams: Sequence[Stream], wanted_ns: int) -> None:
         self.blocks = Selection()
         self.since_ns = wanted_ns
         self.idle_bytes = 0
+        self.is_cut = False
         walk, events = BackwardScan(streams), 0
         for block in walk:
             first = block.first
@@ -322,18 +330,57 @@ class _Part:
                 for head, count in Counter(block.heads).items()
                 if not head.may_be_heartbeat and not head.event.startswith(OMITTED_EVENTS)
             )
-            if events >= MAX_EVENTS and (edge := walk.edge) is not None:
+            if events < MAX_EVENTS or (edge := walk.edge) is None:
+                continue
+            if events >= MAX_EVENTS + MAX_OLDER:
                 self.since_ns = max(wanted_ns, edge[0])
+                self.is_cut |= self.since_ns > wanted_ns
                 return
+            for stream in streams:
+                self.is_cut |= stream.is_trace and walk.leave(stream)
+
+
+class _Older:
+    """What a recording keeps of the events before its newest ones."""
+
+    def __init__(self) -> None:
+        self.carryover = Carryover()
+        self._kept: deque[Event] = deque()
+        self._states: dict[object, Event] = {}
+
+    def add(self, event: Event) -> None:
+        """Take the next event. Of a run of messages and writes, each node's last state stays."""
+        if event["event"] not in _TRACED:
+            self._keep_states()
+            self._keep(event)
+        elif "role" in event:
+            self._states.pop(event["node"], None)  # the order is that of the last ones
+            self._states[event["node"]] = state_in(event)
+
+    def events(self, until_ms: float) -> list[Event]:
+        """Return the events with which the recording begins."""
+        self._keep_states()
+        at_ms = self._kept[0]["t"] if self._kept else until_ms
+        return [*self.carryover.events(at_ms), *self._kept]
+
+    def _keep_states(self) -> None:
+        for state in self._states.values():
+            self._keep(state)
+        self._states.clear()
+
+    def _keep(self, event: Event) -> None:
+        self._kept.append(event)
+        if len(self._kept) > MAX_OLDER:
+            self.carryover.add(self._kept.popleft())
 
 
 def _record(title: str, lines: Iterable[Line], since_ns: int) -> tuple[PageRecording, _Times]:
-    """Return the newest events of merged lines."""
+    """Return the events of merged lines, as many as a recording holds."""
     recording = PageRecording(cluster=title, names=[], events=[], values=True)
     names: set[str] = set()
     events: deque[tuple[int, Event]] = deque(maxlen=MAX_EVENTS)
     beats: deque[tuple[int, Event]] = deque(maxlen=MAX_HEARTBEATS)
-    feed, numbers, carryover = None, itertools.count(), Carryover()
+    feed, numbers, older = None, itertools.count(), _Older()
     began_ns = ended_ns = since_ns
     for line in lines:
         names.update(_names(line))
@@ -341,7 +388,7 @@ def _record(title: str, lines: Iterable[Line], since_ns: int) -> tuple[PageRecor
             began_ns = line.mono_ns
             feed = Feed(began_ns)
         if feed is None:
-            carryover.add(line.fields)
+            older.carryover.add(line.fields)
         ended_ns = max(ended_ns, line.mono_ns)
         for event in feed.tell([line]) if feed else ():
             if is_beat(event):
@@ -350,11 +397,11 @@ def _record(title: str, lines: Iterable[Line], since_ns: int) -> tuple[PageRecor
             else:
                 if len(events) == MAX_EVENTS:
                     recording.more = True
-                    carryover.add(events[0][1])
+                    older.add(events[0][1])
                 events.append((next(numbers), event))
     first = events[0][0] if recording.more else 0
     recording.events = [event for number, event in heapq.merge(events, beats) if number >= first]
-    recording.events[:0] = carryover.events(events[0][1]["t"] if recording.more else 0.0)
+    recording.events[:0] = older.events(events[0][1]["t"] if recording.more else 0.0)
     recording.names = sorted(names, key=lambda name: (len(name), name))
     return recording, _Times(since_ns, began_ns, ended_ns)
 

@@ -121,8 +121,7 @@ class Carryover:
         """Take the next event or the fields of the next line."""
         if "role" in event:
             key = "state", event.get("node")
-            event = {name: event.get(name) for name in ("node", *STATE_FIELDS)}
-            event["event"] = "node.state"
+            event = state_in(event)
         elif event.get("event") in self.EVENTS:
             key = "fault" if "fault" in event else "process", event.get("fault", event.get("name"))
         else:
@@ -132,8 +131,15 @@ class Carryover:
             self._events[key] = event
 
     def events(self, at_ms: float) -> list[Event]:
-        """Return the events with which a recording begins at this time."""
-        return [_used(event) | {"t": at_ms, "earlier": True} for event in self._events.values()]
+        """Return the events with which a recording begins at this time: first the states."""
+        events = sorted(self._events.values(), key=lambda event: "role" not in event)
+        return [_used(event) | {"t": at_ms, "earlier": True} for event in events]
+
+
+def state_in(event: Event) -> Event:
+    """Return an event that has only the state of the node."""
+    fields = {name: event.get(name) for name in ("t", "node", *STATE_FIELDS)}
+    return _used(fields) | {"event": "node.state"}
 
 
 def _used(fields: Event) -> Event:

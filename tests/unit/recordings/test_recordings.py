@@ -61,6 +61,7 @@ def test_old_logs_of_another_machine(tmp_path: Path) -> None:
 def test_what_began_before_a_recording_and_lasts_is_in_it(tmp_path, monkeypatch, words):
     """Whether the time or the limit on events cuts it off."""
     monkeypatch.setattr("zraft.recordings.building.MAX_EVENTS", 1)
+    monkeypatch.setattr("zraft.recordings.building.MAX_OLDER", 0)
     write_logs(logs := tmp_path / "gone")
     told = [("fault.injected", {"fault": "f1"}), ("fault.injected", {"fault": "f2"})]
     told += [("process.paused", {"name": "n1"}), ("process.paused", {"name": "n2"})]
@@ -76,6 +77,27 @@ def test_what_began_before_a_recording_and_lasts_is_in_it(tmp_path, monkeypatch,
         *(("fault.injected", "f2"), ("process.paused", "n2")),
     }
     assert all(one["earlier"] and one["t"] <= last["t"] for one in earlier)
+    assert [one["event"] for one in earlier[:2]] == ["node.state"] * 2
+
+
+@pytest.mark.parametrize("block_bytes", [1000, 1 << 20], ids=["not read", "read"])
+def test_writes_do_not_push_an_election_out_of_a_recording(tmp_path, monkeypatch, block_bytes):
+    monkeypatch.setattr("zraft.recordings.building.MAX_EVENTS", 50)
+    monkeypatch.setattr("zraft.cluster.logs.streams.BLOCK_BYTES", block_bytes)
+    write_logs(logs := tmp_path / "gone")
+    for name, end_ms in ("n1", 900), ("n2", 400):
+        lines = [
+            line(ms, "commit.advanced", 600, node=name, commit=ms) for ms in range(300, end_ms)
+        ]
+        (logs / name / "trace.jsonl").write_text("".join(lines))
+    told = export(tmp_path, "--from", str(logs))
+    kinds = [event["event"] for event in told["events"]]
+    assert told["more"]
+    assert kinds.count("role.changed") == 1
+    assert 40 < kinds.count("commit.advanced") <= 50
+    assert {one["node"]: one["commit"] for one in told["events"]} == {"n1": 899, "n2": 399}
+    times = [event["t"] for event in told["events"]]
+    assert times == sorted(times)
 
 
 def test_a_checked_run_begins_with_what_was_wrong(tmp_path: Path) -> None:

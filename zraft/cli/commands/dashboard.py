@@ -234,7 +234,7 @@ def _is_stdout(file: str) -> bool:
 
 def _notes(recording: PageRecording) -> Iterator[str]:
     if recording.more:
-        yield "It holds only the newest events; the logs have earlier ones"
+        yield "It leaves out older events, messages and writes first; the logs have them"
     elif recording.more_heartbeats:
         yield "It holds only the newest heartbeats; the logs have earlier ones"
     if len(recording.calls) < recording.total_calls:

@@ -15,9 +15,9 @@ export function linkTo({ history: { time }, at, event }) {
 
 // Go to the moment that a link names; return whether it names one.
 export function followLink(player, hash) {
-  const { events, gone, time } = player.history;
+  const { events, time } = player.history;
   const [t, shift, number] = ["t", "shift", "event"].map(name => parseFloat(valueIn(hash, name)));
-  if (events[number - gone]) player.show(events[number - gone]);
+  if (events[number]) player.show(events[number]);
   else if (Number.isFinite(t)) player.seek(time.toShown(t) + A_HAIR + (shift || 0));
   else return false;
   return true;

@@ -73,6 +73,7 @@ export async function start(source) {
   for await (const events of source.events(() => (isShown() ? ours.time.toReal(player.at) : Infinity))) {
     if (!isShown()) return;
     ours.add(events);
+    if (player.live || player.grows) ours.forget(player.at);
     if (isFirst && ours.events.length) begin();
     isFirst &&= !ours.events.length;
   }

@@ -1,15 +1,17 @@
 // The history of events, and the cluster's state at any moment of it.
 //
-// A copy of the state every 200 events makes each moment cheap: the nearest copy before it, and at most
-// 200 events. The newest 20,000 events are kept.
+// Events are kept in stretches of 100, each with a copy of the state before it, so any moment is cheap.
+// A history that grows for ever forgets whole stretches, which leaves gaps: see `forget`.
 
 import { apply, cutLinks, freshState, isIncoming } from "./story.js";
 import { search, Time } from "./time.js";
 import { weigh } from "./words.js";
 
-const COPY_EVERY = 200;
-const KEEP = 20_000;
+const STRETCH = 100; // events
+const KEEP = 20_000; // the newest events, and as many older ones
 const MOST_TEXTS = 2000;
+const DRAWN = 100; // entries; more than the logs show
+const OF_A_WRITE = ["entries.appended", "commit.advanced"];
 const CALM = 400; // ms without a write, after which the next write is significant
 const BACKGROUND = /^(|lease|lock|election|queue|txn|compact)$/; // what recipes write all the time
 const QUIET = 5000; // ms without a write, after which even such a write is significant
@@ -31,11 +33,11 @@ export class History {
     this.clear();
   }
 
-  // Reset; `gone`: how many older events were discarded, and `state`: the state after them.
-  clear(gone = 0, state = freshState(this.names)) {
+  clear() {
     this.time = new Time(this.scale);
     this.events = [];
-    this.gone = gone;
+    this.taken = 0; // the number, `i`, of the next event
+    this.room = 1.5 * KEEP; // with more events, it is time to forget
     this.ended = new Set(); // the nodes whose process has ended, until they are back
     this.turns = []; // events with a sentence
     this.lastStep = -Infinity; // the screen time of the newest turn that is more than a detail
@@ -44,8 +46,8 @@ export class History {
     this.lanes = {}; // node → when its role or term changed
     this.lost = []; // entries that were truncated
     this.untold = []; // when a busy node suppressed trace lines, and how many
-    this.head = state;
-    this.copies = [[gone, structuredClone(state)]];
+    this.head = freshState(this.names);
+    this.copies = []; // the state before each stretch
     this.shown = null;
     this.scene = { until: -1, left: 0, write: -Infinity, named: -Infinity, votes: -1, rounds: 0 };
     this.rounds = new Map(); // (candidate, term) → when it first requested votes
@@ -58,7 +60,6 @@ export class History {
       else if (event.heartbeat && event.role === undefined) this.beat(event);
       else this.take(event);
     }
-    if (this.events.length > KEEP * 1.5) this.forget(this.events.length - KEEP);
   }
 
   // Descriptions of entries: [index, term, text]. Index and term identify an entry.
@@ -66,7 +67,6 @@ export class History {
     for (const [index, term, text] of entries) {
       if (!this.texts.has(index)) this.texts.set(index, new Map());
       this.texts.get(index).set(term, text);
-      if (this.texts.size > MOST_TEXTS) this.texts.delete(this.texts.keys().next().value);
     }
   }
 
@@ -83,7 +83,8 @@ export class History {
       this.untold.push([event.t, event.count]);
       if (!event.role) return; // else it may be the only line with the node's state after a burst
     }
-    event.i = this.gone + this.events.length;
+    event.i = this.taken++;
+    if (event.i % STRETCH === 0) this.copies.push(structuredClone(this.head));
     this.prepare(event);
     const flight = this.arrival(event);
     if (["process.exited", "node.unreachable"].includes(event.event)) this.ended.add(event.name);
@@ -94,13 +95,12 @@ export class History {
     const haste = Math.max(0.3, Math.min(1, 1.3 - this.scene.rounds / 10)); // repeated elections play faster
     const at = this.time.place(event.t, {
       matters,
-      pause: PAUSES[weight] * haste,
+      pause: event.earlier ? 0 : PAUSES[weight] * haste, // a recording opens on all that it carries over
       notBefore: matters && flight ? flight.from + flightOf(event.kind) * haste : 0,
     });
     this.events.push(event);
     this.follow(event, at, flight, matters);
     apply(this.head, event);
-    if (this.events.length % COPY_EVERY === 0) this.copies.push([event.i + 1, structuredClone(this.head)]);
     if (weight && matters) this.turns.push({ at, weight, event });
     if (weight > 1 && matters) this.lastStep = at;
     this.changeLane(event, at);
@@ -222,17 +222,26 @@ export class History {
 
   // The state at a screen time. The caller must not modify it.
   state(shown) {
-    return this.stateAfter(this.gone + this.time.count(shown));
-  }
-
-  stateAfter(end) {
-    if (!this.shown || this.shown.done > end) {
-      const [done, state] = this.copies.findLast(copy => copy[0] <= end) ?? this.copies[0];
-      this.shown = { done, state: structuredClone(state) };
+    const end = this.time.count(shown);
+    const stretch = this.stretchAt(shown);
+    if (this.shown?.stretch !== stretch || this.shown.done > end) {
+      const state = structuredClone(this.copies[stretch] ?? this.head);
+      this.shown = { stretch, done: stretch * STRETCH, state };
     }
     const { state } = this.shown;
-    while (this.shown.done < end) apply(state, this.events[this.shown.done++ - this.gone]);
+    while (this.shown.done < end) apply(state, this.events[this.shown.done++]);
     return state;
+  }
+
+  stretchAt(shown) {
+    return stretchOf(Math.max(0, this.time.count(shown) - 1));
+  }
+
+  // The screen time itself; or if it is forgotten, the next one that is not.
+  known(shown) {
+    const count = this.time.count(shown);
+    const next = this.events[count];
+    return next && next.i - 1 !== this.events[count - 1]?.i ? this.time.shown[count] : shown;
   }
 
   // A node's last contact with its leader, from the heartbeats or the state.
@@ -285,25 +294,55 @@ export class History {
     }
   }
 
-  forget(count) {
-    const start = structuredClone(this.stateAfter(this.gone + count));
-    const first = this.time.shown[count];
-    this.events.splice(0, count);
-    this.time.forget(count);
-    this.gone += count;
-    this.copies = [[this.gone, start], ...this.copies.filter(copy => copy[0] > this.gone)];
-    this.turns = this.turns.filter(turn => turn.at >= first);
-    this.lost = this.lost.filter(lost => lost.at >= first);
-    this.untold = this.untold.filter(([at]) => at >= this.time.real[0]);
-    this.flights = this.flights.filter(flight => flight.from >= first);
+  // ----------------------------------------------------------------------------------- forgetting
+
+  // Keep the memory bounded. Of the older events, those around turning points stay, and those around the
+  // screen time `shown`, at which someone may be looking.
+  forget(shown) {
+    if (this.texts.size > 1.5 * MOST_TEXTS) this.forgetTexts(shown);
+    if (this.events.length <= this.room) return;
+    const kept = this.worthKeeping(shown);
+    const staysAt = at => kept.has(this.stretchAt(at));
+    const stays = (_, position) => kept.has(stretchOf(position));
+    this.lost = this.lost.filter(lost => staysAt(lost.at));
+    this.untold = this.untold.filter(([t]) => staysAt(this.time.toShown(t)));
+    this.flights = this.flights.filter(flight => staysAt(flight.from));
+    this.copies = this.copies.filter((_, stretch) => kept.has(stretch));
+    this.events = this.events.filter(stays);
+    this.time.keep(stays);
+    const left = new Set(this.events);
+    this.turns = this.turns.filter(turn => left.has(turn.event));
+    this.shown = null;
+    this.room = this.events.length + KEEP / 2;
+  }
+
+  // The stretches that stay. A neighbour may hold a cause, or a message that is still in flight.
+  worthKeeping(shown) {
+    const around = at => [-1, 0, 1].map(step => this.stretchAt(at) + step);
+    const firstRecent = stretchOf(this.events.length - KEEP);
+    const turning = this.turns.filter(turn => !OF_A_WRITE.includes(turn.event.event));
+    const older = [...new Set(turning.flatMap(turn => around(turn.at)))].filter(one => one < firstRecent);
+    const recent = [...this.copies.keys()].slice(firstRecent);
+    return new Set([...older.slice(-KEEP / STRETCH), ...recent, ...around(shown)]);
+  }
+
+  forgetTexts(shown) {
+    const ends = Object.values(this.state(shown).nodes).map(node => node.last);
+    for (const index of [...this.texts.keys()].slice(0, -MOST_TEXTS)) {
+      if (!ends.some(last => last - DRAWN < index && index <= last)) this.texts.delete(index);
+    }
   }
 
   // Fork at a moment. Return the lanes of the old branch, for its shadow.
   cut(shown) {
     const { lanes, copies, flights } = this;
     const kept = this.events.slice(0, this.time.count(shown));
-    this.clear(...copies[0]);
-    this.add(kept);
+    this.clear();
+    for (const [position, event] of kept.entries()) {
+      // A gap may lie before a stretch.
+      if (position % STRETCH === 0) Object.assign(this, { taken: event.i, head: copies[stretchOf(position)] });
+      this.take(event);
+    }
     const due = new Map(flights.map(flight => [flight.key, flight.to]));
     for (const [key, flight] of this.open) flight.due = due.get(key);
     return lanes;
@@ -315,6 +354,8 @@ function stopping({ from, to, stops, reach }, shown) {
   const way = reach * Math.min(1, (shown - from) / (stops - from));
   return { way, part: shown < stops ? 0 : 0.56 + (0.44 * (shown - stops)) / (to - stops) };
 }
+
+const stretchOf = position => Math.floor(position / STRETCH);
 
 const linkOf = (from, to, event) => `${from}>${to} ${event.kind} ${event.epoch ?? 0} ${event.frame_seq}`;
 

@@ -4,8 +4,8 @@
 const AROUND = 2000; // events before and after the chosen one
 
 // The steps of the write that an event is about; none if it is about something else.
-export function path({ events, gone }, event) {
-  const at = event.i - gone;
+export function path({ events }, event) {
+  const at = events.indexOf(event);
   const near = events.slice(Math.max(0, at - AROUND), at + AROUND);
   const entry = entryOf(event, near);
   if (!entry) return [];

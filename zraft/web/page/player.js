@@ -72,8 +72,8 @@ export class Player {
   }
 
   put(at) {
-    const { time } = this.history;
-    this.at = Math.max(time.shown[0] ?? 0, this.from && time.toShown(this.from), Math.min(at, this.limit));
+    const { history, from } = this;
+    this.at = history.known(Math.max(from && history.time.toShown(from), Math.min(at, this.limit), 0));
     this.seen = Math.max(this.seen, this.at);
   }
 
@@ -106,14 +106,15 @@ export class Player {
   }
 
   show(event) {
-    this.seek(this.history.time.shown[event.i - this.history.gone] + A_HAIR || 0, event); // 0: it is forgotten
+    const { events, time } = this.history;
+    this.seek(time.shown[events.indexOf(event)] + A_HAIR || 0, event); // 0: it is forgotten
   }
 
   // Move to the previous or next significant event, or to the adjacent event.
   jump(step, single) {
-    const { turns, events, time, gone } = this.history;
+    const { turns, events, time } = this.history;
     if (single) {
-      const index = this.event ? this.event.i - gone : time.count(this.at) - 1; // many share one moment
+      const index = this.event ? events.indexOf(this.event) : time.count(this.at) - 1; // many share one moment
       if (events[index + step]) this.show(events[index + step]);
       return;
     }

@@ -87,8 +87,9 @@ export class Time {
     return 600 / Math.max(this.toReal(shown + 600) - this.toReal(shown), 0.6);
   }
 
-  forget(count) {
-    for (const list of [this.real, this.shown, this.anchors]) list.splice(0, count);
+  // Forget the events that do not pass a filter.
+  keep(stays) {
+    for (const name of ["real", "shown", "anchors"]) this[name] = this[name].filter(stays);
   }
 }
 

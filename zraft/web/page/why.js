@@ -1,6 +1,5 @@
 // Causal chains: each event points at the earlier event that, by Raft's rules, caused it.
 
-const LOOK_BACK = 3000; // events
 const MOST = 9;
 const RECENT = 5000; // ms; an older event cannot have caused an election timeout
 const AT_ONCE = 50; // ms between two lines that the supervisor writes together
@@ -71,14 +70,14 @@ function leaderBefore(history, event) {
   return before(history, event, p => p.node === event.node && p.leader)?.leader;
 }
 
-function before({ events, gone }, event, test) {
-  const last = event.i - gone;
-  for (let i = last - 1; i >= Math.max(0, last - LOOK_BACK); i--) if (test(events[i])) return events[i];
+function before({ events }, event, test) {
+  for (let i = events.indexOf(event) - 1; i >= 0; i--) if (test(events[i])) return events[i];
   return undefined;
 }
 
 // A node may see that a process is gone before the supervisor says so.
-function rightAfter({ events, gone }, event, test) {
+function rightAfter({ events }, event, test) {
   if (event.event !== "peer.down") return undefined;
-  return events.slice(event.i - gone, event.i - gone + 50).find(test);
+  const at = events.indexOf(event);
+  return events.slice(at, at + 50).find(test);
 }

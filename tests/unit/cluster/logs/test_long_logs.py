@@ -187,7 +187,7 @@ def test_an_export_says_what_it_left_out(cluster, capsys, monkeypatch, most, mor
     document = json.loads(capsys.readouterr().out)
     assert (document["more"], document["more_heartbeats"]) == (more, True)
     events = json.loads(packed_in((cluster / "run.html").read_text()))["events"]
-    assert any(event["event"] == "election.won" for event in events) is not more
+    assert any(event["event"] == "election.won" for event in events)
 
 
 def test_a_reader_that_fell_behind_catches_up_across_rotations(cluster, monkeypatch):
