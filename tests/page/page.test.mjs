@@ -21,6 +21,9 @@ import { why } from "../../zraft/web/page/why.js";
 import { say, weigh } from "../../zraft/web/page/words.js";
 import { all, began, copy, death, election, names, write } from "./story.mjs";
 
+const line = (t, node, event, more) => ({ t, node, event, role: "follower", term: 1, leader: "n1", ...more });
+const fault = (t, event, id, rule, links = []) => ({ t, node: "supervisor", event, fault: id, rule, links });
+
 const told = (events, options) => {
   const history = new History(names, options);
   history.add(copy(events));
@@ -216,13 +219,12 @@ test("why: from a leader back to a timer, from an election back to a death", () 
 
 test("why: from a process that ended back to its disk error, and to the fault behind that", () => {
   const [, ...afterwards] = death;
-  const fault = (t, id, rule) => ({ t, event: "fault.injected", node: "supervisor", fault: id, rule });
   const reason = "Input/output error (injected by fault f1)";
   const history = told([
     ...began,
     ...election,
-    fault(1000, "f1", "disk-error n1"),
-    fault(1100, "f10", "disk-slow n1"),
+    fault(1000, "fault.injected", "f1", "disk-error n1"),
+    fault(1100, "fault.injected", "f10", "disk-slow n1"),
     { t: 1900, event: "node.failed", node: "n1", exit_code: 74, error: "cannot sync wal", why: reason },
     { t: 1950, event: "node.failed", node: "n3", exit_code: 74, error: "another node's" },
     { t: 2000, event: "process.exited", node: "supervisor", name: "n1", exit_code: 74 },
@@ -233,6 +235,53 @@ test("why: from a process that ended back to its disk error, and to the fault be
     `n1 stops: cannot sync wal: ${reason}.`,
     "n1: disk errors.",
   ]);
+});
+
+const lastChain = (...events) => {
+  const history = told([...began, ...election, ...events]);
+  return why(history, history.events.at(-1)).map(say);
+};
+
+test("why: from a step down back to the transfer, in any order of the lines, and never to an old election", () => {
+  const transfer = t => line(t, "n1", "transfer.started", { role: "leader", target: "n2" });
+  const stands = line(901, "n2", "election.started", { term: 2, pre_vote: false, reason: "transfer" });
+  const down = (term, reason) => line(903, "n1", "role.changed", { old: "leader", new: "follower", term, reason });
+  const chain = [
+    "n1 steps down: there is a higher term.",
+    "n2 is told to stand for election, in term 2.",
+    "n1 transfers leadership to n2.",
+  ];
+  assert.deepEqual(lastChain(transfer(900), stands, down(2, "higher_term")), chain);
+  assert.deepEqual(lastChain(stands, transfer(902), down(2, "higher_term")), [chain[0], chain[2]]);
+  assert.deepEqual(lastChain(down(1, "step_down")), ["n1 steps down: it was told to."]);
+});
+
+test("why: from an election back to the leader's slow disk, while that lasts", () => {
+  const slow = (t, event, name) => fault(t, event, "f1", `disk-slow ${name} 400ms on sync by cli`);
+  const asks = line(60_000, "n2", "election.started", { term: 2, pre_vote: true, reason: "timeout" });
+  const cause = (...events) => lastChain(...events, ...write, asks)[1];
+  assert.equal(cause(slow(300, "fault.injected", "n1")), "n1: slow disk.");
+  assert.equal(cause(slow(300, "fault.injected", "n3")), undefined);
+  assert.equal(cause(slow(300, "fault.injected", "n1"), slow(400, "fault.cleared", "n1")), undefined);
+});
+
+test("why: a death that a node has come back from causes nothing", () => {
+  const back = line(2100, "n1", "node.ready");
+  assert.equal(lastChain(death[0], back, { ...death[1], t: 9000 }).length, 1);
+});
+
+test("what a fault does to the network depends on the other faults", () => {
+  const rules = { f1: "isolate n1", f2: "delay n2:n3", f3: "isolate n2" };
+  const around = name => names.flatMap(other => (other === name ? [] : [[name, other], [other, name]]));
+  const links = { f1: around("n1"), f2: [["n2", "n3"]], f3: around("n2") };
+  const steps = ["+f1", "+f2", "-f2", "+f3", "-f1", "-f3", "+f1", "+f2", "-f1", "-f2"].map((step, i) => {
+    const id = step.slice(1);
+    return fault(10 + i, step[0] === "+" ? "fault.injected" : "fault.cleared", id, rules[id], links[id]);
+  });
+  const said = told([...began, ...steps]).events.slice(began.length).map(say);
+  assert.equal(said[2], "A fault of the network has ended: delay n2:n3.");
+  assert.equal(said[3], "The network splits: n1  |  n2  |  n3.");
+  assert.deepEqual([...said.keys()].filter(i => said[i].includes("whole")), [5]);
 });
 
 test("why: a node's return replaces its end", () => {

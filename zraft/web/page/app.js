@@ -61,7 +61,7 @@ function frame(now) {
   drawn = now;
   player.tick(Math.min(60, passed));
   if (history.events.length) screen.draw(passed);
-  clicks.placeMenu();
+  clicks.draw();
   requestAnimationFrame(frame);
 }
 

@@ -61,27 +61,39 @@ export class Clicks {
     const reply = this.tell(command, source.waiting ?? (needsLeader ? pick(["waits for a leader …", "等待领导者 …"]) : "…"));
     const { ok, text } = await (source.can.fork ? this.fork(command) : source.do(verb, details));
     if (!reply.isConnected) return; // there is a newer one
-    this.tell(command, ok && verb === "heal" ? this.unhealed() : text, !ok);
+    this.tell(command, text, !ok);
+    if (ok && verb === "heal") this.note = () => this.unhealed();
+  }
+
+  // Follow the cluster, in each frame.
+  draw() {
+    const reply = $("command").lastChild;
+    const text = this.note?.() ?? reply.textContent;
+    if (reply.textContent !== text) reply.textContent = text;
+    this.placeMenu();
   }
 
   // Show a command and its result; return the result's element.
   tell(command, text = "", hasFailed = false) {
     const reply = element("span", { text });
+    this.note = undefined; // or a function that returns the result, if that changes with the cluster
     $("command").replaceChildren(command ? element("code", { text: command }) : "", reply);
     $("command").classList.toggle("failed", hasFailed);
     return reply;
   }
 
-  // Heal ends the faults of links, disks and clocks. It starts and resumes no process.
+  // Heal ends the faults of links, disks and clocks. It starts only the nodes that those have stopped.
   unhealed() {
     const nodes = Object.values(this.state.nodes);
     const left = (verb, words, applies) => {
       const names = nodes.filter(applies).map(node => node.name).join(",");
       return names && `${pick(words)} ${this.command(verb, { node: names })}`;
     };
+    const struck = nodes.filter(node => node.struck).map(node => node.name).join(",");
     const parts = [
+      struck && pick([`Starts again: ${struck}`, `即将重新启动：${struck}`]),
       left("resume", ["Still paused; click on it, or:", "仍在暂停；点击该节点，或："], node => node.paused),
-      left("start", ["Still down; click on it, or:", "仍未运行；点击该节点，或："], node => !node.up),
+      left("start", ["Still down; click on it, or:", "仍未运行；点击该节点，或："], node => !node.up && !node.struck),
     ];
     return parts.filter(Boolean).join(" · ");
   }

@@ -108,16 +108,23 @@ export class History {
 
   // Add the context that an event's sentence needs and its log line lacks.
   prepare(event) {
-    if (event.event.startsWith("fault.")) {
-      event.supervisor = !this.head.nodes[event.node];
-      if (event.supervisor && event.event === "fault.injected") {
-        event.groups = groupsOf(Object.keys(this.head.nodes), cutLinks(event));
-      }
-    }
+    if (event.event.startsWith("fault.")) event.supervisor = !this.head.nodes[event.node];
+    if (event.supervisor) this.prepareFault(event);
     if (event.entries) {
       this.learn(event.entries.flatMap((row, i) => (row ? [[event.first_index + i, ...row]] : [])));
       event.terms ??= event.entries.every(Boolean) ? event.entries.map(row => [row[0], 1]) : undefined;
     }
+  }
+
+  // What a fault's beginning or end does to the network depends on the other faults.
+  prepareFault(event) {
+    const names = Object.keys(this.head.nodes);
+    const { [event.fault]: own, ...others } = this.head.cuts;
+    if (event.event === "fault.cleared") event.whole = Boolean(own?.length) && !Object.keys(others).length;
+    if (event.event !== "fault.injected") return;
+    const links = cutLinks(event);
+    const splits = groupsOf(names, links).length > 1;
+    event.groups = groupsOf(names, splits ? links.concat(...Object.values(others)) : links);
   }
 
   // Whether an event gets screen time. Repetitive events pass quickly.

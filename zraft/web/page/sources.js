@@ -15,8 +15,6 @@
 import { valueIn } from "./address.js";
 import { pick } from "./language.js";
 
-const count = (names, one, many) => `${names.length} ${names.length === 1 ? one : many}`;
-
 // The token in the page's address. A browser does not load a link that differs only there, so we do.
 export function pageToken() {
   const token = valueIn(location.hash, "token");
@@ -39,10 +37,7 @@ export async function live(token, signal) {
   const first = JSON.parse((await lines.next()).value);
   return {
     ...first,
-    label: pick([
-      `live · ${count(first.names, "process", "processes")}`,
-      `实时 · ${first.names.length} 个进程`,
-    ]),
+    label: pick([`live · “${first.cluster}”`, `实时 · “${first.cluster}”`]),
     short: pick(["live", "实时"]),
     live: true,
     async *events() {
@@ -91,7 +86,7 @@ export function recording({ events, ...about }) {
     ...about,
     label:
       pick([
-        `recording of “${about.cluster}” · ${count(about.names, "node", "nodes")}`,
+        `recording of “${about.cluster}” · ${about.names.length} ${about.names.length === 1 ? "node" : "nodes"}`,
         `“${about.cluster}”的录像 · ${about.names.length} 个节点`,
       ]) + contents,
     short: pick(["recording", "录像"]),

@@ -10,6 +10,7 @@ const freshNode = name => ({
   name,
   up: false,
   paused: false,
+  struck: false, // a fault of its disk has stopped it; the supervisor starts it when that ends
   role: "follower",
   term: 0,
   leader: "",
@@ -46,6 +47,7 @@ export function apply(state, event) {
 function takeMoment(node, event) {
   const before = node.role;
   node.up = true;
+  node.struck = false;
   node.role = event.role;
   const isAsked = /^(election|vote)\./.test(event.event);
   const entered = !isAsked || (!event.pre_vote && event.event !== "vote.denied");
@@ -69,7 +71,10 @@ const OF_A_NODE = {
     cutLog(node, event.last_index);
   },
   "node.stopped": node => end(node),
-  "node.failed": node => end(node),
+  "node.failed"(node, event) {
+    end(node);
+    node.struck = Boolean(event.why?.includes("injected by fault"));
+  },
   "election.started"(node) {
     node.votes = { [node.name]: true };
   },
@@ -127,7 +132,7 @@ const OF_THE_SUPERVISOR = {
   },
   "fault.injected"(state, event) {
     const links = cutLinks(event);
-    if (links.length) state.cuts[event.fault] = links;
+    if (links.length || event.links?.length) state.cuts[event.fault] = links; // none, if it only disturbs them
     const fault = nodeFault(event);
     if (fault && !state.nodes[event.node]) state.broken[event.fault] = fault;
   },

@@ -26,6 +26,11 @@ const REASONS = {
   voted: ["it votes for another candidate", "它投票给了别人"],
   yielded: ["it lets another candidate go first", "它让别人先来"],
   quorum_lost: ["it has lost its majority", "它听不到多数节点"],
+  step_down: ["it was told to", "它收到了指示"],
+  stop: ["its process stops", "它的进程要停止"],
+  diverged: ["its state differs from the majority's", "它的状态与多数节点不同"],
+  demoted: ["it is no voter any more", "它不再有投票权"],
+  removed: ["it is no member any more", "它不再是成员"],
 };
 
 const because = ({ reason }) => pick(REASONS[reason] ?? Array(2).fill((reason ?? "").replaceAll("_", " ")));
@@ -139,8 +144,9 @@ const SENTENCES = {
   "fault.cleared"(e) {
     if (!e.supervisor) return null;
     if (strikesCalls(e)) return [`A fault of calls ends: ${e.rule}.`, `调用的故障结束：${e.rule}。`];
+    if (e.whole) return ["The network is whole again.", "网络恢复完整。"];
     const fault = nodeFault(e);
-    if (!fault) return ["The network is whole again.", "网络恢复完整。"];
+    if (!fault) return [`A fault of the network has ended: ${e.rule}.`, `网络的一个故障已结束：${e.rule}。`];
     return [`${list(fault.nodes)}: ${fault.words[0]} no more.`, `${list(fault.nodes)}：不再${fault.words[1]}。`];
   },
   "fault.power_cut": e => [
