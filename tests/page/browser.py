@@ -12,6 +12,8 @@ from typing import Any
 
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 
+FEW_FRAMES = "requestAnimationFrame = draw => setTimeout(() => draw(performance.now()), 50)"
+"""A script that saves a page two thirds of its drawing."""
 PATIENCE_MS = 60_000
 expect.set_options(timeout=PATIENCE_MS)
 

@@ -14,14 +14,13 @@ from playwright.sync_api import expect
 
 import zraft
 from tests.cluster.harness import NAME, live_cluster, read_events, wait_until
-from tests.page.browser import PATIENCE_MS, new_page, open_browser
+from tests.page.browser import FEW_FRAMES, PATIENCE_MS, new_page, open_browser
 from tests.page.layout import FRAME, layout_faults
 from zraft.web.tokens import read_tokens
 from zraft_supervisor.supervisor import IDLE_EXIT_MS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("chromium")]
 
-FEW_FRAMES = "requestAnimationFrame = draw => setTimeout(() => draw(performance.now()), 50)"
 STEADY = {"timing": {"election_min_ms": 600, "election_max_ms": 1200}}  # the browser takes a core
 UP = "{name}: {role}, term {term}, {commit} entries committed"
 SHOWN = """({
@@ -30,6 +29,11 @@ SHOWN = """({
     machines: document.querySelectorAll(".machine").length,
     cut: document.querySelectorAll(".links .cut").length > 0,
 })"""
+LISTEN = """
+    var told = [];
+    new MutationObserver(() => told.push(command.textContent))
+      .observe(command, { childList: true, subtree: true });
+"""
 WRITE = """
 import asyncio, contextlib, sys, zraft
 
@@ -37,6 +41,7 @@ async def write(client, key):
     while True:
         with contextlib.suppress(zraft.ZraftError):
             await client.kv.put(key, "value")
+        await asyncio.sleep(float(sys.argv[2]))
 
 async def main():
     async with zraft.AsyncClient(sys.argv[1], timeout=2, once=False) as client:
@@ -84,9 +89,10 @@ def dashboard(browser, live, **options):
 
 
 @contextmanager
-def writes(live):
-    """Write as fast as the cluster can, which is more than its nodes may trace."""
-    with subprocess.Popen([sys.executable, "-c", WRITE, NAME], env=live.environ) as writer:
+def writes(live, pause_s=0.0):
+    """Write with eight clients. Without a pause, that is more than the nodes may trace."""
+    words = [sys.executable, "-c", WRITE, NAME, str(pause_s)]
+    with subprocess.Popen(words, env=live.environ) as writer:
         try:
             yield
         finally:
@@ -99,6 +105,31 @@ def commit_more(live, count):
 
     goal = commit() + count
     wait_until("they are committed", lambda: commit() >= goal or None, timeout_ms=PATIENCE_MS)
+
+
+def successor_of(live, old):
+    """Wait until another node leads; return the page's words for that."""
+
+    def words():
+        new = live.leader_now()
+        return None if new in {old, None} else rf"{new} leads term {live.status(new).term}\."
+
+    return wait_until("another node leads", words, timeout_ms=PATIENCE_MS)
+
+
+def go_back_to(page, sentence):
+    """Go to the newest turn with these words, and pause there."""
+
+    def is_there():
+        page.keyboard.press("End")
+        for _ in range(12):
+            page.keyboard.press("ArrowLeft")
+            page.evaluate(FRAME)
+            if re.search(sentence, page.text_content("#sentence")):
+                return True
+        return None
+
+    wait_until(f"the page says {sentence}", is_there, timeout_ms=PATIENCE_MS)
 
 
 def expect_the_truth(page, live):
@@ -146,6 +177,73 @@ def test_after_random_faults_under_load_the_page_agrees_with_the_status(browser,
             expect_the_truth(page, live)
             live.recover()
             expect_the_truth(page, live)
+
+
+def test_why_has_its_answer_after_a_minute_of_steady_writes(browser, live, tmp_path):
+    """A paused picture stays as it is, and a recording has the same answer."""
+    picture = "[stage, logs, sentence, clock, causes].map(part => part.textContent)"
+    with dashboard(browser, live) as page, writes(live, pause_s=0.02):
+        commit_more(live, 300)
+        old = live.leader()
+        live.cluster.act("kill", [old])
+        elected = successor_of(live, old)
+        go_back_to(page, elected)
+        commit_more(live, 300)  # the descriptions of the entries come later than the events
+        paused = page.evaluate(picture)
+        minute = re.compile(r"^([6-9]\d|\d{3}) s behind")
+        expect(page.locator("#lag")).to_have_text(minute, timeout=2 * PATIENCE_MS)
+        assert page.evaluate(picture) == paused
+        go_back_to(page, elected)
+        expect(page.locator("#causes li").last).to_contain_text(f"{old} is dead: SIGKILL.")
+    run(live, "dashboard", "export", tmp_path / "run.html")
+    with new_page(browser) as page:
+        page.goto((tmp_path / "run.html").as_uri())
+        page.wait_for_selector(".node")
+        go_back_to(page, elected)
+        expect(page.locator("#causes li").last).to_contain_text(f"{old} is dead: SIGKILL.")
+
+
+def test_why_knows_a_transfer_and_a_slow_disk(browser, live):
+    with dashboard(browser, live) as page:
+        first_cause = page.locator("#causes li").last
+        old = live.leader()
+        live.cluster.act("restart", [old])
+        for sentence in successor_of(live, old), f"{old} steps down":
+            go_back_to(page, sentence)
+            expect(first_cause).to_contain_text(f"{old} transfers leadership to ")
+
+        old = live.leader()
+        run(live, "fault", "disk-slow", old, "--ms", 3000)
+        page.keyboard.press("w")
+        go_back_to(page, successor_of(live, old))
+        expect(first_cause).to_contain_text(f"{old}: slow disk.")
+
+
+def test_the_network_is_whole_only_when_its_last_fault_has_ended(browser, live):
+    alone = next(name for name in live.names if name != live.leader())
+    with dashboard(browser, live) as page:
+        page.keyboard.press("t")
+        run(live, "fault", "isolate", alone)
+        run(live, "fault", "delay", "--link", "n1:n2", "--ms", 5, "--for", "100ms")
+        go_back_to(page, "A fault of the network has ended: delay n1:n2")
+        expect(page.locator("#text")).not_to_contain_text(re.compile("delay.*whole again"))
+        page.keyboard.press("h")
+        expect(page.locator("#text")).to_contain_text(re.compile("ended: delay.*whole again"))
+
+
+def test_heal_does_not_call_a_node_down_that_it_starts(browser, live):
+    name = next(name for name in live.names if name != live.leader())
+    with dashboard(browser, live) as page:
+        page.click(f"[data-node={name}]")
+        page.click("#menu >> text=Full disk")
+        expect(page.locator("#command")).to_have_text(f"zraft fault disk-full {name} -C {NAME}")
+        page.keyboard.press("w")
+        page.wait_for_selector(f".down[data-node={name}]")
+        page.evaluate(LISTEN)
+        page.keyboard.press("h")
+        expect(page.locator("#up")).to_have_text("5 of 5 up")
+        expect(page.locator("#command")).to_have_text(f"zraft fault heal --all -C {NAME}")
+        assert [text for text in page.evaluate("told") if "Still down" in text] == []
 
 
 def test_the_page_keeps_up_while_a_lock_is_held(browser, live):
@@ -221,6 +319,8 @@ def test_no_control_is_covered_or_off_the_screen_with_and_without_a_problem(brow
         expect(page.locator(".node.down")).to_have_count(3)
         page.keyboard.press("h")
         expect(page.locator("#command")).to_contain_text("Still down")
+        page.set_viewport_size({"width": 1366, "height": 650})
+        expect(page.locator("#causes li").first).to_be_in_viewport(ratio=1)
         faults += layout_faults(page, "problem", menus=True)
         expect(page.locator(".node.leader")).to_have_count(0)
         page.keyboard.press("k")
@@ -244,7 +344,10 @@ def test_a_recording_shows_the_faults_that_began_before_it(browser, live, tmp_pa
         )
     run(live, "dashboard", "export", tmp_path / "run.html", "--since", "2s")
     with new_page(browser) as page:
-        page.goto(f"{(tmp_path / 'run.html').as_uri()}#t=1")
+        page.goto((tmp_path / "run.html").as_uri())
+        page.wait_for_selector(".node")
+        page.keyboard.press("Home")
+        expect(page.locator("#up")).to_have_text("5 of 5 up")
         expect(page.locator(".node.paused")).to_have_attribute("data-node", paused)
         expect(page.locator(".links .cut")).to_have_count(4)
         expect(page.locator(f"[data-node={cut}] .faults")).to_have_text("slow disk")
@@ -261,6 +364,9 @@ def test_the_page_outlives_its_last_node_and_says_when_it_has_ended(browser):
             page.click(".node")
             page.click("#menu >> text=Start")
             page.wait_for_selector(".node.leader")
+            run(live, "node", "add", "n2")
+            expect(page.locator("#up")).to_have_text("2 of 2 up")
+            expect(page.locator("#source")).to_have_text(f"live · “{NAME}”")
 
             live.cluster.down()
             expect(page.locator("#failure")).to_contain_text("The connection has ended")
