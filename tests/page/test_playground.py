@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.cluster.harness import wait_until
-from tests.page.browser import new_page, open_browser
+from tests.page.browser import FEW_FRAMES, new_page, open_browser
 from tests.page.layout import FRAME, layout_faults
 from tests.unit.lab.answers import RIGHT
 from zraft.lab.exercises.catalog import EXERCISES
@@ -24,6 +24,7 @@ SCRIPTS = Path(__file__).parents[2] / "scripts"
 SERVE = "import pathlib, sys, playground_site as it; it.serve(pathlib.Path(sys.argv[1]))"
 STORY = """[...document.querySelectorAll("#text li")].map(row =>
     [parseFloat(row.firstChild.textContent), row.lastChild.textContent])"""
+READER = Path(__file__).with_name("reader.js").read_text()
 LOADING = "document.getElementById('source').textContent.includes('loading')"
 
 
@@ -69,13 +70,9 @@ def go(page, view):
 
 
 def finish_lesson(page):
-    """Skip through the lesson that is open."""
-    go_on = """(() => {
-        const answer = document.querySelector(".answers button:enabled");
-        (answer ?? document.querySelector("#lesson .bar button"))?.click();
-        return document.querySelectorAll("#lesson a.main").length > 0;
-    })()"""
-    wait_until("the lesson ends", lambda: page.evaluate(go_on) or None, timeout_ms=LOAD_MS)
+    """Skip through the lesson that is open; return what was never on the screen: see reader.js."""
+    page.evaluate(f"missed = null; void ({READER})().then(texts => missed = texts)")
+    return wait_until("the lesson ends", lambda: page.evaluate("missed"), timeout_ms=LOAD_MS)
 
 
 def test_a_visitor_kills_the_leader_goes_back_and_splits_the_network(browser, url):
@@ -137,7 +134,7 @@ def test_the_core_in_the_browser_repeats_the_opening(browser, url):
 def test_a_lesson_is_played_by_keyboard(browser, url):
     """It waits for the reader, shows what happens, and leads to the next one."""
     with new_page(browser) as page:
-        button, script = page.locator("#lesson .main"), page.locator(".script")
+        button, script = page.locator("#lesson .main:visible"), page.locator(".script")
         page.goto(f"{url}#lesson=append")
         expect(button).to_have_text("Continue", timeout=LOAD_MS)
         page.keyboard.press("Enter")
@@ -163,21 +160,87 @@ def test_a_lesson_is_played_by_keyboard(browser, url):
         expect(page.locator("#logs")).to_be_visible()
 
 
-def test_every_lesson_comes_to_its_end(browser, url):
-    """For a reader who skips everything, in Chinese, and sees no name of a field or an event."""
-    with new_page(browser) as page:
+@pytest.mark.parametrize(("size", "language"), [((1366, 650), "zh"), ((390, 664), "en")])
+def test_every_lesson_shows_each_paragraph_before_its_question(browser, url, size, language):
+    """And comes to its end. In Chinese, the reader sees no name of a field or an event."""
+    with new_page(browser, *size, reduced_motion="reduce") as page:
         page.goto(url)
-        page.click("text=中文")
-        expect(page.locator("#verbs")).to_contain_text("写入")
-        page.goto(url)  # the choice is kept
+        if language == "zh":
+            page.click("text=中文")
+            expect(page.locator("#verbs")).to_contain_text("写入")
+            page.goto(url)  # the choice is kept
         for number, name in enumerate(names(), 1):
             go(page, f"lesson={name}")
             expect(page.locator("#lesson small")).to_contain_text(f" {number} ", timeout=LOAD_MS)
-            finish_lesson(page)
+            assert finish_lesson(page) == [], name
+            finished = page.locator("#lesson .bar span")
+            if language == "en":
+                expect(finished).to_have_text(f"{number} of {len(names())} finished")
+                continue
             results = page.locator(".seen summary").all_text_contents()
             assert [one for one in results if re.search(r"[a-z][._][a-z]|[a-z]: ", one)] == []
-            finished = page.locator("#lesson .bar span")
             expect(finished).to_have_text(f"已完成 {number}/{len(names())}")
+
+
+def test_a_change_of_the_language_keeps_the_place_in_a_lesson_and_in_a_run(browser, url):
+    with new_page(browser) as page:
+        page.context.add_init_script(FEW_FRAMES)
+        page.goto(f"{url}#lesson=start")
+        expect(page.locator(".answers")).to_be_visible(timeout=LOAD_MS)
+        page.keyboard.press("?")
+        page.keyboard.press("b")  # the dialog is in the way
+        page.keyboard.press("Escape")
+        page.keyboard.press("a")
+        page.dblclick("text=Continue")  # once
+        expect(page.locator(".script article")).to_have_count(2)
+        expect(page.get_by_text("Continue")).to_be_visible()
+        page.click("#language")
+        expect(page.get_by_text("每个节点一开始都是跟随者")).to_be_in_viewport(timeout=LOAD_MS)
+        expect(page.get_by_role("button", name="继续")).to_be_visible()
+        expect(page.locator(".script article")).to_have_count(2)
+        expect(page.locator(".answers .wrong")).to_have_attribute("value", "a")
+
+        go(page, "")
+        page.keyboard.press("p")
+        page.wait_for_selector(".links .cut", state="attached")
+        page.click("[data-node=n4]")
+        page.click("#menu .kill")
+        page.wait_for_selector(".node.down")
+        page.click("#language")
+        expect(page.locator("#source")).to_contain_text("production core", timeout=LOAD_MS)
+        expect(page.locator(".node.down")).to_have_attribute("data-node", "n4")
+        expect(page.locator(".links .cut")).to_have_count(6)
+
+
+def test_two_tabs_share_an_answer_and_a_check_starts_from_anywhere(browser, url):
+    with new_page(browser) as page:
+        page.context.add_init_script(FEW_FRAMES)
+        other = page.context.new_page()
+        for tab in other, page:
+            tab.goto(f"{url}#exercise=vote")
+        page.fill("textarea", RIGHT["vote"][0])
+        expect(other.locator("textarea")).to_have_value(RIGHT["vote"][0])
+        other.press("textarea", "Control+End")
+        other.press("textarea", "Space")
+        other.close()
+        expect(page.locator("textarea")).to_have_value(RIGHT["vote"][0] + " ")
+
+        page.fill("textarea", "grant_vote = 1 / 0")
+        page.dblclick("text=Check (Ctrl+Enter)")
+        expect(page.locator("#result")).to_contain_text("line 1", timeout=LOAD_MS)
+        page.fill("textarea", "\ngrant_vote = 1 / 0")
+        page.click("#lesson h1", position={"x": 20, "y": 15})
+        page.keyboard.press("Control+Enter")
+        expect(page.locator("#result")).to_contain_text("line 2")
+
+
+def test_an_unknown_link_says_so_above_the_list(browser, url):
+    with new_page(browser) as page:
+        page.goto(url)
+        for kind, count in ("lesson", len(names())), ("exercise", len(EXERCISES)):
+            go(page, f"{kind}=nope")
+            expect(page.get_by_text(f"There is no {kind} “nope”")).to_be_in_viewport()
+            expect(page.locator(".script li")).to_have_count(count)
 
 
 def test_a_learner_solves_an_exercise_after_a_wrong_and_an_endless_answer(browser, url):
@@ -225,6 +288,7 @@ def test_a_learner_solves_an_exercise_after_a_wrong_and_an_endless_answer(browse
 
 def test_the_first_moment_forks_and_space_stops_time_after_a_click(browser, url):
     with new_page(browser) as page:
+        page.context.add_init_script(FEW_FRAMES)
         command = page.locator("#command")
         load(page, url)
         page.wait_for_selector(".node.leader")
@@ -235,28 +299,36 @@ def test_the_first_moment_forks_and_space_stops_time_after_a_click(browser, url)
         page.click("[data-node=n2]")  # its menu begins with Kill
         page.keyboard.press("Space")
         expect(page.locator("body")).to_have_class(re.compile("playing"))
+        page.keyboard.press("Enter")
         expect(command).to_have_text("zraft node kill n1")
+        page.keyboard.press("3")  # now Space would kill, and the page shows that
+        expect(page.locator("#menu .kill")).to_have_css("outline-style", "solid")
+        page.keyboard.press("Escape")
 
         page.keyboard.press("Home")
         page.keyboard.press("k")
         expect(command).to_have_text("There is no leader to kill.")
-        page.keyboard.press("w")
-        expect(command).to_contain_text("no leader was reached")
-        page.keyboard.press("Home")
         page.keyboard.press("p")
         page.wait_for_selector(".links .cut", state="attached")
         expect(command).to_have_text("zraft fault partition n1,n2")
-        page.wait_for_selector(".node.leader")
-        expect(page.locator(".node.down")).to_have_count(0)
+        page.keyboard.press("Home")
+        expect(page.locator(".links .cut")).to_have_count(0)
+        page.keyboard.press("w")
+        expect(page.locator("body")).to_have_class(re.compile("playing"))
+        expect(command).to_contain_text("waits for a leader")
+        expect(page.locator(".machine")).to_have_text([re.compile("all: +x=1")])
+        expect(command).to_have_text("zraft kv put x 1")
+        expect(page.locator(".node.down, .links .cut")).to_have_count(0)
 
 
 def test_a_verdict_waits_for_its_reader_and_two_tabs_keep_their_lessons(browser, url):
     with new_page(browser) as page:
+        page.context.add_init_script(FEW_FRAMES)
         other = page.context.new_page()
         other.goto(f"{url}#lessons")
         page.goto(f"{url}#lesson=start")
         page.click(".answers button", timeout=LOAD_MS)
-        expect(page.locator("#lesson .main")).to_have_text("Continue")
+        expect(page.locator("#lesson .main:visible")).to_have_text("Continue")
         expect(page.locator(".script article")).to_have_count(1)
         expect(page.get_by_text("Not quite")).to_be_in_viewport()
         finish_lesson(page)

@@ -49,6 +49,7 @@ LATENCY_MS = (5, 15)
 STARTED_MS = (20, 60)  # from the start of one process to that of the next
 NOTICED_MS = 2  # until the others know that a process is gone: its connections close
 HANDOVER = 5  # message delays that a leadership transfer takes
+RETRY_MS = 10  # between two attempts of a parked write
 IDLE_MS = 100  # the longest step, when nothing is due
 
 FAULT_NAMES: Mapping[type[Message], str] = {
@@ -71,7 +72,7 @@ class MessageInFlight(NamedTuple):
 
 
 class ScheduledAction(NamedTuple):
-    """A scheduled action on a member: `resume`, `stop`, `start`, `synced`, `heal` or `noticed`."""
+    """An action for later: `resume`, `stop`, `start`, `synced`, `noticed`, `heal` or `retry`."""
 
     at_ms: int
     number: int
@@ -114,6 +115,14 @@ class LabRequest(NamedTuple):
     began_ms: int
 
 
+class ParkedWrite(NamedTuple):
+    """A write that waits for a leader, while its caller does not."""
+
+    request: LabRequest
+    body: bytes
+    at: str | None
+
+
 class CoreWorld:
     """A `World` that simulates a cluster of production cores, named n1, n2, …"""
 
@@ -128,6 +137,7 @@ class CoreWorld:
         self._latency_ms = latency_ms
         self._flights: list[MessageInFlight] = []
         self._planned: list[ScheduledAction] = []
+        self._parked: list[ParkedWrite] = []
         self._numbers = 0
         self._rules: list[ActiveLabFault] = []
         self._paused: dict[MemberId, int] = {}
@@ -216,6 +226,8 @@ class CoreWorld:
                 self._drain(planned.who)
             case "heal":
                 self._end_faults([rule for rule in self._rules if rule.number == planned.about])
+            case "retry":
+                self._retry_parked()
             case _:
                 pass  # the member is no longer in the state that the action needs
 
@@ -465,7 +477,7 @@ class CoreWorld:
     def _write(self, body: bytes, at: str | None, timeout_ms: int) -> tuple[Answer, bytes]:
         """Commit a command, retrying like a client until the timeout.
 
-        With a timeout of 0, the command is proposed if that is possible now, without waiting.
+        With a timeout of 0, this returns at once, and the command is proposed as soon as possible.
         """
         end_ms = self.now_ms + timeout_ms
         request = self._begin_request()
@@ -496,7 +508,26 @@ class CoreWorld:
             raise OutcomeUnknown(
                 "the write was sent, but not answered in time", why="no majority has it yet"
             )
+        if not timeout_ms and (nodes := [self._id(at)] if at else self._awake()):
+            self._take(request, nodes[0], "parked")
+            self._park(ParkedWrite(request, body, at))
+            raise OutcomeUnknown("the write was sent, but not answered", why="there is no leader")
         raise Unavailable("the write was not accepted", why="no leader was reached")
+
+    def _park(self, write: ParkedWrite) -> None:
+        if not self._parked:
+            self._plan(RETRY_MS, "retry", 0)
+        self._parked.append(write)
+
+    def _retry_parked(self) -> None:
+        writes, self._parked = self._parked, []
+        for write in writes:
+            route = self._route(write.at, self.now_ms, write.request)
+            if route and (entry_id := self._propose(route[1], Command(write.body))):
+                self._take(write.request, route[1], "proposed", index=entry_id.index)
+                self._drain(route[1])
+            else:
+                self._park(write)
 
     def _outcome(self, leader: MemberId, entry_id: EntryId) -> Outcome | None:
         return self._outcomes[leader].get(entry_id.index)

@@ -82,16 +82,19 @@ class Playground:
     def act(self, at_ms: int, command: str) -> PlaygroundResult:
         """Run a `zraft` command at `at_ms`, discarding everything that happened later.
 
-        This does not wait for the result: the events show the outcome of a write. The earliest
-        moment is the one at which `start` returned.
+        This does not wait for the result: the events show the outcome of a write. An action at the
+        moment at which `start` returned comes a millisecond later, so that it can be undone too.
         """
         events = self.run(at_ms).events
+        start_ms = self._copies[0].world.now_ms
         if self._world.now_ms > at_ms:
-            self._go_back(max(at_ms, self._copies[0].world.now_ms))
+            self._go_back(max(at_ms, start_ms))
+        if at_ms <= start_ms:
+            self._world.wait(1)
         try:
             run_command(self._world, f"{command} --timeout 0ms")
             ok, text = True, ""
-        except OutcomeUnknown:  # the write is in flight
+        except OutcomeUnknown:  # the write is in flight, or waits for a leader
             ok, text = True, ""
         except ZraftError as error:
             ok, text = False, f"{error.what}: {error.why}" if error.why else error.what

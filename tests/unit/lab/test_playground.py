@@ -120,9 +120,24 @@ def test_a_leader_that_is_restarted_transfers_leadership_first(playground: Playg
     assert story == [("role.changed", "leader"), ("process.exited", None), ("node.ready", None)]
 
 
-def test_a_moment_before_the_start_is_the_start(playground):
-    done = playground.act(0, "fault partition n1")
-    assert (done.ok, done.now_ms) == (True, Playground().start(5, 4).now_ms)
+@pytest.mark.parametrize("before_ms", [0, 50])
+def test_an_action_at_the_start_can_be_undone(before_ms):
+    playground = Playground()
+    start_ms = playground.start(5, 4).now_ms
+    done = playground.act(start_ms - before_ms, "node kill n1")
+    assert (done.ok, done.now_ms) == (True, start_ms + 1)
+    playground.act(start_ms, "node kill n2")
+    started = playground.act(start_ms + 1, "node start down").events
+    assert [event["node"] for event in started if event["event"] == "node.ready"] == ["n2"]
+
+
+def test_writes_wait_for_the_first_leader_in_their_order():
+    playground = Playground()
+    start_ms = playground.start(5, 4).now_ms
+    assert playground.act(start_ms, "kv put x 1").ok
+    assert playground.act(start_ms + 1, "kv put x 2").ok
+    entries = playground.run(LEADER_MS).events[0]["entries"]
+    assert [text for _, _, text in entries if text] == ["x=1", "x=2"]
 
 
 def test_a_write_does_not_wait(playground: Playground) -> None:

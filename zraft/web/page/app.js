@@ -82,7 +82,7 @@ export async function start(source) {
 function begin() {
   if (recorded && followLink(player, location.hash)) return;
   const cause = source.at !== undefined && history.events.find(event => event.rank === 1);
-  if (source.from !== undefined) player.put(0);
+  if (source.from !== undefined) player.put(history.time.toShown(source.at ?? 0));
   else if (cause) player.show(cause);
   else if (source.at !== undefined) player.seek(history.time.toShown(source.at) + 0.01);
   else if (player.live) player.now();
@@ -221,7 +221,7 @@ function listen() {
   };
   $("timeline").onpointermove = scrub;
   const nodeOf = event => event.target.closest("[data-node]")?.dataset.node;
-  $("stage").onclick = event => (nodeOf(event) ? clicks.choose(nodeOf(event)) : clicks.close());
+  $("stage").onclick = event => (nodeOf(event) ? clicks.choose(nodeOf(event), event.detail > 0) : clicks.close());
   $("logs").onclick = event => {
     const [index, term] = (event.target.closest("[data-entry]")?.dataset.entry ?? "").split(" ").map(Number);
     const first = index && written(history, { index, term });

@@ -13,36 +13,42 @@ import { browserStorage } from "./preferences.js";
 import { $, element } from "./screen.js";
 import { pick } from "./language.js";
 
+const VIEWS = ["lesson", "lessons", "exercise", "exercises"];
 const LOOK = 2400; // ms for which something is highlighted
 
-// `core`: see core.js · `lessons`, `tasks`: in their order · `home()`: shows the playground · `fail(error)`
+// `core`: see core.js · `lessons`, `tasks`: in their order · `fail(error)`
+// `home(place)`: shows the playground, and returns it
 export function openClassroom(core, lessons, tasks, home, fail) {
   const picture = new Picture();
   const panel = new Panel(new Course(lessons, browserStorage()), picture);
   const lesson = new Lesson(core, picture, panel);
   const exercises = new Exercises(tasks, browserStorage(), panel, picture);
   let isHome = false;
+  let view; // the playground or the lesson, which has a `place`
 
-  function follow() {
+  function follow(place) {
     const link = new URLSearchParams(location.hash.slice(1));
     const name = link.get("lesson");
     const about = lessons.find(one => one.name === name);
-    const task = tasks.find(one => one.name === link.get("exercise"));
+    const exercise = link.get("exercise");
+    const task = tasks.find(one => one.name === exercise);
     lesson.stop();
     exercises.stop();
-    document.body.classList.toggle("teaching", Boolean(about ?? task) || link.has("lessons") || link.has("exercises"));
+    document.body.classList.toggle("teaching", VIEWS.some(one => link.has(one)));
     document.body.classList.toggle("solving", Boolean(task));
     tidy();
     if (task) {
       isHome = false;
+      view = undefined;
       exercises.open(task);
       return;
     }
     if (about) {
       isHome = false;
+      view = lesson;
       panel.open(about);
       lesson
-        .play(name)
+        .play(name, place)
         .then(isDone => isDone && panel.finish(about))
         .catch(error => {
           panel.bar.replaceChildren();
@@ -50,12 +56,14 @@ export function openClassroom(core, lessons, tasks, home, fail) {
         });
       return;
     }
-    if (link.has("lessons")) panel.list();
-    if (link.has("exercises")) exercises.list();
+    if (link.has("lessons") || name !== null) panel.list();
+    if (name) panel.miss([`There is no lesson “${name}”. These are all:`, `没有“${name}”这门课程。全部课程如下：`]);
+    if (link.has("exercises") || exercise !== null) exercises.list();
+    if (exercise) panel.miss([`There is no exercise “${exercise}”. These are all:`, `没有“${exercise}”这道练习。全部练习如下：`]);
     if (isHome) return;
     isHome = true;
     document.body.classList.remove("measuring");
-    home();
+    view = home(place);
   }
 
   $("failure").after(panel.place);
@@ -63,9 +71,12 @@ export function openClassroom(core, lessons, tasks, home, fail) {
     element("a", { className: "tolessons", href: "#lessons", text: pick(["Lessons", "课程"]) }),
     element("a", { className: "tolessons", href: "#exercises", text: pick(["Exercises", "练习"]) }),
   );
-  addEventListener("hashchange", follow);
+  addEventListener("hashchange", () => follow());
   addEventListener("storage", () => /^#(lessons|exercises)$/.test(location.hash) && follow()); // another tab
-  follow();
+  // A change of the language loads the page again. Any other load begins anew.
+  $("language").addEventListener("click", () => history.replaceState(view?.place, ""), { capture: true });
+  follow(history.state ?? undefined);
+  history.replaceState(null, "");
 }
 
 function drawing(name) {

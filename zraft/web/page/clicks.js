@@ -9,6 +9,7 @@ import { BUTTONS, VERBS, verbsOf } from "./verbs.js";
 const GLIMPSE = 500; // ms on the screen; a branch that was shown for less leaves no shadow
 const GAP = 14; // px between a node and its menu
 const MARGIN = 8; // px between the menu and the edge of the window
+const NO_LEADER = ["waits for a leader …", "等待领导者 …"];
 
 export class Clicks {
   constructor(source, history, player, screen) {
@@ -58,11 +59,19 @@ export class Clicks {
     if (this.player.live && !this.player.running) this.player.now();
     const command = this.command(verb, details);
     const needsLeader = verb === "write" && !this.situation().leader;
-    const reply = this.tell(command, source.waiting ?? (needsLeader ? pick(["waits for a leader …", "等待领导者 …"]) : "…"));
-    const { ok, text } = await (source.can.fork ? this.fork(command) : source.do(verb, details));
+    const reply = this.tell(command, source.waiting ?? (needsLeader ? pick(NO_LEADER) : "…"));
+    const { ok, text, events } = await (source.can.fork ? this.fork(command) : source.do(verb, details));
     if (!reply.isConnected) return; // there is a newer one
     this.tell(command, text, !ok);
     if (ok && verb === "heal") this.note = () => this.unhealed();
+    const parked = events?.find(event => event.place === "parked");
+    if (parked) this.note = () => (this.isProposed(parked) ? "" : pick(NO_LEADER));
+  }
+
+  isProposed({ request }) {
+    const { events, time } = this.history;
+    const position = events.findLastIndex(event => event.request === request && event.place === "proposed");
+    return time.shown[position] <= this.player.at;
   }
 
   // Follow the cluster, in each frame.
@@ -103,6 +112,7 @@ export class Clicks {
     const { source, history, player, screen } = this;
     const at = Math.floor(history.time.toReal(player.at));
     player.waits = true;
+    if (at === source.from) player.put(history.time.toShown(at + 1)); // where the core acts, so that Home is before it
     const done = await source.fork(command, at);
     if (!done.events) {
       player.waits = false;
@@ -121,7 +131,8 @@ export class Clicks {
     return VERBS[verb].command(details) + (this.source.suffix ?? "");
   }
 
-  choose(name) {
+  // `isPointing`: the focus would be unseen then, so no button gets it.
+  choose(name, isPointing = false) {
     const node = this.state.nodes[name];
     if (!node || !this.source.can.act) return;
     const verbs = verbsOf(node, this.situation().next, !this.source.can.fork);
@@ -142,7 +153,7 @@ export class Clicks {
     menu.replaceChildren(...buttons, code);
     menu.hidden = false;
     this.placeMenu();
-    buttons[0].focus({ focusVisible: false });
+    (isPointing ? menu : buttons[0]).focus({ focusVisible: !isPointing });
   }
 
   // Keep the menu at its node, wherever the ring moves: beside it if there is room, else above or below it.

@@ -4,12 +4,13 @@
 
 import { Core } from "./core.js";
 import { Course } from "./course.js";
-import { element } from "./screen.js";
+import { $, element } from "./screen.js";
 import { pick } from "./language.js";
 
 const SLOWER = 4; // a browser gets this many times the seconds of `zraft lab check`
 const INDENT = "    ";
 
+const placeOf = ({ name }) => `zraft answer ${name}`;
 const titleOf = ({ task }) => task.map(text => text.split("\n")[0]);
 
 export class Exercises {
@@ -18,6 +19,17 @@ export class Exercises {
     Object.assign(this, { all, storage, panel, picture });
     this.course = new Course(all, storage, "zraft exercises");
     this.core = new Core();
+    for (const change of ["storage", "pageshow"]) addEventListener(change, () => this.refresh());
+    addEventListener("keydown", event => {
+      const isCheck = event.key === "Enter" && (event.ctrlKey || event.metaKey) && !event.isComposing;
+      if (!isCheck || !this.isOpen || $("keys").open) return;
+      event.preventDefault();
+      this.check();
+    });
+  }
+
+  get isOpen() {
+    return Boolean(this.editor?.checkVisibility());
   }
 
   list() {
@@ -32,7 +44,6 @@ export class Exercises {
 
   open(exercise) {
     const { panel, storage } = this;
-    const place = `zraft answer ${exercise.name}`;
     const [, ...task] = pick(exercise.task).trim().split("\n\n");
     const lessons = task.pop().split(/[:：]/)[1].match(/[\w-]+/g);
     this.exercise = exercise;
@@ -43,14 +54,14 @@ export class Exercises {
       ...task.map(text => element(/^ /m.test(text) ? "pre" : "p", { text })), // a table keeps its lines
     );
     this.editor = element("textarea", {
-      value: storage?.getItem(place) || pick(exercise.start),
+      value: storage?.getItem(placeOf(exercise)) || pick(exercise.start),
       ariaLabel: pick(["Your answer, in Python. Esc leaves it", "你的答案（Python）。按 Esc 离开"]),
       spellcheck: false,
       autocapitalize: "off",
       wrap: "off",
       rows: 9,
       oninput: () => {
-        storage?.setItem(place, this.editor.value);
+        storage?.setItem(placeOf(exercise), this.editor.value);
         this.outdate();
       },
       onkeydown: event => this.press(event),
@@ -63,6 +74,14 @@ export class Exercises {
     );
     panel.script.append(this.task, this.editor, this.result);
     this.clear();
+  }
+
+  // Take over what another tab has written, or the next key here would replace it.
+  refresh() {
+    const text = this.isOpen && this.storage?.getItem(placeOf(this.exercise));
+    if (!text || text === this.editor.value) return;
+    this.editor.value = text;
+    this.outdate();
   }
 
   // Be ready for a check.
@@ -94,9 +113,8 @@ export class Exercises {
     const { key, ctrlKey, metaKey, shiftKey, isComposing } = event;
     const line = this.editor.value.slice(0, this.editor.selectionStart).split("\n").at(-1);
     const type = text => document.execCommand("insertText", false, text); // unlike setRangeText, it can be undone
-    if (isComposing || shiftKey) return;
-    if (key === "Enter" && (ctrlKey || metaKey)) this.check();
-    else if (key === "Enter") type(`\n${line.match(/^\s*/)[0]}${line.endsWith(":") ? INDENT : ""}`);
+    if (isComposing || shiftKey || ctrlKey || metaKey) return;
+    if (key === "Enter") type(`\n${line.match(/^\s*/)[0]}${line.endsWith(":") ? INDENT : ""}`);
     else if (key === "Tab") type(INDENT);
     else if (key === "Escape") this.panel.bar.querySelector("button").focus();
     else return;

@@ -5,6 +5,9 @@ import { $, element } from "./screen.js";
 
 const CONTROLS = "button, summary, [role=button]";
 
+// Whether a key is for the page, and not for the browser or the dialog.
+export const isForPage = event => !(event.ctrlKey || event.metaKey || event.altKey || $("keys").open);
+
 // Each row has `keys`, their `name`, `words` that describe them, `act(event)`, and `when()` if it does not
 // always work.
 export function listenToKeys(rows) {
@@ -17,7 +20,7 @@ export function listenToKeys(rows) {
     const { key, target } = event;
     const isTyping = target.closest("textarea");
     if (isTyping || /^(Tab|[1-9])$/.test(key)) isPointing = false; // these move the focus
-    if (isTyping || event.ctrlKey || event.metaKey || event.altKey || $("keys").open) return;
+    if (isTyping || !isForPage(event)) return;
     const isPress = key === "Enter" || (key === " " && !isPointing);
     const control = isPress && target.closest(CONTROLS);
     const row = !control && working().find(({ keys }) => keys.includes(key));

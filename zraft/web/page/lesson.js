@@ -13,8 +13,10 @@ export class Lesson {
   }
 
   // Play the lesson to its end. Return whether every step held; false if another lesson has started.
-  async play(name) {
+  // `from`: an earlier `place`, up to which nothing waits.
+  async play(name, from = { step: 0, answers: [] }) {
     const run = (this.run = {});
+    const place = (this.place = structuredClone(from)); // how far the reader has come; answers by their step
     const isOver = () => this.run !== run;
     const { kinds, marks } = await this.core.call("lesson.open", { name });
     if (isOver()) return false;
@@ -22,11 +24,13 @@ export class Lesson {
     let isNew = false;
     for (const [i, kind] of kinds.entries()) {
       isNew = kind === "nodes" || (isNew && OPENING.includes(kind));
+      const isPast = i < from.step;
+      if (!isPast) place.step = i;
       let step;
       do {
         step = await this.core.call("lesson.next");
         if (isOver()) return false;
-        const tell = await this.show(step, isNew);
+        const tell = await this.show(step, isNew || isPast);
         if (isOver()) return false;
         tell?.();
       } while (!step.done);
@@ -36,8 +40,8 @@ export class Lesson {
       }
       this.panel.progress((i + 1) / kinds.length);
       const isTold = i + 1 < kinds.length && !TEXTS.includes(kinds[i + 1]);
-      if (kind === "ask") await this.panel.choose(step);
-      if (TEXTS.includes(kind) && isTold && !isOver()) await this.panel.read(); // of a question, the verdict
+      if (kind === "ask") place.answers[i] = await this.panel.choose(step, from.answers[i]);
+      if (TEXTS.includes(kind) && isTold && !isPast && !isOver()) await this.panel.read(); // of a question, the verdict
       if (isOver()) return false;
     }
     return true;
@@ -50,12 +54,12 @@ export class Lesson {
   }
 
   // Show a step's text, then its events. Return the function that shows its result.
-  async show(step, isNew) {
+  async show(step, atOnce) {
     if (step.kind === "nodes") this.picture.begin(step.names);
     if (step.kind === "measure") this.picture.plot(step);
     const tell = this.panel.add(step);
     this.picture.add(step.events);
-    if (isNew) this.picture.now();
+    if (atOnce) this.picture.now();
     else await this.picture.arrive();
     return tell;
   }

@@ -1,12 +1,17 @@
 // The lesson panel: scenes below each other, and a button to continue.
 //
 // A scene begins with its text, which moves to the top and stays there while what happens is added below it.
+// The panel never scrolls past a text by itself: what does not fit waits behind the button "More".
 
+import { isForPage } from "./keys.js";
 import { element } from "./screen.js";
 import { failure, seen } from "./seen.js";
 import { pick } from "./language.js";
 
 const TEXTS = ["say", "ask"];
+const AIR = 8; // px between the panel's edge and a row that is scrolled to
+const PADDING = 18; // px at the end of a scene
+const OVERLAP = 48; // px of a text that stay in view, if it is higher than the panel
 
 export class Panel {
   // `course`: see course.js · `picture`: now() jumps to the end, look() shows the logs and returns a drawing
@@ -14,7 +19,12 @@ export class Panel {
     Object.assign(this, { course, picture });
     this.place = element("section", { id: "lesson", className: "card" });
     this.bar = element("div", { className: "bar" });
+    const more = element("button", { text: pick(["More ↓", "往下看 ↓"]), className: "main", onclick: () => this.page() });
+    this.more = element("div", { className: "bar below", hidden: true }, more);
+    this.sizes = new ResizeObserver(() => this.offerMore());
     addEventListener("keydown", event => this.press(event));
+    // A click replaces its button, so the second half of a double click would press the next one.
+    for (const bar of [this.bar, this.more]) bar.addEventListener("click", ignoreSecond, { capture: true });
   }
 
   // All lessons, and which of them are finished.
@@ -49,10 +59,17 @@ export class Panel {
   }
 
   begin(href, back, title) {
-    Object.assign(this, { scene: undefined, question: undefined, before: undefined, drawing: null });
+    Object.assign(this, { scene: undefined, question: undefined, before: undefined, drawing: null, top: 0 });
     this.about = element("small", {});
     this.line = element("i", {});
     this.script = element("div", { className: "script", role: "log", tabIndex: 0 });
+    this.script.onscrollend = () => {
+      this.top = this.script.scrollTop;
+      this.offerMore();
+    };
+    this.sizes.disconnect();
+    this.sizes.observe(this.script);
+    this.offerMore();
     this.place.replaceChildren(
       element(
         "header",
@@ -62,8 +79,14 @@ export class Panel {
       ),
       element("div", { className: "line" }, this.line),
       this.script,
+      this.more,
       this.bar,
     );
+  }
+
+  // Say above a list that a link names something that is not in it.
+  miss(words) {
+    this.script.prepend(element("p", { className: "missing", role: "alert", text: pick(words) }));
   }
 
   // ------------------------------------------------------------------------------------- the steps
@@ -77,9 +100,10 @@ export class Panel {
       this.watch();
     } else if (!TEXTS.includes(this.before)) this.turn();
     this.before = kind;
+    if (kind === "ask") this.drawing = null; // it belongs to the setup, above the question
     if (isText) this.put(element("p", { className: kind, text: pick([text, step.zh]) }));
-    if (kind === "show") this.drawing = this.put(this.picture.look());
-    if (kind === "wait") this.put(element("p", { className: "ran", text: `… ${text}` }));
+    if (kind === "show") this.drawing = this.follow(this.picture.look());
+    if (kind === "wait") this.follow(element("p", { className: "ran", text: `… ${text}` }));
     if (kind === "do" || kind === "do!") return this.run(step);
     return ["expect", "then"].includes(kind) && step.ok ? () => this.tell(step) : undefined;
   }
@@ -88,35 +112,73 @@ export class Panel {
   turn() {
     this.scene = this.script.appendChild(element("article", {}));
     if (this.drawing) this.scene.append(this.drawing);
-    this.script.scrollTo({ top: this.scene.offsetTop });
+    this.scroll(this.scene.offsetTop);
   }
 
   put(row) {
     if (!this.scene) this.turn();
     this.scene.insertBefore(row, this.drawing);
-    const { script } = this;
-    const hidden = row.getBoundingClientRect().bottom + 16 - script.getBoundingClientRect().bottom;
-    const top = Math.max(this.scene.offsetTop, script.scrollTop + hidden);
-    if (top > script.scrollTop) script.scrollTo({ top });
+    this.offerMore();
+    return row;
+  }
+
+  // Add a row, and bring it into view. Only for what happens after the reader has gone on.
+  follow(row) {
+    this.put(row);
+    this.scroll(Math.max(this.top, this.extent(row).bottom + PADDING - this.script.clientHeight));
     return row;
   }
 
   run(step) {
     const row = element("p", { className: "ran" }, element("code", { text: `zraft ${step.text}` }));
-    this.put(row);
+    this.follow(row);
     const refused = failure(step);
     const text = refused || step.told;
-    return () => text && row.append(element("span", { className: refused ? "no" : "", text }));
+    return () => {
+      if (text) row.append(element("span", { className: refused ? "no" : "", text }));
+      this.follow(row); // it may have grown
+    };
   }
 
   // The observed result, with the expectation behind it.
   tell(step) {
     const expected = element("code", { text: step.text });
-    this.put(element("details", { className: "seen" }, element("summary", { text: seen(step) }), expected));
+    this.follow(element("details", { className: "seen" }, element("summary", { text: seen(step) }), expected));
   }
 
   progress(part) {
     this.line.style.width = `${100 * part}%`;
+  }
+
+  // ------------------------------------------------------------------------------------- scrolling
+
+  // `top` is where the scrolling ends, also while it is under way.
+  scroll(top) {
+    const { script } = this;
+    this.top = Math.min(top, script.scrollHeight - script.clientHeight);
+    script.scrollTo({ top });
+    this.offerMore();
+  }
+
+  extent(row) {
+    const { top, bottom } = row.getBoundingClientRect();
+    const origin = this.script.getBoundingClientRect().top - this.script.scrollTop;
+    return { top: top - origin, bottom: bottom - origin };
+  }
+
+  // The first row of the scene that ends below the panel.
+  get hiddenRow() {
+    const end = this.top + this.script.clientHeight + 1;
+    return [...(this.scene?.children ?? [])].find(row => row.checkVisibility() && this.extent(row).bottom > end);
+  }
+
+  offerMore() {
+    this.more.hidden = !this.hiddenRow;
+  }
+
+  page() {
+    const row = this.extent(this.hiddenRow).top - AIR;
+    this.scroll(row > this.top + AIR ? row : this.top + this.script.clientHeight - OVERLAP);
   }
 
   // ------------------------------------------------------------------------------------ the reader
@@ -126,8 +188,8 @@ export class Panel {
     return new Promise(done => this.offer(pick(["Continue", "继续"]), done));
   }
 
-  // Wait for an answer, and say whether it was the right one.
-  choose({ choices, answer }) {
+  // Wait for an answer, unless one is `given`, and say whether it was the right one. Return its key.
+  choose({ choices, answer }, given) {
     this.bar.replaceChildren(element("span", { text: pick(["What do you think?", "你认为呢？"]) }));
     return new Promise(done => {
       const buttons = choices.map(({ key, en, zh }) =>
@@ -149,11 +211,12 @@ export class Panel {
           key === answer
             ? ["Yes. Watch:", "对。请看："]
             : ["Not quite. Watch why:", "不完全对。看看为什么："];
-        this.put(element("p", { className: "verdict", text: pick(words) }));
-        done();
+        this.follow(element("p", { className: "verdict", text: pick(words) }));
+        done(key);
       };
       this.question = { keys: choices.map(choice => choice.key), decide };
       this.put(element("div", { className: "answers", role: "group" }, ...buttons));
+      if (given) decide(given);
     });
   }
 
@@ -166,17 +229,17 @@ export class Panel {
   }
 
   press(event) {
-    if (event.ctrlKey || event.metaKey || event.altKey || !this.place.offsetParent) return;
+    if (!isForPage(event) || !this.place.offsetParent) return;
     if (this.question?.keys.includes(event.key)) this.question.decide(event.key);
     else if (event.key === "Enter" && !event.target.closest("button, a, summary, textarea")) {
-      this.bar.querySelector("button, a")?.click();
+      (this.more.hidden ? this.bar : this.more).querySelector("button, a")?.click();
     }
   }
 
   // ---------------------------------------------------------------------------------------- the end
 
   fail(step) {
-    this.put(
+    this.follow(
       element("p", {
         className: "ran no",
         text: pick([`This did not happen: ${step.text}`, `这没有发生：${step.text}`]),
@@ -189,7 +252,9 @@ export class Panel {
     this.course.finish(lesson.name);
     const text = pick(["Read more about this idea", "进一步了解这个概念（英文）"]);
     const link = element("a", { href: `concepts/${lesson.page}.html`, target: "_blank", text });
-    this.put(element("p", { className: "more" }, link));
+    const row = element("p", { className: "more" }, link);
+    if (TEXTS.includes(this.before)) this.put(row);
+    else this.follow(row);
     this.end();
   }
 
@@ -205,4 +270,10 @@ export class Panel {
       element("a", { className: "main", ...link }),
     );
   }
+}
+
+function ignoreSecond(click) {
+  if (click.detail !== 2) return;
+  click.preventDefault();
+  click.stopPropagation();
 }

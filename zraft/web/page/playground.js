@@ -17,19 +17,28 @@ const LOAD_MS = 30_000; // after this, a download may have stalled
 const core = new Core();
 
 // `opening`: how its cluster was made (`setup`), its `names`, and what happened first.
-function playground({ setup, names, from, now_ms: recorded, events: opening }) {
+// `place`: an earlier one, to go on from: the `actions` so far, and the moment `at`.
+function playground({ setup, names, from, now_ms: recorded, events: opening }, place) {
   let known = recorded;
-  const take = ({ events, now_ms: now }) => {
-    known = now;
-    return [...events, { event: "time.passed", t: now }];
+  let actions = place?.actions ?? [];
+  let now; // returns the moment that is shown
+  const take = ({ events, now_ms: t }) => {
+    known = t;
+    return [...events, { event: "time.passed", t }];
   };
   const ready = Promise.all([
     core.call("playground.start", setup),
-    core.call("playground.run", { until_ms: recorded }), // before the first click
+    ...actions.map(action => core.call("playground.act", action)),
+    core.call("playground.run", { until_ms: place ? place.at + AHEAD_MS : recorded }), // before the first click
   ]);
   const source = {
     names,
     from,
+    at: place?.at,
+    get place() {
+      if (place && source.waiting) return place;
+      return actions.length ? { actions, at: Math.floor(now()) } : undefined; // the opening needs no core
+    },
     scale: SCALE,
     scripted: true,
     can: { act: true, fork: true },
@@ -38,7 +47,8 @@ function playground({ setup, names, from, now_ms: recorded, events: opening }) {
     waiting: pick(["waits for the core, which is loading …", "等待核心加载 …"]),
     short: pick(["playground", "试验场"]),
     async *events(moment) {
-      yield opening;
+      now = moment;
+      yield place ? (await ready).flatMap(take) : opening;
       await ready;
       if (moment() === Infinity) return; // the core belongs to another view now
       source.waiting = undefined;
@@ -50,9 +60,11 @@ function playground({ setup, names, from, now_ms: recorded, events: opening }) {
       }
     },
     async fork(command, at) {
+      const action = { at_ms: at, command: command.replace("zraft ", "") };
+      actions = [...actions.filter(one => at > from && one.at_ms <= at), action];
       try {
         const [done, next] = await Promise.all([
-          core.call("playground.act", { at_ms: at, command: command.replace("zraft ", "") }),
+          core.call("playground.act", action),
           core.call("playground.run", { until_ms: at + AHEAD_MS }),
         ]);
         return { ...done, events: [...done.events, ...take(next)] };
@@ -65,7 +77,12 @@ function playground({ setup, names, from, now_ms: recorded, events: opening }) {
 }
 
 const told = name => JSON.parse($(name).textContent);
-const home = () => start(playground(told("opening"))).catch(fail);
+
+function home(place) {
+  const source = playground(told("opening"), place);
+  start(source).catch(fail);
+  return source;
+}
 
 function fail({ message }) {
   showFailure(pick([`The core does not run: ${message}`, `核心无法运行：${message}`]));

@@ -37,7 +37,8 @@ export function applyPreferences(options) {
     onclick() {
       keep("lang", pick(["zh", "en"]));
       options.set("lang", pick(["zh", "en"]));
-      location.search = options;
+      history.replaceState(history.state, "", `?${options}${location.hash}`); // a page may keep its place in the state
+      location.reload();
     },
   });
   for (const one of document.querySelectorAll("[data-zh]")) {
