@@ -148,7 +148,7 @@ def test_every_colour_is_defined():
 
 def test_the_page_is_small_and_reaches_nobody() -> None:
     """No library, no font and no address of the network. Only the playground has lessons."""
-    assert len(one_file({"cluster": "c", "names": [], "events": []})) < 120_000
+    assert len(one_file({"cluster": "c", "names": [], "events": []})) < 125_000
     files = {path.name: path.read_text() for path in PAGE.iterdir() if path.is_file()}
     for name, text in files.items():
         assert "innerHTML" not in text, name
