@@ -79,8 +79,7 @@ export class Panel {
       ),
       element("div", { className: "line" }, this.line),
       this.script,
-      this.more,
-      this.bar,
+      element("div", { className: "bars" }, this.more, this.bar),
     );
   }
 
@@ -269,6 +268,7 @@ export class Panel {
       element("span", { text: pick(words) }),
       element("a", { className: "main", ...link }),
     );
+    this.offerMore(); // a long title takes a line from the text
   }
 }
 
