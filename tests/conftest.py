@@ -54,7 +54,7 @@ if sys.platform == "darwin":
 
 # Or a test without a home of its own would find the developer's cluster `default`, and settings.
 HOME = tempfile.TemporaryDirectory(prefix="zt")
-os.environ.update(XDG_STATE_HOME=HOME.name, XDG_CONFIG_HOME=HOME.name)
+os.environ.update(XDG_STATE_HOME=HOME.name, XDG_CONFIG_HOME=HOME.name, XDG_CACHE_HOME=HOME.name)
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts what it runs in the background like this, and every child would inherit it:

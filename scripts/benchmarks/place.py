@@ -51,6 +51,7 @@ class Place(NamedTuple):
     def environ(self) -> dict[str, str]:
         """Return the environment of clusters that live here."""
         kept = {key: value for key, value in os.environ.items() if not key.startswith("ZRAFT_")}
+        kept["XDG_CACHE_HOME"] = str(self.data / "cache")
         return {**kept, "ZRAFT_HOME": str(self.data / "h"), "XDG_RUNTIME_DIR": str(self.sockets)}
 
     def make(self, name: str) -> Path:

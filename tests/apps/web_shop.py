@@ -35,6 +35,7 @@ class WebShop:
         self._stack = ExitStack()
         self.client = self._stack.enter_context(cluster.client(timeout=PATIENCE_S))
         self._shared = SharedCluster(self.client)
+        self._stack.callback(self._shared.close)
         self._processes = {}
 
     def __enter__(self):

@@ -252,7 +252,7 @@ def _host(base: Path, number: int, network: Network, environ: Mapping[str, str])
         if key == "ZRAFT_TEST_RUN" or not key.startswith(("ZRAFT_", "XDG_"))
     }
     own |= {"XDG_STATE_HOME": str(directory / "state"), "XDG_RUNTIME_DIR": str(directory / "run")}
-    own |= {"NO_COLOR": "1", **environ}
+    own |= {"XDG_CACHE_HOME": str(directory / "cache"), "NO_COLOR": "1", **environ}
     return Host(name, f"10.77.0.{number + 1}", directory, network, own)
 
 

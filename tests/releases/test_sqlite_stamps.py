@@ -70,6 +70,7 @@ class Story:
         self.environ = place.environ | {"ZRAFT_CLUSTER": cluster.name}
         self.client = stack.enter_context(cluster.client(timeout=60, once=True))
         self.shared = SharedCluster(self.client)
+        stack.callback(self.shared.close)
         self.programs = {"a": [sys.executable], "b": [sys.executable], "old": python(old_source)}
         self.writers, self.commits, self.outcomes, self.compacted = {}, [], set(), 0
 

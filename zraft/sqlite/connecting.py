@@ -160,12 +160,12 @@ def _replace(key: Path | str, old: SharedCluster | None, new: SharedCluster) -> 
         if is_first:
             _clusters[key] = new
     if unused := old if is_first else new:
-        unused.client.close()
+        unused.close()
 
 
 def _close(key: Path | str) -> None:
     if cluster := _clusters.pop(key, None):
-        cluster.client.close()
+        cluster.close()
 
 
 def import_command(name: str, file: str, cluster: str | None) -> str:

@@ -75,6 +75,7 @@ def shell(request: pytest.FixtureRequest) -> Iterator[Shell]:
     environ |= STEADY | {
         "ZRAFT_HOME": str(root / "h"),
         "XDG_RUNTIME_DIR": str(root / "run"),
+        "XDG_CACHE_HOME": str(root / "cache"),
         "NO_COLOR": "1",
     }
     shell = Shell(environ, request.param)

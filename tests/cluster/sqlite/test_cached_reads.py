@@ -52,7 +52,8 @@ def other(name, monkeypatch):
     with zraft.Client() as client:
         made = Other(client, name)
         made.run("CREATE TABLE t AS SELECT 0 AS v")
-        yield made
+        with closing(made.cluster):
+            yield made
 
 
 @pytest.fixture
@@ -92,7 +93,8 @@ def test_rule_2_each_kind_of_answer_voids_the_check(db, other, source):
 def test_a_counter_under_a_lock_stays_exact(name, other):
     @cached_reads()
     def count(_):
-        with zraft.Client() as client, Other(client, name).connect() as db:
+        process = Other(client := zraft.Client(), name)
+        with closing(process.cluster), process.connect() as db:
             for _ in range(8):
                 one(db)
                 with client.lock("counter"):

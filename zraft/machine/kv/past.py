@@ -5,7 +5,9 @@ is pinned, and read through its `Difference`. Until that is complete, each page 
 towards it, and comes from the history.
 """
 
+import struct
 from collections.abc import Iterator
+from itertools import islice
 from typing import NamedTuple
 
 from zraft.machine.base import CommandError
@@ -74,6 +76,13 @@ def page_at(keys: Keyspace, history: History, query: Range, revision: int) -> Pa
     if found.more:
         pin(keys, query, revision)
     return found
+
+
+def hashes_until(keys: Keyspace, query: Range, revision: int) -> bytes:
+    """Return the hash of each current key of a page, or 0 if it was put after a revision."""
+    items = map(keys.items.__getitem__, islice(keys.range(query.start, query.end), _most(query)))
+    hashes = [item[5] if item[2] <= revision else 0 for item in items]
+    return struct.pack(f">{len(hashes)}Q", *hashes)
 
 
 def _pinned_page(query: Range, difference: Difference) -> Page:

@@ -26,6 +26,7 @@ The client returns these classes, after recording which node answered (`Answer`)
 means "no" or "nothing" is false.
 """
 
+import struct
 from typing import Any, Literal, NamedTuple
 
 import msgpack
@@ -146,6 +147,13 @@ class RangeResult(Answer, frozen=True):
 
     def __bool__(self) -> bool:
         return bool(self.items)
+
+
+class HashesResult(Answer, frozen=True):
+    """The hashes of a page of a range, in the order of their keys."""
+
+    revision: int
+    hashes: tuple[int, ...]
 
 
 class CompactResult(Answer, frozen=True):
@@ -389,6 +397,14 @@ def decode_range_result(data: bytes) -> RangeResult:
     """Return the content of `[revision, [item, …], total, more]`; DecodeError."""
     fields = _result(data, 4)
     return _page(fields[0], fields[1:])
+
+
+def decode_hashes_result(data: bytes) -> HashesResult:
+    """Return the content of `[revision, hashes]`; DecodeError."""
+    revision, packed = _result(data, 2)[:2]
+    if type(packed) is not bytes or len(packed) % 8:
+        raise DecodeError("hashes have eight bytes each")
+    return HashesResult(revision, struct.unpack(f">{len(packed) // 8}Q", packed))
 
 
 def decode_set_result(data: bytes) -> SetResult:
