@@ -70,6 +70,7 @@ def tidy_only_what_others_have_left(self, tidy=Writer.tidy):
 if __name__ == "__main__":
     if "UNTIDY" in os.environ:
         Writer.tidy = tidy_only_what_others_have_left
+        Writer._free_blocks = lambda _: set()  # or hardly any block would wait in `bn/`
     for argument in sys.argv[1:]:
         name, _, steps = argument.partition(":")
         check_and_go_on(name, int(steps))

@@ -154,6 +154,19 @@ def test_the_recent_commits_are_those_that_follow_a_state_in_the_history(story, 
     assert (listed(9), listed(2)) == ((commits, 5), (commits[3:], 5))
 
 
+@pytest.mark.parametrize("hinted_blocks", [10, 4096])
+def test_a_large_commit_into_free_pages_has_its_size_and_the_states_before_it(
+    story, site, monkeypatch, hinted_blocks
+):
+    monkeypatch.setattr(writer, "MAX_HINT_BLOCKS", hinted_blocks)
+    story.commit(20, "UPDATE t SET v = zeroblob(700000)")
+    story.commit(30)
+    story.commit(40, f"UPDATE t SET v = {LARGE}")
+    ((_, size),), _ = recent_commits(database_in(site.process(), "db"), 1)
+    assert 600_000 <= size < 620_000
+    assert (story.before(30)[0], story.before(40)[0]) == (bytes(700000), 30)
+
+
 def test_a_large_commit_counts_from_its_deciding_write_and_a_failed_one_never(story, site):
     process = site.process()
     story.set_clock(15)

@@ -166,6 +166,11 @@ UNDONE = {
         "UPDATE a SET w = w || 1",
         LATER,
     ),
+    "a large commit into free pages": (
+        KEYED + "CREATE TABLE old AS SELECT zeroblob(2000000); DROP TABLE old",
+        "UPDATE a SET w = zeroblob(300000)",
+        LATER,
+    ),
     "two tables that swap names": (
         'CREATE TABLE "a" (v); CREATE TABLE "b" (v); INSERT INTO a VALUES (1)',
         "ALTER TABLE a RENAME TO x; ALTER TABLE b RENAME TO a; ALTER TABLE x RENAME TO b",
