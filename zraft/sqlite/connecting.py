@@ -147,7 +147,7 @@ def shared_cluster(name: str | None) -> SharedCluster:
         # Not the name: it stands for another cluster once the access file or the home has changed.
         key = name if "://" in name else cluster_dir(name, os.environ)
         while (known := _clusters.get(key)) is None or known.is_gone:
-            _replace(key, known, SharedCluster(Client(name, lazy=True)))
+            _replace(key, known, SharedCluster(Client(name, lazy=True), reports_slowness=True))
             redirection.after_test_of(name, partial(_close, key))
     except ZraftError as error:
         raise translate(errors.cannot_open(str(error))) from error

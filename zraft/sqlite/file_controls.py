@@ -26,3 +26,5 @@ class Query:
     """
 
     is_starting = False
+    slow: tuple[str, str] | None = None
+    """The other way: a database, and what was slow in its transaction that has just ended."""

@@ -14,7 +14,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 ROWS = 400
 PRELUDE = """
-import glob, os, sys, zraft.sqlite
+import glob, logging, os, sys, zraft.sqlite
+logging.disable()  # a busy machine makes transactions slow
 from zraft.sqlite.store import slots
 slots.SPARE_BYTES = 0
 def connect():
