@@ -15,6 +15,8 @@ import apsw
 
 from zraft.errors import ZraftError
 
+_LruCache: Any = type(lru_cache(maxsize=0)(max))
+
 _REFUSALS = (apsw.BusyError, apsw.LockedError, apsw.ReadOnlyError, apsw.CantOpenError)
 """These come before anything has changed, and SQLite expects them."""
 
@@ -24,7 +26,9 @@ class Calls:
 
     def __init__(self, explain: Callable[[ZraftError], apsw.Error]) -> None:
         self._explain = explain
-        self._begin = lru_cache(maxsize=0)(self._run)  # it only counts its misses, and does so in C
+        # It only counts its misses, and does so in C. Each read of a page asks for them, so `max`
+        # stands in for the slow named tuple of `cache_info`, whose other numbers stay 0.
+        self._begin = _LruCache(self._run, 0, False, max)
         self._ended = 0
 
     def counted(self, function: Callable[..., Any]) -> Callable[..., Any]:
@@ -34,7 +38,8 @@ class Calls:
     @property
     def failures(self) -> int:
         """How many calls have failed so far. Ask from within a call."""
-        return self._begin.cache_info().misses - 1 - self._ended
+        begun: int = self._begin.cache_info()
+        return begun - 1 - self._ended
 
     def _run(self, function: Callable[..., Any], *arguments: Any) -> Any:
         try:

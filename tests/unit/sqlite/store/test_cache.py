@@ -96,6 +96,14 @@ def test_after_a_gap_one_listing_proves_the_blocks_that_have_not_changed(site, i
     assert read_anew(site) == (1, 0)
 
 
+def test_a_scan_does_not_read_ahead_over_blocks_that_the_host_has(site, idle, monkeypatch):
+    site.connect().execute("UPDATE wide SET v = 1 WHERE rowid < 6 OR rowid % 20 = 0")
+    fetched = []
+    monkeypatch.setattr(slots.Slots, "put", lambda _, blocks, *__: fetched.extend(blocks))
+    assert read_anew(site)[0] == 12
+    assert 12 <= len(fetched) < 40
+
+
 @pytest.mark.parametrize("refuses", ["stale", "all"], ids=["behind", "0.15.0"])
 def test_a_node_that_refuses_the_listing_fails_no_query(site, idle, refuses):
     site.connect().execute("UPDATE wide SET v = 1 WHERE rowid = 7")
@@ -241,7 +249,7 @@ def test_rule_6_a_saved_map_with_an_entry_of_an_earlier_one_is_refused(site, idl
 
 
 @pytest.mark.parametrize(
-    "call", ["os.open", "os.pread", "os.pwrite", "os.fstatvfs", "os.ftruncate", "fcntl.flock"]
+    "call", ["os.open", "os.pread", "os.pwritev", "os.fstatvfs", "os.ftruncate", "fcntl.flock"]
 )
 def test_rule_7_a_failing_disk_fails_no_query(site, call):
     def fail(*_, **__):
