@@ -17,7 +17,7 @@ from scripts.benchmarks import (
 )
 from scripts.benchmarks.command import run
 from scripts.benchmarks.compare import command as compare
-from scripts.benchmarks.sqlite import pages, size, speed
+from scripts.benchmarks.sqlite import large, pages, size, speed
 from scripts.benchmarks.tasks import command as tasks
 from tests.support import newest_etcd
 
@@ -34,6 +34,7 @@ def main() -> int:
         ("sqlite", speed, "reads and commits of zraft.sqlite, beside dqlite and PostgreSQL"),
         ("sqlite-pages", pages, "pages of Django and SQLAlchemy, beside a file and PostgreSQL"),
         ("sqlite-size", size, "time and memory of zraft.sqlite with 20 MB and 500 MB"),
+        ("sqlite-large", large, "processor time of a large database, beside a local file's"),
         ("tasks", tasks, "cold reads, large writes and long loops, beside another release"),
         ("watch", watch, "delay of events, and what watchers cost the nodes"),
         ("etcd-watches", etcd_watches, "processor time of 10,000 watches, beside etcd's"),

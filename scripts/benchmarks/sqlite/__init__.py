@@ -6,6 +6,9 @@ pages       `bench sqlite-pages`: whole pages of Django and SQLAlchemy
 sites       its processes, one for each contender
 shop/       the application that they run
 size        `bench sqlite-size`: time and memory, for large databases
+large       `bench sqlite-large`: scans and lookups in a large database, beside a local file
+mailbox     its database and statements
+statements  the process that runs them
 servers     dqlite and PostgreSQL
 timing      the time of a call, and the ratio of two contenders
 """

@@ -53,19 +53,19 @@ class Contender:
 
     def measure_idle_nodes(self):
         pids = [node["pid"] for node in self._nodes()]
-        began_cpu_s, began_s = _settled_cpu_s(pids), time.monotonic()
+        began_cpu_s, began_s = settled_cpu_s(pids), time.monotonic()
         time.sleep(1)
-        self._idle_share = (_settled_cpu_s(pids) - began_cpu_s) / (time.monotonic() - began_s)
+        self._idle_share = (settled_cpu_s(pids) - began_cpu_s) / (time.monotonic() - began_s)
 
     def measure(self, task):
         """Return a task's result and cost. It pays only for the snapshots that it causes alone."""
         self.zraft("snapshot", "take", "all", "--quiet", "--timeout", "120s")
         nodes = self._nodes()
         pids = [self.program.pid, *(node["pid"] for node in nodes)]
-        began_cpu_s, began_s = _settled_cpu_s(pids), time.monotonic()
+        began_cpu_s, began_s = settled_cpu_s(pids), time.monotonic()
         result = task()
         wall_s = time.monotonic() - began_s
-        cpu_s = _settled_cpu_s(pids) - began_cpu_s
+        cpu_s = settled_cpu_s(pids) - began_cpu_s
         cpu_s -= self._idle_share * (time.monotonic() - began_s)
         return result, Cost(cpu_s, wall_s, _term(self._nodes()) - _term(nodes))
 
@@ -78,7 +78,7 @@ def _term(nodes):
     return max(node["term"] for node in nodes)
 
 
-def _settled_cpu_s(pids):
+def settled_cpu_s(pids):
     used_ns = threads_cpu_ns(pids)
     while True:
         time.sleep(SETTLE_S)
