@@ -11,9 +11,10 @@ import pytest
 
 from tests.support.sqlite_bench import KEYS, LARGE, Site, fill, one
 from zraft.errors import InvalidCommand
+from zraft.machine.kv import txn
 from zraft.machine.kv.keyspace import item_hash
 from zraft.sqlite.admin.catalog import database_in, summary
-from zraft.sqlite.store import block_map, shared_files, slots, writer
+from zraft.sqlite.store import block_map, layout, shared_files, slots, writer
 from zraft.sqlite.store.layout import BLOCK_BYTES, State
 from zraft.sqlite.store.slots import FIRST_SLOT, SLOT_BYTES
 
@@ -87,6 +88,30 @@ def test_a_large_commit_leaves_a_hint_too(site, idle):
     assert one(db, SUM) == 0
     assert len(idle.requests) < 5
     assert not any(request.lists_hashes for request in idle.requests)
+
+
+def test_a_process_that_has_missed_more_than_a_page_of_hints_takes_the_saved_map(
+    site, idle, monkeypatch
+):
+    db, writing = idle.connect(), site.connect()
+    monkeypatch.setattr(txn, "MAX_PAGE_ITEMS", 5)
+    for _ in range(12):
+        writing.execute("UPDATE wide SET v = v + 1 WHERE rowid = 7")
+    idle.kinds()
+    assert one(db, SUM) == 12
+    assert sum(KEYS.blocks in request.body for request in idle.requests) <= 3
+
+
+def test_a_larger_database_keeps_more_hints(site, monkeypatch):
+    for module in layout, writer:
+        monkeypatch.setattr(module, "KEPT_HINTS", 4)
+    db, counts = site.connect(), []
+    for sql in f"UPDATE t SET v = {LARGE}", "UPDATE t SET v = 0; VACUUM":
+        db.executescript(sql)
+        for version in range(12):
+            db.execute(f"PRAGMA user_version = {version + 1}")
+        counts.append(site.kv.count(KEYS.hints))
+    assert counts == [148 // layout.BLOCKS_PER_KEPT_HINT, 4]
 
 
 def test_after_a_gap_one_listing_proves_the_blocks_that_have_not_changed(site, idle):
