@@ -63,8 +63,8 @@ async def async_value(engine, sql="SELECT v FROM t"):
         ("/shop?cluster=a&cluster=b", "more than once"),
         ("/shop?for_update=ture", "must be true or false, not 'ture'"),
         ("", "names no database"),
-        ("//srv/app.db", "zraft sqlite import app /srv/app.db"),
-        ("/./app.db", "zraft sqlite import app ./app.db"),
+        ("//srv/app.db", "zraft -C default sqlite import app /srv/app.db"),
+        ("/./app.db", "zraft -C default sqlite import app ./app.db"),
     ],
 )
 def test_rule_1_what_would_be_ignored_is_refused(driver, rest, complaint):
