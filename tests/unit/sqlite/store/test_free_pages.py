@@ -1,5 +1,7 @@
 """A large commit writes straight into free pages, and no earlier state notices."""
 
+import zlib
+
 import pytest
 
 from tests.support.sqlite_bench import KEYS, error_of, one
@@ -74,3 +76,18 @@ def test_the_next_writer_erases_what_a_dead_one_has_staged(site):
     assert stored_bytes(site) > before + 400_000
     site.connect(timeout=20).execute("UPDATE t SET v = 1")
     assert (stored_bytes(site) < before + 1000, site.rows()) == (True, [(1,)])
+
+
+def test_a_damaged_free_list_does_not_keep_a_dead_writers_state(site):
+    """Otherwise an interrupted import over a damaged database could never be repeated."""
+    free_pages(site)
+    process = site.process()
+    process.at(lambda request: request.state == State.STAGING, process.cut_off, nth=3)
+    error_of(process.connect().execute, INSERT)
+    items = site.items()
+    trunk = int.from_bytes(zlib.decompress(items[KEYS.block(0)])[32:36]) - 1
+    with site.kv.txn() as t:
+        t.then.put(KEYS.block(trunk), b"junk")
+        t.then.put(KEYS.head, items[KEYS.head])
+    site.process("another host").connect(timeout=20).execute("UPDATE t SET v = 1")
+    assert site.head().state == State.CLEAN
