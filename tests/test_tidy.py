@@ -45,6 +45,8 @@ BANNED_BUT_HERE = {
     ("zraft/cluster/backup/continuous/background.py", "queue"): "the same",
     ("tests/support/faulty_s3.py", "threading"): "the same",
     ("tests/cluster/backups/test_rules.py", "threading"): "the same",
+    ("zraft/cluster/backup/continuous/full_backup.py", "concurrent"): "records flow meanwhile",
+    ("scripts/bench_backups.py", "concurrent"): "it watches the copy while a commit waits",
     ("zraft/client/recipes/turnstile.py", "threading"): "threads that share a lock object",
     ("tests/cluster/client/test_shared_client.py", "threading"): "threads that share a client",
     ("tests/cluster/versions/test_upgrade.py", "concurrent"): "a command waits for a voter",

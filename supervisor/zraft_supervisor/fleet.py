@@ -19,7 +19,7 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.cluster.backup.last_backup import backup_age_ms
+from zraft.cluster.backup.last_backup import backup_age_ms, kept_copy
 from zraft.cluster.connect.supervisors.ownership import (
     LoadState,
     Owner,
@@ -590,6 +590,7 @@ class Fleet:
             start_warning=self.start_warning,
             recent_crashes=process.recent_crashes.within_hour(now_ms),
             backup_age_ms=backup_age_ms(self._directory),
+            copy=kept_copy(self._directory),
             faults=self.faults_of(node.name),
         )
 

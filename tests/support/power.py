@@ -12,7 +12,7 @@ DAMAGES = {
 
 SYNCED = {
     *("cluster.toml", "host.key", "known.json", "names.json", "web.json"),
-    *("state.json", "faults.json", "backup.json", "moved"),
+    *("state.json", "faults.json", "backup.json", "copy.json", "moved"),
     *("member.json", "boot.json", "promise.json", "mark", "watermarks", "rot.json"),
     "tokens.json",
 }

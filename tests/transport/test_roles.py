@@ -22,6 +22,7 @@ from zraft.protocol.client import Consistency, Flag, Request
 from zraft.protocol.node import (
     ControlDone,
     ControlFailure,
+    GetRights,
     Introduce,
     NodeReply,
     NodeRequest,
@@ -159,6 +160,7 @@ def test_hosts_and_administrators_may_give_orders(door: Door) -> None:
     for role, request in (
         (Role.CLIENT, Stop()),
         (Role.READER, Stop()),
+        (Role.CLIENT, GetRights()),  # the answer has the hashes of passwords
         (Role.JOIN, Stop()),
         (Role.JOIN, Whoami()),
     ):

@@ -316,6 +316,10 @@ class TakeSnapshot(msgspec.Struct, tag="take-snapshot", frozen=True):
     """Snapshot all that is applied. `Accepted` has the index that the file will cover at least."""
 
 
+class GetRights(msgspec.Struct, tag="rights", frozen=True):
+    """Ask for the access keys and the users, which a continuous copy stores when they change."""
+
+
 class GetClasses(msgspec.Struct, tag="classes", frozen=True):
     """Ask what the log has recorded about each class in force, to check new code against it."""
 
@@ -376,6 +380,7 @@ NodeRequest = (
     | Introduce
     | TransferLeadership
     | TakeSnapshot
+    | GetRights
     | GetClasses
     | HoldClasses
     | ReleaseClasses
@@ -441,6 +446,17 @@ class KnownReply(msgspec.Struct, tag="known-reply", frozen=True):
 
     known: KnownMembers
     has_had_keys: bool = False  # also if all were revoked
+
+
+class RightsReply(msgspec.Struct, tag="rights-reply", frozen=True, kw_only=True):
+    """The answer to `GetRights`. All of it is as of the applied entry `index`."""
+
+    index: int
+    revision: int
+    log_time_ms: int
+    level: tuple[int, str]
+    access: bytes  # the chunks of these two sections of a snapshot
+    users: list[bytes]
 
 
 class LoggedClass(msgspec.Struct, frozen=True):
@@ -670,5 +686,6 @@ NodeReply = (
     | FaultsSet
     | JoinReply
     | KnownReply
+    | RightsReply
     | LoggedClasses
 )

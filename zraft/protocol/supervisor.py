@@ -110,6 +110,13 @@ class GatewayRow(msgspec.Struct, frozen=True, kw_only=True):
         return UNUSABLE_FILE in self.message
 
 
+class KeptCopy(msgspec.Struct, frozen=True):
+    """What a host has last heard from `backup follow`."""
+
+    age_ms: int
+    every_ms: int  # how often the copy is to grow
+
+
 class NodeRow(msgspec.Struct, frozen=True, kw_only=True):
     """The status of a node's process as the supervisor sees it, without any Raft state."""
 
@@ -134,6 +141,7 @@ class NodeRow(msgspec.Struct, frozen=True, kw_only=True):
     inodes_used_percent: int | None = None
     recent_crashes: int | None = None  # within an hour, and since an operator last started it
     backup_age_ms: int | None = None  # None: its host knows of no backup
+    copy: KeptCopy | None = None
     faults: dict[str, str] = {}  # the kinds of the faults of its disk and clock, by id
     disk_error: str = ""  # of the last trial write to its disk: "EROFS"
     disk_wait_ms: int = 0  # for how long the current trial write has not returned
@@ -286,6 +294,7 @@ class RecordBackup(msgspec.Struct, tag="record-backup", frozen=True):
 
     index: Annotated[int, msgspec.Meta(ge=0)]
     age_ms: Annotated[int, msgspec.Meta(ge=0, le=1 << 42)]
+    every_ms: Annotated[int, msgspec.Meta(ge=0)] = 0  # of a continuous copy: how often it grows
 
 
 class Retire(msgspec.Struct, tag="retire", frozen=True):

@@ -3,13 +3,17 @@
 import contextlib
 from types import SimpleNamespace
 
+from tests.cluster.harness import wait_until
 from tests.support.restores import RecordingReporter
 from zraft import Client, clock
-from zraft.cluster.backup.continuous import chains, follow
+from zraft.cluster.backup.continuous import chains, changes, follow, full_backup
 from zraft.cluster.backup.continuous.changes import ChainEnded
 from zraft.cluster.backup.continuous.destinations import open_destination
 from zraft.cluster.backup.continuous.fetch import FetchSpec, fetch
+from zraft.cluster.backup.continuous.rights import rights_in
 from zraft.cluster.backup.fold import store_reader
+from zraft.machine.authorized_keys import KeyTable
+from zraft.machine.rights.table import UserTable
 from zraft.storage.backups import open_backup, read_sections
 
 DAY_MS = 86_400_000
@@ -25,8 +29,8 @@ class Clock:
             wall_time_ns=lambda: clock.wall_time_ns() + self.ahead_ms * 10**6,
             pause=self.advance,
         )
-        monkeypatch.setattr(follow, "clock", fake)
-        monkeypatch.setattr(chains, "clock", fake)
+        for module in (follow, chains, changes, full_backup):
+            monkeypatch.setattr(module, "clock", fake)
 
     def advance(self, ms):
         self.ahead_ms += ms
@@ -55,8 +59,12 @@ class Driven:
         self.follower = follow.Follower(spec, RecordingReporter(), self.events.append)
 
     def round(self, after_ms=10_000):
+        """Run a round. If it begins a full backup, also run the one that takes that over."""
         self._time.advance(after_ms)
-        return self.follower.run_round()
+        file = self.follower.run_round()
+        if full := self.follower.full_backup:
+            full.pruned.result()
+        return self.follower.run_round() if self.follower.has_news else file
 
     @property
     def endings(self):
@@ -84,10 +92,29 @@ def fetched(dest, path, **fields):
     items = [row for rows in reader.items() for row in rows]
     reader.skip_history(lambda _key: None)
     ttls_ms = {lease: ttl_ms for lease, ttl_ms, *_ in reader.lease_rows()}
+    backup = open_backup(path)
+    rights = rights_in(backup)
     path.unlink()
-    return SimpleNamespace(result=result, items=items, ttls_ms=ttls_ms)
+    return SimpleNamespace(
+        result=result,
+        meta=backup.meta,
+        items=items,
+        ttls_ms=ttls_ms,
+        level=rights.level[0],
+        keys=KeyTable.thaw([rights.access]),
+        users=UserTable.thaw(rights.users),
+    )
 
 
 def stored(client, revision=0):
     """Return the items of a store, in the form of `fetched`."""
     return [tuple(item) for item in client.kv.scan(revision=revision)]
+
+
+def wait_for_copy(dest, revision, follower):
+    def is_there():
+        assert follower.poll() is None, follower.stderr.read().decode()
+        found = chains.chains_in(open_destination(str(dest)).paths())
+        return any(chain.last.revision >= revision for chain in found) or None
+
+    wait_until(f"the copy has revision {revision}", is_there, timeout_ms=120_000)

@@ -3,6 +3,7 @@
 import contextlib
 import errno
 import os
+import random
 import shutil
 import stat
 import threading
@@ -24,19 +25,23 @@ from tests.cluster.backups.following import (
 from tests.cluster.cli.test_cli import InProcessShell
 from tests.cluster.harness import STEADY, live_cluster
 from tests.support.restores import RecordingReporter
-from zraft import clock
-from zraft.cluster.backup import last_backup
-from zraft.cluster.backup.continuous import changes, folder, follow
-from zraft.cluster.backup.continuous.chains import chains_in
+from zraft import Client, clock
+from zraft.cluster.backup import last_backup, save
+from zraft.cluster.backup.backups import verify_backup
+from zraft.cluster.backup.continuous import changes, folder, follow, full_backup, writer
+from zraft.cluster.backup.continuous.chains import chains_in, list_chains
 from zraft.cluster.backup.continuous.fetch import FetchSpec
 from zraft.cluster.backup.continuous.fetch import fetch as fetch_into
 from zraft.cluster.backup.continuous.folder import Folder
+from zraft.cluster.backup.continuous.records import decode_record
 from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.errors import Conflict, ForeignDataError, NotFound, StorageError, ZraftError
 from zraft.inputs.times import parse_time_us
 from zraft.machine.sections import SESSIONS, SectionReader
 from zraft.machine.sessions import SessionTable
+from zraft.protocol.node import ChangeKeys, NewKey
+from zraft.protocol.supervisor import RecordBackup
 from zraft.storage.backups import open_backup, read_sections
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.local_paths]
@@ -155,11 +160,11 @@ def test_a_chain_goes_on_while_the_next_full_backup_fails(live, kv, copy, dest, 
     def no_room(*_):
         raise StorageError("no room in $TMPDIR")
 
-    monkeypatch.setattr(follow, "write_cluster_backup", no_room)
+    monkeypatch.setattr(full_backup, "write_cluster_backup", no_room)
     for number in range(2):
         kv.put("k", str(number))
-        with pytest.raises(StorageError, match="no room"):
-            copy.round(DAY_MS)
+        assert copy.round(DAY_MS).chain == copy.first.chain
+        assert "no room" in str(copy.events.pop())
         assert_is_current(live, dest)
 
 
@@ -171,22 +176,28 @@ def test_rule_1_each_process_has_a_chain_of_its_own(live, kv, copy, dest, time):
     assert ends[0].chain != ends[1].chain
 
 
+@contextlib.contextmanager
+def disks_put_back(live, old):
+    """Yield the store, and then let the cluster forget all that has happened meanwhile."""
+    live.cluster.down()
+    shutil.copytree(live.directory, old)
+    live.bring_up()
+    with client_of(live) as client:
+        yield client.kv
+    live.cluster.down()
+    shutil.rmtree(live.directory)
+    old.rename(live.directory)
+    live.bring_up()
+
+
 @pytest.mark.parametrize(("writes", "reason"), [(0, "gone back"), (5, "another history")])
 def test_rule_2_a_cluster_whose_disks_were_put_back_ends_the_chain(dest, time, writes, reason):
     with live_cluster(1, settings=STEADY) as live, driven(live, dest, time) as copy:
-        old = dest.with_name("old")
-        live.cluster.down()
-        shutil.copytree(live.directory, old)
-        live.bring_up()
-        with client_of(live) as client:
-            client.kv.put("k", "lost")
-            client.kv.put("lock", "taken")
-            client.kv.delete("lock")  # which the other history lacks too
-        copy.round()
-        live.cluster.down()
-        shutil.rmtree(live.directory)
-        old.rename(live.directory)
-        live.bring_up()
+        with disks_put_back(live, dest.with_name("old")) as kv:
+            kv.put("k", "lost")
+            kv.put("lock", "taken")
+            kv.delete("lock")  # which the other history lacks too
+            copy.round()
         with client_of(live) as client:
             for number in range(writes):
                 client.kv.put("other", str(number))
@@ -195,22 +206,140 @@ def test_rule_2_a_cluster_whose_disks_were_put_back_ends_the_chain(dest, time, w
         assert_is_current(live, dest)
 
 
-def test_rule_3_compacted_changes_end_the_chain(live, kv, copy, dest):
-    kv.put("missed", "1")
-    kv.put("k", "1")
-    kv.compact(kv.put("k", "2").revision)
-    assert copy.round().number == 0
-    assert "history does not reach" in copy.endings[0]
+def compact(kv):
+    kv.put("compacted", "1")
+    kv.compact(kv.put("compacted", "2").revision)
+
+
+def record_of(dest, file):
+    head, parts = decode_record((dest / file.path).read_bytes())
+    return head, [*parts]
+
+
+def test_rule_3_a_listing_replaces_compacted_changes(live, kv, dest, time, monkeypatch):
+    monkeypatch.setattr(changes, "SPAN_KEYS", 3)
+    for key in ("kept", "changed", "deleted", "unchanged", "z"):
+        kv.put(key, "old")
+    with driven(live, dest, time) as copy:
+        for key in ("recorded", "recorded and deleted"):
+            kv.put(key, "old")
+        copy.round(0)
+        for key in ("changed", "large/1", "large/2", "large/3"):
+            kv.put(key, bytes(400_000))  # more than a page
+        kv.put("session", "open", ttl=900)
+        kv.delete("deleted")
+        kv.delete("recorded and deleted")
+        compact(kv)
+        head, (part,) = record_of(dest, copy.round(0))
+        assert head.is_listing
+        assert {b"kept", b"recorded", b"unchanged", b"z"} <= {*part.unchanged}
+        assert_is_current(live, dest)
+        assert 900_000 in fetch(dest).ttls_ms.values()
+        kv.put("k", "watched again")
+        assert not record_of(dest, copy.round())[0].is_listing
+    assert copy.endings == []
     assert_is_current(live, dest)
 
 
-def test_rule_3_too_many_changes_end_the_chain(live, kv, copy, dest, monkeypatch):
-    monkeypatch.setattr(changes, "MAX_ROUND_BYTES", 10_000)
-    kv.put("k", bytes(9_000))
-    assert copy.round().number == 1
-    kv.put("k", bytes(10_000))
-    assert copy.round().number == 0
+@pytest.mark.parametrize(
+    ("is_witnessed", "reason"), [(False, "have restarted"), (True, "another history")]
+)
+def test_rule_3_a_listing_does_not_join_two_histories(
+    dest, time, monkeypatch, is_witnessed, reason
+):
+    if is_witnessed:  # as if the hosts' memory was put back too
+        monkeypatch.setattr(changes.ClusterReader, "_require_witnesses", lambda *_: None)
+    with live_cluster(1, settings=STEADY) as live, driven(live, dest, time) as copy:
+        with disks_put_back(live, dest.with_name("old")) as kv:
+            kv.put("k", "lost")
+            copy.round(0)
+        with client_of(live) as client:
+            client.kv.put("k", "same revision")
+            compact(client.kv)
+        assert copy.round(0).number == 0
+        assert reason in copy.endings[0]
+        assert_is_current(live, dest)
+
+
+def test_a_large_record_has_parts_and_waits_on_disk(live, kv, copy, dest, monkeypatch):
+    monkeypatch.setattr(changes, "PART_BYTES", 10_000)
+    monkeypatch.setattr(writer, "SMALL_BYTES", 10_000)
+    for number in range(12):
+        kv.put(f"k/{number % 5}", random.Random(number).randbytes(6_000))
+    kv.delete("k/0")
+    assert len(record_of(dest, copy.round())[1]) == 7
     assert_is_current(live, dest)
+
+
+@contextlib.contextmanager
+def held_full_backup(monkeypatch):
+    """Let a full backup wait after its snapshot. Yield an event that tells when it does."""
+    is_held, may_go_on, write = threading.Event(), threading.Event(), save.write_cluster_backup
+
+    def write_slowly(*arguments):
+        result = write(*arguments)
+        is_held.set()
+        assert may_go_on.wait(60)
+        return result
+
+    monkeypatch.setattr(full_backup, "write_cluster_backup", write_slowly)
+    try:
+        yield is_held
+    finally:
+        may_go_on.set()
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_records_flow_during_a_full_backup_whose_chain_then_catches_up(
+    live, kv, copy, dest, time, monkeypatch, is_compacted
+):
+    time.advance(DAY_MS)
+    with held_full_backup(monkeypatch) as is_held:
+        copy.follower.run_round()
+        assert is_held.wait(60)
+        kv.put("k", "meanwhile")
+        InProcessShell(live).run("role", "add", role := f"is-compacted-{is_compacted}")
+        assert copy.follower.run_round().chain == copy.first.chain
+        assert_is_current(live, dest)
+        if is_compacted:
+            compact(kv)
+    copy.follower.full_backup.pruned.result()
+    last = copy.follower.run_round()
+    assert (last.chain != copy.first.chain, last.number, copy.endings) == (True, 1, [])
+    assert record_of(dest, last)[0].is_listing == is_compacted
+    assert role in fetch(dest, chain=last.chain).users.roles
+    assert_is_current(live, dest)
+
+
+def test_the_last_round_gives_up_a_planned_full_backup(live, kv, copy, dest, time, monkeypatch):
+    monkeypatch.setattr(full_backup, "ABANDON_S", 0)
+    time.advance(DAY_MS)
+    with held_full_backup(monkeypatch) as is_held:
+        copy.follower.run_round()
+        assert is_held.wait(60)
+        kv.put("k", "last")
+        copy.follower.run_round(is_last=True)
+        copy.follower.close()
+    copy.follower.full_backup.pruned.result()
+    assert len(copy.chains()) == 1
+    assert_is_current(live, dest)
+
+
+@pytest.mark.thorough
+def test_a_full_backup_comes_from_a_follower(dest, time):
+    with live_cluster(3, settings=STEADY) as live, driven(live, dest, time):
+        roles = [one.role for one in live.cluster.statuses().values() if one.snapshot_index]
+    assert roles == ["follower"]
+
+
+def test_the_leases_of_many_keys_are_read_together(live, kv, copy, dest, monkeypatch):
+    for number in range(20):
+        kv.put(f"session/{number}", "open", ttl=9_000 + number)
+    asked, read = [], Client._read_together
+    monkeypatch.setattr(Client, "_read_together", lambda *a: (asked.append(a[1]), read(*a))[1])
+    copy.round()
+    assert [*map(len, asked)] == [20]
+    assert {*range(9_000_000, 9_020_000, 1000)} <= {*fetch(dest).ttls_ms.values()}
 
 
 def test_rule_4_a_lost_full_backup_ends_the_chain(live, kv, copy, dest):
@@ -223,12 +352,23 @@ def test_rule_4_a_lost_full_backup_ends_the_chain(live, kv, copy, dest):
     assert_is_current(live, dest)
 
 
-def test_rule_5_a_change_of_rights_ends_the_chain(live, kv, copy, dest):
-    InProcessShell(live).run("role", "add", "readers")
+def test_rule_5_a_fetch_has_the_users_and_keys_of_its_moment(live, kv, copy, dest):
+    zraft = InProcessShell(live)
+    zraft.run("role", "add", "readers")
+    assert copy.round().number == 1, "although the store has not changed"
     kv.put("k", "needs the role")
-    assert copy.round().number == 0
-    assert "the users" in copy.endings[0]
-    assert [len(chain.files) for chain in copy.chains()] == [1, 1]
+    assert record_of(dest, copy.round())[0].rights is None
+    zraft.run("role", "delete", "readers")
+    key = NewKey(key="ab" * 32, role="client", label="laptop", for_ms=DAY_MS)
+    live.cluster.ask("n1", ChangeKeys(add=[key]))
+    kv.put("k", "needs the key")
+    last = copy.round()
+    assert (last.number, copy.endings) == (3, [])
+
+    earlier, now = fetch(dest, before_us=1000 * last.time_ms), fetch(dest)
+    assert ("readers" in earlier.users.roles, earlier.keys.find(b"\xab" * 32)) == (True, None)
+    assert "readers" not in now.users.roles
+    assert now.keys.find(b"\xab" * 32).until_ms <= now.meta.log_time_ms + DAY_MS
 
 
 @pytest.mark.parametrize("fields", [{"objects": {"Bank": 1}}, {"revision": 0}])
@@ -291,11 +431,43 @@ def test_rule_7_a_write_is_never_in_a_file_from_before_it(
 
         return call
 
-    owner, name = (follow, "write_cluster_backup") if is_full else (type(kv), "entry")
+    owner, name = (full_backup, "write_cluster_backup") if is_full else (type(kv), "entry")
     monkeypatch.setattr(owner, name, after_a_mistake(getattr(owner, name)))
     copy.round(DAY_MS if is_full else 10_000)
     assert b"customers" not in values(dest)
     assert values(dest, before_us=times_us[0])[b"customers"] == b"all"
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_rule_7_a_state_has_each_write_from_before_its_time(
+    kv, copy, dest, time, monkeypatch, is_full
+):
+    times_us = []
+
+    def before_a_write(function):
+        def call(*arguments, **options):
+            result = function(*arguments, **options)
+            if not times_us:
+                kv.put("order", "paid")
+                times_us.append(clock.wall_time_ns() // 1000 + 1000 * time.ahead_ms)
+                time.advance(5_000)
+            return result
+
+        return call
+
+    owner, name = (full_backup, "write_cluster_backup") if is_full else (type(kv), "entry")
+    kv.put("order", "open")
+    monkeypatch.setattr(owner, name, before_a_write(getattr(owner, name)))
+    if is_full:  # as if the follower was lost before the new chain's first record
+        (dest / copy.round(DAY_MS).path).unlink()
+        shutil.rmtree(dest / copy.first.chain)
+    else:
+        copy.round()
+    found, (listed,) = fetch(dest), list_chains(copy.destination).chains
+    assert (b"order", b"open") in [row[:2] for row in found.items]
+    assert parse_time_us(found.result.time, 0) < times_us[0]
+    assert listed.last_time == found.result.time
+    assert min(listed.age_ms, found.result.age_ms) >= 5_000
 
 
 @pytest.mark.parametrize(
@@ -308,8 +480,10 @@ def test_rule_7_a_write_is_never_in_a_file_from_before_it(
 )
 def test_rule_8_a_lease_that_is_gone_gets_a_ttl(kv, copy, dest, monkeypatch, meanwhile, ttl_ms):
     kv.put("busy", "1", ttl=60)
-    lease, ask = kv.entry("busy").item.lease, changes.ClusterReader.unwatched
-    monkeypatch.setattr(changes.ClusterReader, "unwatched", lambda *a: (meanwhile(kv), ask(*a))[1])
+    lease, ask = kv.entry("busy").item.lease, changes.ClusterReader.followed_status
+    monkeypatch.setattr(
+        changes.ClusterReader, "followed_status", lambda *a: (meanwhile(kv), ask(*a))[1]
+    )
     copy.round()
     assert values(dest)[b"busy"] == b"1"
     assert fetch(dest).ttls_ms[lease] == ttl_ms
@@ -341,7 +515,7 @@ def test_rule_10_full_backups_are_spaced_until_an_hour_is_calm(live, dest, time,
         tries_ms.clear()
         (dest / copy.chains()[-1].files[0].path).unlink()
         with monkeypatch.context() as patch:
-            patch.setattr(follow, "write_cluster_backup", no_room)
+            patch.setattr(full_backup, "write_cluster_backup", no_room)
             while len(tries_ms) <= count:
                 with contextlib.suppress(StorageError):
                     copy.round(500)
@@ -390,7 +564,7 @@ def test_rule_11_a_time_within_a_long_gap_is_refused(kv, copy, dest):
     (dest / files[1].path).unlink()
     with pytest.raises(ForeignDataError, match="record 2"):
         fetch(dest, before_us=1000 * files[2].time_ms)
-    with pytest.raises(NotFound, match="the oldest is"):
+    with pytest.raises(NotFound, match="the oldest was finished"):
         fetch(dest, before_us=1000 * copy.first.time_ms)
 
 
@@ -464,22 +638,38 @@ def test_rule_14_only_an_upload_is_announced_and_once_a_minute(live, kv, dest, t
             with pytest.raises(StorageError):
                 copy.round(600_000)
         assert len(announced) == 2
-        copy.round(600_000)
+        with monkeypatch.context() as patch:
+            put = Folder.put
+            patch.setattr(Folder, "put", lambda *a: (put(*a), time.advance(600_000)))
+            copy.round()
     assert announced[2].age_ms >= 600_000, "it has the age of the state, not of the upload"
 
 
-def test_rule_14_a_late_record_is_not_announced_to_the_next_cluster(kv, copy, monkeypatch):
+def test_rule_14_a_record_is_not_announced_to_the_next_cluster(kv, copy, monkeypatch):
+    def of_another_cluster(*arguments):
+        view = open_view(*arguments)
+        view.file = msgspec.structs.replace(view.file, cluster_id="f" * 16)
+        return view
+
     kv.put("k", "late")
-    with monkeypatch.context() as patch:
-        refuse_puts(patch)
-        with pytest.raises(StorageError):
-            copy.round()
-    view, announced = copy.follower._connected().view, []
-    view.file = msgspec.structs.replace(view.file, cluster_id="f" * 16)
+    open_view, announced = ClusterView.open, []
+    monkeypatch.setattr(ClusterView, "open", of_another_cluster)
     monkeypatch.setattr(follow, "announce_backup", lambda *arguments: announced.append(arguments))
-    copy.follower._announced_ms = None
-    copy.follower._store_record()
-    assert (copy.chains()[0].last.number, announced) == (1, [])
+    assert (copy.round(600_000).number, announced) == (1, [])
+
+
+def test_the_status_names_a_copy_that_has_stopped(live, copy, monkeypatch):
+    def problems():
+        return [one.text for one in live.cluster.problems() if one.code == "copy-old"]
+
+    assert problems() == []
+    with monkeypatch.context() as patch:
+        patch.setattr(last_backup, "_wall_ms", lambda: clock.wall_time_ns() // 10**6 - 420_000)
+        last_backup.record_backup(live.directory, RecordBackup(1, 0, 10_000))
+    InProcessShell(live).run("backup", "save", str(copy.destination.name) + ".zbak")
+    assert problems()[0].startswith("the continuous copy is 7m")
+    copy.round(60_000)
+    assert problems() == []
 
 
 def test_rule_15_the_folder_is_never_created(live, kv, copy, dest):
@@ -530,6 +720,52 @@ def test_a_full_destination_is_reported_and_loses_nothing(live, kv, copy, dest, 
     assert sorted(dest.rglob("*")) == before
     copy.round()
     assert_is_current(live, dest)
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_expired_chains_make_room_in_a_full_destination(live, kv, dest, time, monkeypatch, is_full):
+    def put_if_room(self, path, content):
+        if any((dest / name).exists() for name in expired):
+            raise StorageError("no room")
+        put(self, path, content)
+
+    with driven(live, dest, time, keep_ms=0) as keeper:
+        *expired, newest = [keeper.first.chain, *(keeper.round(DAY_MS).chain for _ in range(3))]
+    put = Folder.put
+    if is_full:
+        monkeypatch.setattr(Folder, "put", put_if_room)
+        time.advance(20 * DAY_MS)
+    with driven(live, dest, time, full_every_ms=100 * DAY_MS) as copy:
+        monkeypatch.setattr(Folder, "put", put_if_room)
+        kv.put("k", "needs room")
+        copy.round(20 * DAY_MS)
+    left = {chain.last.chain for chain in copy.chains()}
+    assert {copy.first.chain} <= left <= {copy.first.chain, newest}
+    assert newest in left or not is_full, "it was the only whole one to stay"
+    assert_is_current(live, dest)
+
+
+@pytest.mark.parametrize("number", [1, 3])
+def test_a_failed_fetch_keeps_what_it_has_got(live, kv, copy, dest, monkeypatch, number):
+    def get_some(self, path):
+        if (found := int(path.partition("/")[2][:8])) not in readable:
+            raise StorageError(f"no answer for {found}")
+        yield from get(self, path)
+
+    for value in "1234":
+        kv.put(f"k/{value}", value, ttl=9_000)
+        InProcessShell(live).run("role", "add", f"role{number}-{value}")
+        copy.round()
+    get, readable = Folder.get, range(number)
+    monkeypatch.setattr(Folder, "get", get_some)
+    with pytest.raises(StorageError, match=f"no answer for {number}"):
+        fetch(dest, keeps_partial=True)
+    (kept,) = dest.parent.glob("*.partial")
+    verify_backup(kept)
+
+    readable = range(number, 5)
+    assert_is_current(live, dest)
+    assert not kept.exists()
 
 
 def test_a_follower_reports_an_outage_goes_on_and_ends_after_a_last_round(live, kv, dest, time):

@@ -176,15 +176,20 @@ def test_a_continuous_copy_gives_the_database_of_a_time(zraft, tmp_path):
         zraft("sqlite", "shell", "copied", f"INSERT INTO t VALUES ({value})")
         zraft("backup", "save", f"{value}.zbak")
         backup = open_backup(tmp_path / f"{value}.zbak")
-        files.append(first_file(backup.cluster_id, value * 10**9, saved_store(backup).revision))
+        first = first_file(backup.cluster_id, value * 10**9, saved_store(backup).revision)
+        files.append(first._replace(time_ms=first.as_of_ms + 1))
         copy.put(files[-1].path, backup.path.read_bytes())
         backup.path.unlink()
     export = partial(zraft, "sqlite", "export", "copied", "a.db", "--from", "copy", "--yes")
-    for words, count in ([], 2), (["--before", files[1].time], 1), (["--chain", files[0].chain], 1):
-        assert f"as of {files[count - 1].time}" in export(*words)
+    for words, count in (
+        ([], 2),
+        (["--before", files[1].as_of], 1),
+        (["--chain", files[0].chain], 1),
+    ):
+        assert f"as of {files[count - 1].as_of}" in export(*words)
         with closing(sqlite3.connect(tmp_path / "a.db")) as db:
             assert db.execute("SELECT count(*) FROM t").fetchall() == [(count,)]
-    assert "no backup from before" in export("--before", files[0].time, expect=4)
+    assert "no backup from before" in export("--before", files[0].as_of, expect=4)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a.db", "copy"]
 
 

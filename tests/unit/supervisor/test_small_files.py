@@ -99,6 +99,7 @@ def test_the_records_of_a_cluster_are_synced_and_so_is_their_removal(tmp_path, d
         "state.json": lambda: StateStore(directory).save({"n1": NodeRecord(desired="up")}),
         "faults.json": lambda: FaultRegistry(directory, None, None, print)._change({}),
         "backup.json": lambda: record_backup(directory, RecordBackup(index=1, age_ms=0)),
+        "copy.json": lambda: record_backup(directory, RecordBackup(0, 0, every_ms=10_000)),
         "rot.json": lambda: rot._record(directory / "n1", ["a flip"]),
         "moved": lambda: note_move(directory),
         "web.json": lambda: make_tokens(directory, "127.0.0.1:1"),

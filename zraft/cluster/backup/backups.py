@@ -191,15 +191,25 @@ def save_backup(
         return write_backup(path, member.cluster_id, meta, origin, sections)
 
 
-def rewrite_backup(backup: Backup, path: Path, changes: Changes | None = None) -> Backup:
-    """Write a backup again, with later changes and without deleted values; no records may follow.
+def rewrite_backup(
+    backup: Backup,
+    path: Path,
+    changes: Changes | None = None,
+    *,
+    snapshot: tuple[SnapshotMeta, Iterator[Section]] | None = None,
+    is_final: bool = True,
+) -> Backup:
+    """Write a backup again, with later changes and without deleted values.
+
+    A `snapshot` replaces the backup's, and must have the same store.
 
     Raises:
         StorageError: the backup is damaged, a disk operation failed, or `path` exists.
     """
     read = partial(read_sections, backup)
+    meta, sections = snapshot or (backup.meta, read())
     meta, sections = _without_deleted(
-        backup.path, backup.meta, backup.origin, read(), read, changes=changes, is_final=True
+        backup.path, meta, backup.origin, sections, read, changes=changes, is_final=is_final
     )
     return write_backup(path, backup.cluster_id, meta, backup.origin, sections)
 

@@ -13,9 +13,10 @@ from zraft.cluster.backup.results import SaveResult, backup_fields
 from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
 from zraft.cluster.connect.disks import disk_of
 from zraft.cluster.connect.host_settings import with_host_settings
-from zraft.cluster.connect.view import ClusterView, portable_name
+from zraft.cluster.connect.view import POLL_MS, ClusterView, portable_name
 from zraft.cluster.health.conditions import settled_index
 from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
+from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import RecordBackup
 from zraft.storage.backups import Backup, Destination, check_unused
 from zraft.storage.backups import BackupStream as BackupStream  # noqa: PLC0414  # for a spec
@@ -26,6 +27,8 @@ from zraft.transport.deadlines import Deadline
 if TYPE_CHECKING:
     from zraft.client.sync.client import Client
     from zraft.protocol.client import Answer
+
+FOLLOWER_MS = 3_000  # for a follower to learn of a commit
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -73,16 +76,29 @@ def write_cluster_backup(view: ClusterView, spec: SaveSpec, report: Reporter) ->
         return _write(view, replace(spec, node=other), report), other
 
 
+def on_follower(view: ClusterView, spec: SaveSpec) -> SaveSpec:
+    """Return the spec with a follower that has the entry, if one soon does, to spare the leader."""
+    deadline = Deadline(FOLLOWER_MS)
+    while True:
+        followers = [one for one in _sources(view) if one.role == "follower"]
+        if ready := [one.name for one in followers if settled_index(one) >= spec.index]:
+            return replace(spec, node=ready[0])
+        if not followers or deadline.over:
+            return spec
+        clock.pause(POLL_MS)
+
+
 def _other_source(view: ClusterView, spec: SaveSpec) -> str | None:
-    """Return another node that has the entry, and whose files can be read; at best a local one."""
+    """Return another node that has the entry."""
+    ready = (one.name for one in _sources(view) if settled_index(one) >= spec.index)
+    return next((name for name in ready if name != spec.node), None)
+
+
+def _sources(view: ClusterView) -> list[NodeStatus]:
+    """Return the nodes whose files can be read, the local ones first."""
     statuses, rows = view.overview()
-    usable = [
-        name
-        for name, status in statuses.items()
-        if status is not None and settled_index(status) >= spec.index
-        if name != spec.node and rows[name].state != "unknown"
-    ]
-    return min(usable, key=lambda name: view.file.member(name) is None, default=None)
+    usable = [one for name, one in statuses.items() if one and rows[name].state != "unknown"]
+    return sorted(usable, key=lambda one: view.file.member(one.name) is None)
 
 
 def _write(view: ClusterView, spec: SaveSpec, report: Reporter) -> Backup:

@@ -11,6 +11,7 @@ conditions  the conditions of `cluster wait`, evaluated on node statuses
 quorum      every question about a majority: who counts, who is enough, how many may fail
 stuck       whether a member lacks entries and takes none
 memory      whether the store fits the nodes' memory
+copies      whether a continuous copy has stopped growing
 failures    explanations of why a node is not serving
 objects     which classes beside the store are in force, and what the others wait for
 """

@@ -43,6 +43,7 @@ from zraft.protocol.node import (
     FaultsSet,
     GetClasses,
     GetKnown,
+    GetRights,
     GetStatus,
     Heal,
     HoldClasses,
@@ -57,6 +58,7 @@ from zraft.protocol.node import (
     NodeRequest,
     NodeStatus,
     ReleaseClasses,
+    RightsReply,
     SetFaults,
     StepDown,
     Stop,
@@ -297,6 +299,8 @@ class Control:
                 return self._introduce(known, caller)
             case TakeSnapshot():
                 return self._take_snapshot()
+            case GetRights():
+                return self._rights(now_ms)
             case GetClasses():
                 return self._logged_classes()
             case HoldClasses(builds):
@@ -310,6 +314,17 @@ class Control:
                 return ControlDone(f"traces for {for_ms} ms")
             case _:
                 assert_never(request)
+
+    def _rights(self, now_ms: int) -> RightsReply:
+        replica = self._server.replica
+        return RightsReply(
+            index=replica.applied.index,
+            revision=self._handlers.status(now_ms).revision or 0,
+            log_time_ms=replica.applied.log_time_ms,
+            level=replica.level,
+            access=replica.keys.freeze(),
+            users=[*replica.users.freeze()],
+        )
 
     def _logged_classes(self) -> LoggedClasses:
         user_code = self._server.user_code

@@ -27,12 +27,27 @@ from zraft.cluster.backup.continuous.chains import (
 from zraft.cluster.backup.continuous.destinations import open_destination
 from zraft.cluster.backup.continuous.fetch import FetchSpec, fetch
 from zraft.cluster.backup.continuous.folder import Folder
-from zraft.cluster.backup.continuous.records import Record, decode_record, encode_record
+from zraft.cluster.backup.continuous.records import (
+    Head,
+    Part,
+    Rights,
+    decode_record,
+    encode_record,
+)
 from zraft.errors import ConfigError, DecodeError, NotFound, StorageError, VersionError
 
 CHAIN = "20270131T140500.250Z-643ef80a28ebcb71-0a1b2c3d"
 PATH = f"{CHAIN}/00000001-20270131T140510.007Z-9.changes"
-RECORD = Record(PATH, 5, [(b"k", b"v", 2, 8, 3, 77)], [b"gone"], {77: 60_000})
+PART = Part([(b"k", b"v", 2, 8, 3, 77)], [b"gone"], {77: 60_000})
+HEAD = Head(PATH, 5, 1_801_404_310_009, Rights((10, "0.16.0"), 4, b"keys", [b"users"]), True)
+PARTS = [PART, Part([], [], {}, [b"unchanged"])]
+FORMAT_2 = bytes.fromhex(
+    "7a434847020000007700000078019b7a33ccc8c0c8dcc0d0d830c4d0c4c0d4c040cfc8d4204ad7ccc43835cdc220"
+    "d1c822352939c9dc50d720d130c928d93845df00020c7551f4191ae819189847e95aea256724e6a5a716b39e6760"
+    "605c9c2390f873ca24ae65067a86667a062c4758b2532b8b271e612d2d4e2d2a3e0c000c6e23c12300000078019b"
+    "3271da11c6ec238c654c1cccbe138fb0a4e7e7a536fa9e7d953001008d2a0af81800000078019b326142c3c4239c"
+    "a579c9198979e9a92900426407408ec96e62"
+)
 FORMAT_1 = bytes.fromhex(
     "7a4348470100000078019b7a33ccc8c0c8dcc0d0d830c4d0c4c0d4c040cfc8d4204ad7ccc43835cdc220d1c82235"
     "2939c9dc50d720d130c928d93845df00020c7551f4191ae819189847e95aea256724e6a5a716b34e9c768431fb08"
@@ -44,27 +59,45 @@ def zraft(*words):
     return run_in_process([*map(str, words)], dict(os.environ))
 
 
-def test_a_record_of_format_1_and_its_name_are_read():
-    assert decode_record(FORMAT_1) == RECORD == decode_record(encode_record(RECORD))
+def decoded(data):
+    head, parts = decode_record(data)
+    return head, [*parts]
+
+
+def test_records_of_each_format_and_their_name_are_read():
+    assert decoded(FORMAT_1) == (Head(PATH, 5), [PART])
+    assert decoded(FORMAT_2) == (HEAD, PARTS) == decoded(b"".join(encode_record(HEAD, PARTS)))
     (chain,) = chains_in([PATH])
     assert chain.files == [ChainFile(CHAIN, 1, 1_801_404_310_007, 9)]
     assert chain.last.path == PATH
 
 
-def test_each_damaged_byte_is_found_and_never_taken_for_a_newer_format():
-    for offset in range(len(FORMAT_1)):
-        broken = bytearray(FORMAT_1)
+def test_a_large_part_is_compressed_unless_that_is_futile():
+    for value, most_bytes in (
+        (bytes(600_000), 10_000),
+        (random.Random(1).randbytes(600_000), 601_000),
+    ):
+        parts = [Part([(b"k", value, 2, 8, 3, 0)], [], {})]
+        data = b"".join(encode_record(HEAD, parts))
+        assert (decoded(data), len(data) < most_bytes) == ((HEAD, parts), True)
+
+
+@pytest.mark.parametrize("sound", [FORMAT_1, FORMAT_2], ids=["1", "2"])
+def test_each_damaged_byte_is_found_and_never_taken_for_a_newer_format(sound):
+    for offset in range(len(sound)):
+        broken = bytearray(sound)
         broken[offset] ^= 1 << offset % 8
-        for data in (bytes(broken), FORMAT_1[:offset]):
+        for data in (bytes(broken), sound[:offset]):
             with pytest.raises(DecodeError):
                 decode_record(data)
-    newer = b"zCHG\2\0\0\0anything"
-    with pytest.raises(VersionError, match="format 2"):
+    newer = b"zCHG\3\0\0\0anything"
+    with pytest.raises(VersionError, match="format 3"):
         decode_record(newer + zlib.crc32(newer).to_bytes(4, "little"))
 
 
 def test_rule_16_a_listing_in_any_order_gives_the_same_chains():
     old, new = first_file(7, 1_000, 1), first_file(7, 2_000, 1)
+    old, new = old._replace(time_ms=1_000), new._replace(time_ms=2_000)
     longer = [old._replace(number=number, time_ms=1_000 + number * 500) for number in range(12)]
     foreign = ["notes.txt", f"{CHAIN}/.hidden", PATH.replace("0131T140510", "1331T140510")]
     paths = [*(file.path for file in (new, *longer)), *foreign]
@@ -79,11 +112,26 @@ def test_rule_16_a_listing_in_any_order_gives_the_same_chains():
 def test_only_a_whole_and_recent_chain_passes_the_check(tmp_path, age_ms, numbers, code):
     first = first_file(7, time_after_now_ms() - age_ms, 1)
     for number in numbers:
-        Folder(tmp_path).put(first._replace(number=number).path, b"")
+        Folder(tmp_path).put(first._replace(number=number, time_ms=first.as_of_ms).path, b"")
     done = zraft("backup", "list", tmp_path, "--max-age", "1h", "--json")
     assert (done.returncode, json.loads(done.stdout)["ok"]) == (code, code == 0)
     done = zraft("backup", "list", tmp_path)
     assert (done.returncode, first.chain.encode() in done.stdout) == (0, bool(numbers))
+
+
+def test_the_check_needs_a_fresh_chain_of_each_cluster_and_lists_no_more(tmp_path, monkeypatch):
+    def add(cluster_id, age_ms):
+        Folder(tmp_path).put((file := first_file(cluster_id, now_ms - age_ms, 1)).path, b"")
+        return file.chain
+
+    now_ms, listed, paths = time_after_now_ms(), [], Folder.paths
+    monkeypatch.setattr(Folder, "paths", lambda *a: (listed.append(a[1]), paths(*a))[1])
+    _, fresh, dead = add(1, 9_000_000), add(1, 1_000), add(2, 7_200_000)
+    done = zraft("backup", "list", tmp_path, "--max-age", "1h")
+    assert (done.returncode, b"one of its clusters" in done.stderr) == (8, True)
+    assert listed == [fresh, dead]
+    add(2, 0)
+    assert zraft("backup", "list", tmp_path, "--max-age", "1h").returncode == 0
 
 
 @pytest.mark.parametrize(
@@ -189,7 +237,7 @@ def test_a_certificate_of_s3_that_is_not_trusted_is_named(closed_port, monkeypat
 
 def test_a_time_before_a_named_chain_does_not_deny_the_older_chains(tmp_path):
     older, named = first_file(1, 1_000, 5), first_file(2, time_after_now_ms(), 5)
-    for file in (older, named):
+    for file in (older._replace(time_ms=1_001), named):
         Folder(tmp_path).put(file.path, b"")
     spec = FetchSpec(
         destination=Folder(tmp_path), path=tmp_path / "new", before_us=10**7, chain=named.chain

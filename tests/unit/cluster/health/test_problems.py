@@ -24,7 +24,7 @@ from zraft.protocol.node import (
     Preparation,
     RunningEntry,
 )
-from zraft.protocol.supervisor import GatewayRow, LastExit, NodeMemory, Validity
+from zraft.protocol.supervisor import GatewayRow, KeptCopy, LastExit, NodeMemory, Validity
 from zraft.web.health import node_trouble
 from zraft.web.metrics import HostCollector
 from zraft.web.poller import HostSample
@@ -146,6 +146,7 @@ SITUATIONS = {  # most with effects, which must not be named
     "file-lost": {"n1": {"lost_file": "1.wal"}},
     "snapshot-failing": {"n1": {"snapshot_failure": "Secret"}},
     "backup-old": {"rows": {"backup_age_ms": 2000 * DAY_S}},
+    "copy-old": {"rows": {"copy": KeptCopy(age_ms=330_000, every_ms=10_000)}},
     "memory-low": memory(90),
     "quota-too-large": memory(10) | {"every": {"store_max_bytes": 99 * MIB}},
     "out-of-memory": silent("fatal", last_exit=LastExit(pid=1, out_of_memory=True)),
@@ -243,6 +244,9 @@ def test_one_cause_is_one_problem_in_every_view(code):
         {"peer": {"clock_ahead_us": 2_000_000, "round_trip_us": 5_000_000}},
         {"rows": {"state": "unknown", "is_asked": False}},
         {"rows": {"backup_age_ms": 2000 * DAY_S}, "row1": {"backup_age_ms": 5}},
+        {"rows": {"copy": KeptCopy(330_000, 10_000)}, "row1": {"copy": KeptCopy(5, 10_000)}},
+        {"rows": {"copy": KeptCopy(age_ms=4_000_000, every_ms=3_600_000)}},
+        {"rows": {"copy": KeptCopy(age_ms=2000 * DAY_S, every_ms=10_000)}},
         certificate(80, 10),
         certificate(3600, 31),
     ],

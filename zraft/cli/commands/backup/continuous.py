@@ -30,12 +30,8 @@ lazy from zraft.cluster.backup.continuous.destinations import (
     TIMEOUT_MS,
     open_destination,
 )
-lazy from zraft.cluster.backup.continuous.follow import (
-    ChainBegan,
-    ChainDeleted,
-    FollowEvent,
-    Recovered,
-)
+lazy from zraft.cluster.backup.continuous.follow import ChainBegan, FollowEvent, Recovered
+lazy from zraft.cluster.backup.continuous.retention import ChainDeleted
 
 Dest = Annotated[str, argument("DEST", "An existing folder, or s3://BUCKET/PREFIX.")]
 LOG_EVERY_MS = 10_000
@@ -92,14 +88,19 @@ def follow(
 def list_(
     run: CommandContext,
     dest: Dest,
-    max_age: str | None = option("TIME", "Exit 8 unless a whole chain is so fresh."),
+    max_age: str | None = option("TIME", "Exit 8 unless each cluster has a whole chain so fresh."),
 ) -> int:
-    """List the chains that `backup follow` has stored. It needs no cluster."""
+    """List the chains that `backup follow` has stored. It needs no cluster.
+
+    With --max-age, it leaves out the chains that the check does not need.
+    """
     max_age_ms = None if max_age is None else _interval_ms(max_age, "--max-age")
     result = list_chains(open_destination(dest, timeout_ms=run.timeout_ms(TIMEOUT_MS)), max_age_ms)
     run.out.result(result, lambda: _print_chains(result, run.out))
     if not (result.ok or run.out.machine):
-        run.out.warning(f"{result.destination} has no whole chain from the last {max_age}")
+        lack = f"{result.destination} has no whole chain from the last {max_age}"
+        is_shared = len({chain.cluster_id for chain in result.chains}) > 1
+        run.out.warning(lack + " for one of its clusters; give each its own folder" * is_shared)
     return EXIT_OK if result.ok else EXIT_CHECK_FAILED
 
 
@@ -131,6 +132,7 @@ def fetch(
         path=Path(path).absolute(),
         before_us=None if before is None else parse_time("--before", before),
         chain=chain,
+        keeps_partial=True,
         destination=open_destination(
             dest,
             timeout_ms=run.timeout_ms(FETCH_TIMEOUT_MS),

@@ -1,8 +1,13 @@
 """Continuous backups: a full backup, and then the store's changes, in a folder or in S3.
 
-follow        writes chains: when to begin one, and when to delete one
+follow        the rounds, and when to begin a chain
+full_backup   begins a chain, in a thread
+writer        adds records to a chain
+retention     deletes old chains
 changes       what a round reads from the cluster, and the doubts that end a chain
 fetch         turns a chain into an ordinary backup
+assembly      adds up the files that `fetch` has chosen
+rights        the level, the access keys and the users in a backup
 chains        the names of chains and their files, and the listing of a destination
 records       the format of a record
 destinations  the calls that a destination has

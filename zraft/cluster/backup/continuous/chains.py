@@ -3,7 +3,9 @@
     TIME-CLUSTER-RANDOM/00000000-TIME-REVISION.zbak       file 0, a full backup
     TIME-CLUSTER-RANDOM/00000001-TIME-REVISION.changes    the records
 
-A file has nothing that was written after its time. Files with other names are never touched.
+A state has two times (rule 7). It has every write from before the first, and none from after the
+second. For a full backup, they are those of its chain and of its file. A record has the first in
+its name, and the second in its head. Files with other names are never touched.
 """
 
 import re
@@ -24,9 +26,8 @@ from zraft.protocol.results import Result
 QUIET_MS = 60_000  # a cluster without changes gets a record this often
 
 _TIME = r"\d{8}T\d{6}\.\d{3}Z"
-_PATH = re.compile(
-    rf"({_TIME}-[0-9a-f]{{16}}-[0-9a-f]{{8}})/(\d{{8,}})-({_TIME})-(\d+)\.(?:zbak|changes)"
-)
+_CHAIN = rf"{_TIME}-[0-9a-f]{{16}}-[0-9a-f]{{8}}"
+_PATH = re.compile(rf"({_CHAIN})/(\d{{8,}})-({_TIME})-(\d+)\.(?:zbak|changes)")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 
@@ -51,9 +52,14 @@ class ChainFile(NamedTuple):
         return self.chain.split("-")[1]
 
     @property
-    def time(self) -> str:
-        """Its time, as `--before` reads it."""
-        return format_time(self.time_ms * 1000)
+    def as_of_ms(self) -> int:
+        """Its state has every write that was acknowledged before this time."""
+        return self.time_ms if self.number else _parse_stamp(self.chain.split("-")[0])
+
+    @property
+    def as_of(self) -> str:
+        """That time, as `--before` reads it."""
+        return format_time(self.as_of_ms * 1000)
 
 
 class Chain(NamedTuple):
@@ -72,15 +78,20 @@ class Chain(NamedTuple):
         return next((at for at, file in enumerate(self.files) if file.number != at), None)
 
 
-def first_file(cluster_id: int, time_ms: int, revision: int) -> ChainFile:
-    """Return file 0 of a new chain. No other process can arrive at its name (rule 1)."""
-    chain = f"{_stamp(time_ms)}-{cluster_id:016x}-{secrets.token_hex(4)}"
-    return ChainFile(chain, 0, time_ms, revision)
+def first_file(cluster_id: int, as_of_ms: int, revision: int) -> ChainFile:
+    """Return file 0 for a state that was just saved. No other process gets its name (rule 1)."""
+    chain = f"{_stamp(as_of_ms)}-{cluster_id:016x}-{secrets.token_hex(4)}"
+    return ChainFile(chain, 0, time_after_now_ms(), revision)
+
+
+def time_before_now_ms() -> int:
+    """Return the first time of a state that is about to be read (rule 7)."""
+    return clock.wall_time_ns() // 1_000_000
 
 
 def time_after_now_ms() -> int:
-    """Return the time for a file whose state has just been read (rule 7)."""
-    return clock.wall_time_ns() // 1_000_000 + 1
+    """Return the second time of a state that has just been read."""
+    return time_before_now_ms() + 1
 
 
 def chains_in(paths: Iterable[str]) -> list[Chain]:
@@ -88,14 +99,23 @@ def chains_in(paths: Iterable[str]) -> list[Chain]:
     found = defaultdict(list)
     for match in filter(None, map(_PATH.fullmatch, paths)):
         with suppress(ValueError):  # no such date
-            time_ms = (datetime.fromisoformat(match[3]) - _EPOCH) // _MILLISECOND
+            _parse_stamp(match[1].split("-")[0])
+            time_ms = _parse_stamp(match[3])
             found[match[1]].append(ChainFile(match[1], int(match[2]), time_ms, int(match[4])))
     chains = (Chain(sorted(files)) for files in found.values())  # no listing promises an order
-    return sorted(chains, key=lambda chain: (chain.last.time_ms, chain.last.chain))
+    return sorted(chains, key=_end)
+
+
+def _end(chain: Chain) -> tuple[int, str]:
+    return chain.last.as_of_ms, chain.last.chain
 
 
 def _stamp(time_ms: int) -> str:
     return f"{_EPOCH + time_ms * _MILLISECOND:%Y%m%dT%H%M%S}.{time_ms % 1000:03}Z"
+
+
+def _parse_stamp(stamp: str) -> int:
+    return (datetime.fromisoformat(stamp) - _EPOCH) // _MILLISECOND
 
 
 class ChainSummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -112,29 +132,45 @@ class ChainSummary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ListResult(Result, tag="zraft.backup.list/1", kw_only=True):
-    """All chains, sorted by their ends. `ok`: a whole one is fresh enough, if that was asked."""
+    """Chains, sorted by their ends. `ok`: each cluster has a fresh one, if that was asked."""
 
     destination: str
     chains: list[ChainSummary]
 
 
 def list_chains(destination: Destination, max_age_ms: int | None = None) -> ListResult:
-    """List a destination. Raises StorageError."""
-    found = chains_in(destination.paths())
+    """List a destination; for a check, only until each cluster has passed. Raises StorageError."""
+    if max_age_ms is None:
+        found, ok = chains_in(destination.paths()), True
+    else:
+        found, ok = _check(destination, max_age_ms)
     now_ms = time_after_now_ms()
     chains = [
         ChainSummary(
             name=chain.last.chain,
             cluster_id=chain.last.cluster_id,
-            first_time=chain.files[0].time,
-            last_time=chain.last.time,
-            age_ms=now_ms - chain.last.time_ms,
+            first_time=chain.files[0].as_of,
+            last_time=chain.last.as_of,
+            age_ms=now_ms - chain.last.as_of_ms,
             revision=chain.last.revision,
             files=len(chain.files),
             whole=chain.missing is None,
         )
-        for chain in found
+        for chain in sorted(found, key=_end)
     ]
-    # A time far in the future is not fresh: it would satisfy the check until it has come.
-    ok = max_age_ms is None or any(one.whole and abs(one.age_ms) <= max_age_ms for one in chains)
     return ListResult(ok=ok, destination=destination.name, chains=chains)
+
+
+def _check(destination: Destination, max_age_ms: int) -> tuple[list[Chain], bool]:
+    """Each cluster needs a fresh chain, or the copy of one would hide the end of another's."""
+    found: list[Chain] = []
+    fresh: set[str] = set()
+    for name in sorted(filter(re.compile(_CHAIN).fullmatch, destination.chain_names()))[::-1]:
+        if name.split("-")[1] not in fresh:
+            for chain in chains_in(destination.paths(name)):
+                found.append(chain)
+                # A time far in the future would satisfy the check until it has come.
+                age_ms = abs(time_after_now_ms() - chain.last.as_of_ms)
+                if chain.missing is None and age_ms <= max_age_ms:
+                    fresh.add(chain.last.cluster_id)
+    return found, bool(found) and all(chain.last.cluster_id in fresh for chain in found)

@@ -2,28 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from itertools import chain
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import batched, chain
+from operator import itemgetter
 from typing import TYPE_CHECKING, NamedTuple
 
-from zraft.cluster.backup.continuous.chains import ChainFile, time_after_now_ms
-from zraft.cluster.backup.continuous.records import Record
+from zraft import clock
+from zraft.cluster.backup.continuous.chains import ChainFile, time_after_now_ms, time_before_now_ms
+from zraft.cluster.backup.continuous.records import Head, Part, Rights
+from zraft.cluster.backup.continuous.rights import rights_digest, rights_in
 from zraft.cluster.backup.fold import store_reader
 from zraft.cluster.connect.view import ClusterView
 from zraft.errors import Compacted, ConfigError, Unavailable
+from zraft.machine.kv.commands import Range, RangeFlag, encode_get, encode_lease_query, encode_range
+from zraft.machine.kv.results import decode_get_result, decode_lease_facts, decode_range_result
 from zraft.machine.kv.snapshot import Row
-from zraft.protocol.node import GetStatus, NodeStatus
+from zraft.machine.levels import NEWEST, WITH_HISTORY
+from zraft.protocol.node import GetRights, GetStatus, NodeStatus, RightsReply
 from zraft.storage.backups import Backup, read_sections
 
 if TYPE_CHECKING:
     from zraft.client.sync.client import Client
     from zraft.protocol.client import Answer
 
-MAX_ROUND_BYTES = 64 << 20
+PART_BYTES = 8 << 20
 CHANGE_BYTES = 200  # of memory, beside the key and the value
-READ_S = 120  # for the changes of a round
+WATCH_S = 120  # for the changes of a round; after that, a listing is quicker
+SPAN_KEYS = 128  # a listing reads their values in one range, from the first changed to the last
 UNKNOWN_TTL_MS = 3_600_000
+LEASES_AT_ONCE, KEYS_AT_ONCE = 500, 32  # the answer about a key has its value
+ASK_MS = 5_000
 ANY_KEY = b"backup"  # every read tells the store's revision
+_MODIFIED_AND_KEY = itemgetter(3, 0)  # of a row
 
 Rows = dict[bytes, Row | None]
 """Keys with their items; None for a deleted one."""
@@ -37,28 +49,19 @@ class CannotFollow(ConfigError):
     """The cluster has state whose changes no watch shows."""
 
 
-class Unwatched(NamedTuple):
-    """What a backup holds, and no watch shows."""
-
-    cluster_id: str
-    rights_digest: int
-    level: int
+class OutOfReach(Exception):
+    """A watch cannot tell what has changed since the chain's end, so a listing must."""
 
 
 class Tip(NamedTuple):
-    """The end of a chain, and what the cluster must still agree with for it to go on."""
+    """The end of a chain, and what the next round compares with the cluster."""
 
     file: ChainFile
-    unwatched: Unwatched
-    samples: Rows  # the last changes up to the file's revision
-
-
-class Round(NamedTuple):
-    """A record, and the chain's end once that is stored."""
-
-    record: Record
-    tip: Tip
-    log_index: int  # when the state was read
+    log_index: int
+    read_ms: int  # by `clock.now_ms`, before the state was read
+    level: int = 0
+    rights_digest: int = 0
+    samples: Rows = {}  # noqa: RUF012  # the last changes up to the file's revision
 
 
 class ClusterReader:
@@ -73,8 +76,8 @@ class ClusterReader:
         self.client.close()
         self.view.close()
 
-    def unwatched(self, answer: Answer) -> Unwatched:
-        """Return what no watch shows, from an answer's node, at or after its index (rules 5, 6)."""
+    def followed_status(self, answer: Answer) -> NodeStatus:
+        """Return the status of an answer's node, at or after its index (rule 6)."""
         self.view.refresh()
         self.view.reload()  # the members may have changed
         status = self.view.ask(answer.node, GetStatus())
@@ -87,75 +90,179 @@ class ClusterReader:
                 why="only the key-value store reports its changes",
                 try_="add --full-only --full-every 1h, to take only full backups",
             )
-        return Unwatched(status.cluster_id, status.rights_digest, status.level)
+        return status
 
-    def read_round(self, tip: Tip) -> Round:
-        """Return what has changed after a chain's end."""
-        now = self.client.kv.entry(ANY_KEY)
-        last = tip.file
-        file = ChainFile(last.chain, last.number + 1, time_after_now_ms(), now.revision)
-        if file.revision < last.revision:  # rule 2
-            raise ChainEnded("the cluster has gone back to an earlier revision")
+    def rights(self, answer: Answer) -> RightsReply:
+        """Return the rights at or after an answer's index. During an upgrade, few nodes tell."""
+        for name in sorted(self.view.file.names, key=lambda name: name != answer.node):
+            reply = self.view.ask_all([name], GetRights(), timeout_ms=ASK_MS)[name]
+            if isinstance(reply, RightsReply) and reply.index >= answer.index:
+                return reply
+            if reply is None and name == answer.node:
+                raise Unavailable(f"{name} did not tell its users and access keys")
+        raise ChainEnded("the users or access keys have changed, and only newer nodes tell how")
+
+    def check_history(self, tip: Tip) -> None:
+        """Rule 2: a cluster whose disks were put back issues the same revisions again."""
+        kv, revision = self.client.kv, tip.file.revision
         try:
-            changed = self._changes(last.revision, file.revision)
-            self._check_samples(tip)
+            found = {key: kv.entry(key, revision=revision).item for key in tip.samples}
         except Compacted:  # rule 3
-            raise ChainEnded("the store's history does not reach back to the last record") from None
-        if self.unwatched(now) != tip.unwatched:
-            raise ChainEnded("the users, the access keys, the level or the cluster have changed")
+            self._require_witnesses(tip)
+            now = (kv.entry(key).item for key in tip.samples)
+            found = {item.key: item for item in now if item and item.mod_revision <= revision}
+        if any(item != tip.samples[key] for key, item in found.items()):
+            raise ChainEnded("the cluster has another history than the chain")
+
+    def _require_witnesses(self, tip: Tip) -> None:
+        """No disk is put back under a running node, so a majority of such has the chain's past."""
+        statuses = [*filter(None, self.view.statuses(timeout_ms=ASK_MS).values())]
+        since_ms = clock.now_ms() - tip.read_ms
+        voters = max(statuses, key=lambda one: one.config_index).voters if statuses else []
+        uptimes_ms = [one.uptime_ms for one in statuses if one.name in voters]
+        if 2 * len(uptimes_ms) <= len(voters):
+            raise Unavailable("no majority of the nodes has told its status")
+        if 2 * sum(uptime_ms > since_ms for uptime_ms in uptimes_ms) <= len(voters):
+            raise ChainEnded("the store's history does not reach back, and nodes have restarted")
+
+    def rows(self, first: bytes, last: bytes, revision: int) -> Iterator[Row]:
+        """Yield the items from one key through another. This package cannot import `KeyRange`."""
+        while first <= last:
+            query = encode_range(Range(first, last + b"\0", 0, RangeFlag.NONE), revision)
+            page = decode_range_result(self.client._read_together([query])[0].body)
+            yield from page.items
+            if not page.more:
+                return
+            first = page.rest or page.items[-1].key + b"\0"
+
+    def ttls_ms(self, leased: dict[int, bytes]) -> dict[int, int]:
+        """Rule 8: a put with a TTL ends the key's last lease, so a busy key's is often gone."""
+        ttls_ms, successors = self._living(leased), {}
+        for part in batched(leased.keys() - ttls_ms.keys(), KEYS_AT_ONCE, strict=False):
+            answers = self.client._read_together([encode_get(leased[lease]) for lease in part])
+            for lease, answer in zip(part, answers, strict=True):
+                if (item := decode_get_result(answer.body).item) is None:
+                    ttls_ms[lease] = 1
+                else:
+                    successors[lease] = item.lease
+        later = self._living({*successors.values()} - {0})
+        return ttls_ms | {old: later.get(new, UNKNOWN_TTL_MS) for old, new in successors.items()}
+
+    def _living(self, leases: Iterable[int]) -> dict[int, int]:
+        """Return the TTLs of those leases that still exist."""
+        ttls_ms = {}
+        for part in batched(leases, LEASES_AT_ONCE, strict=False):
+            answers = self.client._read_together([encode_lease_query(one, b"") for one in part])
+            for lease, answer in zip(part, answers, strict=True):
+                if (facts := decode_lease_facts(answer.body).facts) is not None:
+                    ttls_ms[lease] = facts.ttl_ms
+        return ttls_ms
+
+
+class Round:
+    """The step from a chain's end to the cluster's present state."""
+
+    def __init__(self, reader: ClusterReader, last: Tip, *, is_listing: bool) -> None:
+        """Choose that state, and read all but the changes of its store."""
+        self._reader, self._last = reader, last
+        read_ms, as_of_ms = clock.now_ms(), time_before_now_ms()
+        now = reader.client.kv.entry(ANY_KEY)
+        status = reader.followed_status(now)
+        if status.cluster_id != last.file.cluster_id:
+            raise ChainEnded("another cluster has taken the place of the chain's")
+        if now.revision < last.file.revision:  # rule 2
+            raise ChainEnded("the cluster has gone back to an earlier revision")
+        index, revision, level, digest = now.index, now.revision, last.level, last.rights_digest
+        rights = None
+        if (status.level, status.rights_digest) != (level, digest):  # rule 5
+            told = reader.rights(now)
+            if (
+                told.level[0] != level
+                and not WITH_HISTORY <= level < told.level[0] <= NEWEST.number
+            ):
+                raise ChainEnded(f"no record can lead from level {level} to {told.level[0]}")
+            rights = Rights(told.level, told.log_time_ms, told.access, told.users)
+            index, revision, level = told.index, told.revision, told.level[0]
+            digest = rights_digest(rights)
+        file = ChainFile(last.file.chain, last.file.number + 1, as_of_ms, revision)
+        self.head = Head(file.path, last.file.revision, time_after_now_ms(), rights, is_listing)
+        self.tip = Tip(file, index, read_ms, level, digest, {} if is_listing else last.samples)
+        """The chain's new end, once all parts have been read."""
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether the state differs from the chain's."""
+        return self.tip.file.revision > self.head.after or self.head.rights is not None
+
+    def parts(self) -> Iterator[Part]:
+        """Yield the changes of the store. Raises OutOfReach, unless it is a listing."""
+        changed: Rows = {}
+        unchanged: list[bytes] = []
+        size_bytes = 0
+        for key, row in self._listed() if self.head.is_listing else self._watched():
+            if row is None and self.head.is_listing:
+                unchanged.append(key)
+            else:
+                changed.pop(key, None)  # so that they stay in the order of their changes
+                changed[key] = row
+            size_bytes += len(key) + CHANGE_BYTES + (len(row[1]) if row else 0)
+            if size_bytes > PART_BYTES:
+                yield self._part(changed, unchanged)
+                changed, unchanged, size_bytes = {}, [], 0
+        self._reader.check_history(self._last)
+        yield self._part(changed, unchanged)
+
+    def _part(self, changed: Rows, unchanged: list[bytes]) -> Part:
+        self.tip = self.tip._replace(samples=_samples(self.tip.samples, changed))
         puts = [*filter(None, changed.values())]
         deletes = [key for key, row in changed.items() if row is None]
-        leased = {row[5]: row[0] for row in puts if row[5]}
-        ttls_ms = {lease: self._ttl_ms(lease, key) for lease, key in leased.items()}
-        record = Record(file.path, last.revision, puts, deletes, ttls_ms)
-        return Round(record, Tip(file, tip.unwatched, _samples(tip, changed)), now.index)
+        ttls_ms = self._reader.ttls_ms({row[5]: row[0] for row in puts if row[5]})
+        return Part(puts, deletes, ttls_ms, unchanged)
 
-    def _changes(self, after: int, through: int) -> Rows:
-        """Return each key's last change, in the order of those changes."""
-        changed: Rows = {}
+    def _watched(self) -> Iterator[tuple[bytes, Row | None]]:
+        """Yield each change; None for a delete."""
+        after, through = self.head.after, self.tip.file.revision
         if through == after:
-            return changed
-        size_bytes = 0
-        for batch in self.client.kv.changes(from_revision=after + 1, within=READ_S):
-            for kind, key, value, revision, created, version, lease in batch.events:
-                if revision <= through:
-                    changed.pop(key, None)
-                    row = key, value, created, revision, version, lease
-                    changed[key] = row if kind == "put" else None
-                    size_bytes += len(key) + len(value) + CHANGE_BYTES
-            if size_bytes > MAX_ROUND_BYTES:  # rule 3
-                raise ChainEnded(f"more than {MAX_ROUND_BYTES >> 20} MiB have changed in one round")
-            if batch.through >= through:
-                return changed
-        raise Unavailable(f"the changes up to revision {through} did not arrive in {READ_S} s")
+            return
+        with suppress(Compacted):
+            for batch in self._reader.client.kv.changes(from_revision=after + 1, within=WATCH_S):
+                for kind, key, value, revision, created, version, lease in batch.events:
+                    if revision <= through:
+                        row = key, value, created, revision, version, lease
+                        yield key, row if kind == "put" else None
+                if batch.through >= through:
+                    return
+        raise OutOfReach
 
-    def _check_samples(self, tip: Tip) -> None:
-        """Rule 2: a cluster whose disks were put back issues the same revisions again."""
-        for key, row in tip.samples.items():
-            if self.client.kv.entry(key, revision=tip.file.revision).item != row:
-                raise ChainEnded("the cluster has another history than the chain")
-
-    def _ttl_ms(self, lease: int, key: bytes) -> int:
-        """Rule 8: a put with a TTL ends the key's last lease, so a busy key's is often gone."""
-        kv = self.client.kv
-        if (facts := kv.lease(lease, limit=1).facts) is not None:
-            return facts.ttl_ms
-        if (item := kv.entry(key).item) is None:
-            return 1
-        facts = kv.lease(item.lease, limit=1).facts if item.lease else None
-        return UNKNOWN_TTL_MS if facts is None else facts.ttl_ms
+    def _listed(self) -> Iterator[tuple[bytes, Row | None]]:
+        """Rule 3. Yield each key that exists; None if the chain has its item."""
+        pages = partial(self._reader.client.kv.pages, revision=self.tip.file.revision)
+        next(pages(limit=1, keys_only=True))  # this pins the revision, even for a few keys
+        listed = (item for page in pages(keys_only=True) for item in page.items)
+        for span in batched(listed, SPAN_KEYS, strict=False):
+            wanted = {  # with the samples, so that the new end has some
+                item.key
+                for item in span
+                if item.mod_revision > self.head.after or item.key in self._last.samples
+            }
+            yield from ((item.key, None) for item in span if item.key not in wanted)
+            if wanted:
+                rows = self._reader.rows(min(wanted), max(wanted), self.tip.file.revision)
+                yield from ((row[0], row) for row in rows if row[0] in wanted)
 
 
-def newest_item(backup: Backup) -> Rows:
-    """Return the sample of a full backup: the key that was put last, if it has any."""
+def followed(tip: Tip, backup: Backup) -> Tip:
+    """Add to the end of a new chain what rounds compare. Its sample is the last put."""
+    rights = rights_in(backup)
     rows = chain.from_iterable(store_reader(read_sections(backup)).items())
     # Of one write's keys, the last. For SQLite, that is no block, whose value may be scrubbed.
-    row = max(rows, key=lambda row: (row[3], row[0]), default=None)
-    return {} if row is None else {row[0]: row}
+    row = max(rows, key=_MODIFIED_AND_KEY, default=None)
+    samples: Rows = {} if row is None else {row[0]: row}
+    return tip._replace(level=rights.level[0], rights_digest=rights_digest(rights), samples=samples)
 
 
-def _samples(tip: Tip, changed: Rows) -> Rows:
+def _samples(earlier: Rows, changed: Rows) -> Rows:
     """Return the last change, and the last put: a key is often absent in another history too."""
-    known = {key: row for key, row in tip.samples.items() if key not in changed} | changed
-    puts = [key for key, row in known.items() if row is not None]
-    return {key: known[key] for key in (*puts[-1:], *[*known][-1:])}
+    known = {key: row for key, row in earlier.items() if key not in changed} | changed
+    put = max(filter(None, known.values()), key=_MODIFIED_AND_KEY, default=())
+    return {key: known[key] for key in (*put[:1], *[*known][-1:])}

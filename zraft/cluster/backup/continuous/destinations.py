@@ -35,8 +35,11 @@ class Destination(Protocol):
     def get(self, path: str) -> Iterator[bytes]:
         """Yield a file's content in pieces."""
 
-    def paths(self) -> Iterable[str]:
-        """Return the paths of all files in chains, and perhaps others, in any order."""
+    def chain_names(self) -> Iterable[str]:
+        """Return the names of all chains, and perhaps of other folders, in any order."""
+
+    def paths(self, chain: str = "") -> Iterable[str]:
+        """Return the paths of the files in one chain or in all, and perhaps others, unsorted."""
 
     def exists(self, path: str) -> bool:
         """Return whether a file exists. Raises if that is unknown."""

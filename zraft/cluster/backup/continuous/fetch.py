@@ -1,14 +1,11 @@
 """Turning a chain into an ordinary backup. It is exactly the state of one file's time, or none."""
 
-from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import partial
-from itertools import pairwise, takewhile
+from itertools import takewhile
 from pathlib import Path
 
 from zraft.advice import suggest
-from zraft.cluster.backup.backups import rewrite_backup, verify_backup
-from zraft.cluster.backup.continuous.background import in_background
+from zraft.cluster.backup.continuous.assembly import Assembly, Unusable, remove_partial
 from zraft.cluster.backup.continuous.chains import (
     QUIET_MS,
     Chain,
@@ -17,26 +14,13 @@ from zraft.cluster.backup.continuous.chains import (
     time_after_now_ms,
 )
 from zraft.cluster.backup.continuous.destinations import Destination
-from zraft.cluster.backup.continuous.folder import write_file
-from zraft.cluster.backup.continuous.records import decode_record
-from zraft.cluster.backup.fold import Changes, store_reader
-from zraft.cluster.backup.reporter import Reporter, counted
-from zraft.cluster.backup.revisions import saved_store
-from zraft.errors import (
-    Conflict,
-    CorruptLogError,
-    DecodeError,
-    ForeignDataError,
-    NotFound,
-    VersionError,
-)
+from zraft.cluster.backup.reporter import Reporter
+from zraft.errors import Conflict, ForeignDataError, NotFound
 from zraft.inputs.times import format_time
 from zraft.protocol.results import Result
-from zraft.storage.backups import Backup, check_unused, open_backup, read_sections
+from zraft.storage.backups import check_unused
 from zraft.storage.files import OS_FILES, DiskStep, sync_rename
 from zraft.storage.scratch import Scratch
-
-READS_AT_ONCE = 32  # a day has thousands of records, and each takes a round trip to S3
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,6 +31,7 @@ class FetchSpec:
     path: Path
     before_us: int | None = None
     chain: str | None = None
+    keeps_partial: bool = False  # if the destination fails, beside `path`, for the next fetch
 
 
 class FetchResult(Result, tag="zraft.backup.fetch/1", kw_only=True):
@@ -63,16 +48,8 @@ class FetchResult(Result, tag="zraft.backup.fetch/1", kw_only=True):
     size_bytes: int
 
 
-class _Unusable(Exception):
-    """A file of the chain is missing or damaged."""
-
-    def __init__(self, number: int, state: str, why: str = "") -> None:
-        super().__init__(number, state, why)
-        self.number, self.state, self.why = number, state, why
-
-
 def fetch(spec: FetchSpec, report: Reporter) -> FetchResult:
-    """Write the newest state, or the last one before a time. After an error, there is no file.
+    """Write the newest state, or the last one before a time. After an error, `path` is absent.
 
     Raises:
         NotFound: there is no such backup (exit 4).
@@ -87,17 +64,19 @@ def fetch(spec: FetchSpec, report: Reporter) -> FetchResult:
     try:
         _require_all_files(whole, wanted, spec.before_us)
         with Scratch.within(spec.path.parent) as scratch, report.working("fetching"):
-            backup = _assemble(spec.destination, wanted.files, scratch, report)
+            backup, last = Assembly(spec, wanted.files, scratch, report).run()
             check_unused(spec.path)
             with DiskStep("create", spec.path):
                 backup.path.rename(spec.path)
                 sync_rename(OS_FILES, backup.path, spec.path)
-    except _Unusable as unusable:
+    except Unusable as unusable:
         raise _refusal(unusable, whole, chains) from None
-    last = wanted.last
-    age_ms = time_after_now_ms() - last.time_ms
+    remove_partial(spec.path)
+    age_ms = time_after_now_ms() - last.as_of_ms
     if age_ms < -QUIET_MS:
-        report.warning(f"{last.time} is in the future, so another chain may have a newer state")
+        report.warning(f"{last.as_of} is in the future, so another chain may have a newer state")
+    if not last.number and last.as_of_ms == last.time_ms:
+        report.warning("zraft 0.15.0 dated this full backup when it was done; its state is older")
     return FetchResult(
         path=str(spec.path),
         cluster=backup.origin.cluster,
@@ -105,7 +84,7 @@ def fetch(spec: FetchSpec, report: Reporter) -> FetchResult:
         chain=last.chain,
         records=last.number,
         revision=last.revision,
-        time=last.time,
+        time=last.as_of,
         age_ms=age_ms,
         size_bytes=backup.meta.size_bytes,
     )
@@ -123,7 +102,7 @@ def _candidates(spec: FetchSpec) -> list[Chain]:
             f"{name} has backups of {len(newest)} clusters",
             why="the newest may be of an empty cluster that replaced the lost one",
             try_=tuple(
-                f"--chain {last.chain}    revision {last.revision}, at {last.time}"
+                f"--chain {last.chain}    revision {last.revision}, at {last.as_of}"
                 for last in newest.values()
             ),
         )
@@ -131,7 +110,10 @@ def _candidates(spec: FetchSpec) -> list[Chain]:
 
 
 def _choose(chains: list[Chain], spec: FetchSpec) -> tuple[Chain, Chain]:
-    """Return the chain with the latest wanted file, and its part up to that file."""
+    """Return the chain with the latest wanted file, and its part up to that file.
+
+    The last record may still be too late, which only its head tells.
+    """
 
     def is_wanted(file: ChainFile) -> bool:
         return spec.before_us is None or file.time_ms * 1000 < spec.before_us
@@ -139,12 +121,12 @@ def _choose(chains: list[Chain], spec: FetchSpec) -> tuple[Chain, Chain]:
     # Only a beginning counts: after a clock was set back, a later file can have an earlier time.
     parts = [(chain, Chain([*takewhile(is_wanted, chain.files)])) for chain in chains]
     if found := [(chain, part) for chain, part in parts if part.files]:
-        return max(found, key=lambda pair: pair[1].last.time_ms)
+        return max(found, key=lambda pair: pair[1].last.as_of_ms)
     oldest = min((chain.files[0] for chain in chains), key=lambda file: file.time_ms)
     place = spec.destination.name if spec.chain is None else f"the chain {spec.chain}"
     raise NotFound(
         f"{place} has no backup from before {format_time(spec.before_us or 0)}",
-        why=f"the oldest is from {oldest.time}",
+        why=f"the oldest was finished at {format_time(oldest.time_ms * 1000)}",
         try_=suggest("backup list", spec.destination.name),
     )
 
@@ -153,73 +135,16 @@ def _require_all_files(whole: Chain, wanted: Chain, before_us: int | None) -> No
     """Rule 11. The file after the wanted ones may be missing too, and be from before the time."""
     is_near = before_us is not None and before_us // 1000 - wanted.last.time_ms <= QUIET_MS
     if whole.missing is not None and whole.missing <= len(wanted.files) - is_near:
-        raise _Unusable(whole.missing, "missing")
+        raise Unusable(whole.missing, "missing")
 
 
-def _assemble(
-    destination: Destination, files: list[ChainFile], scratch: Path, report: Reporter
-) -> Backup:
-    full, result = scratch / "full.zbak", scratch / "fetched.zbak"
-    with DiskStep("write", full):
-        write_file(full, counted(destination.get(files[0].path), "fetched", report))
-    try:
-        backup = open_backup(full)
-        store = saved_store(backup)
-        found = f"{backup.cluster_id:016x}", 0 if store is None else store.revision
-        if found != (files[0].cluster_id, files[0].revision):
-            raise _Unusable(0, "damaged", "it is another backup than its name says")
-        changes = _changes(destination, backup, files, report) if files[1:] else None
-        report.progress("applying the records")
-        rewrite_backup(backup, result, changes)
-        del changes
-    except (CorruptLogError, DecodeError) as error:
-        raise _Unusable(0, "damaged", error.why) from error
-    full.unlink()
-    return verify_backup(result, report.progress)  # which needs the memory that the changes had
-
-
-def _changes(
-    destination: Destination, backup: Backup, files: list[ChainFile], report: Reporter
-) -> Changes:
-    """Return the sum of the records."""
-    saved = {row[0] for rows in store_reader(read_sections(backup)).items() for row in rows}
-    changes = Changes(files[-1].revision)
-    for (before, file), data in zip(
-        pairwise(files), _contents(destination, files[1:]), strict=True
-    ):
-        report.progress(f"record {file.number:,} of {len(files) - 1:,}")
-        try:
-            record = decode_record(data)
-        except DecodeError as error:
-            raise _Unusable(file.number, "damaged", error.what) from error
-        except VersionError as error:
-            raise _Unusable(file.number, "from a newer zraft", error.what) from error
-        if (record.path, record.after) != (file.path, before.revision):
-            raise _Unusable(file.number, "damaged", "it is another record than its name says")
-        changes.rows.update((row[0], row) for row in record.puts)
-        changes.ttls_ms.update(record.ttls_ms)
-        for key in record.deletes:
-            if key in saved:
-                changes.rows[key] = None
-            else:  # a queue makes millions of such keys in a day
-                changes.rows.pop(key, None)
-    return changes
-
-
-def _contents(destination: Destination, files: list[ChainFile]) -> Iterator[bytes]:
-    """Yield the files in order. Only their first pieces are read ahead, to spare the memory."""
-    for start in range(0, len(files), READS_AT_ONCE):
-        streams = [destination.get(file.path) for file in files[start : start + READS_AT_ONCE]]
-        firsts = [in_background(partial(next, stream, b"")) for stream in streams]
-        for first, rest in zip(firsts, streams, strict=True):
-            yield b"".join([first.result(), *rest])
-
-
-def _refusal(unusable: _Unusable, chain: Chain, chains: list[Chain]) -> ForeignDataError:
+def _refusal(unusable: Unusable, chain: Chain, chains: list[Chain]) -> ForeignDataError:
     """Rule 11: name the time of the last state that does not need the file."""
     first = chain.files[0]
     sound = chain.files[: unusable.number]
-    before_ms = sound[-1].time_ms + 1 if sound else first.time_ms
+    before_ms = chain.files[unusable.number].time_ms
+    if sound:  # after its second time, and near enough for `_require_all_files`
+        before_ms = min(before_ms, sound[-1].time_ms + QUIET_MS)
     ways = []
     if any(one.files[0].time_ms < before_ms for one in chains):
         ways.append(f"--before {format_time(before_ms * 1000)}    gives the last state before it")

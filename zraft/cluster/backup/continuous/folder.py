@@ -36,16 +36,19 @@ class Folder:
         """See `Destination`."""
         return read_file(self._root / path)
 
-    def paths(self) -> list[str]:
-        """See `Destination`. A chain that cannot be read is an error: it may be the newest."""
+    def chain_names(self) -> list[str]:
+        """See `Destination`."""
         self._require_root()
-        found = []
         with DiskStep("list", self._root):
-            chains = [name for name in os.listdir(self._root) if name[0].isdigit()]
-        for chain in chains:
-            directory = self._root / chain
+            return [name for name in os.listdir(self._root) if name[0].isdigit()]
+
+    def paths(self, chain: str = "") -> list[str]:
+        """See `Destination`. A chain that cannot be read is an error: it may be the newest."""
+        found = []
+        for one in [chain] if chain else self.chain_names():
+            directory = self._root / one
             with DiskStep("list", directory), suppress(FileNotFoundError, NotADirectoryError):
-                found += [f"{chain}/{name}" for name in os.listdir(directory)]
+                found += [f"{one}/{name}" for name in os.listdir(directory)]
         return found
 
     def exists(self, path: str) -> bool:

@@ -12,42 +12,25 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from zraft import clock
-from zraft.cluster.backup.continuous.chains import (
-    QUIET_MS,
-    Chain,
-    ChainFile,
-    chains_in,
-    first_file,
-    time_after_now_ms,
-)
-from zraft.cluster.backup.continuous.changes import (
-    CannotFollow,
-    ChainEnded,
-    ClusterReader,
-    Tip,
-    Unwatched,
-    newest_item,
-)
+from zraft.cluster.backup.continuous.chains import ChainFile
+from zraft.cluster.backup.continuous.changes import CannotFollow, ChainEnded, ClusterReader, Tip
 from zraft.cluster.backup.continuous.destinations import Destination
-from zraft.cluster.backup.continuous.folder import read_file
-from zraft.cluster.backup.continuous.records import encode_record
+from zraft.cluster.backup.continuous.full_backup import FullBackup
+from zraft.cluster.backup.continuous.retention import ChainDeleted, Retention
+from zraft.cluster.backup.continuous.writer import ChainWriter
 from zraft.cluster.backup.last_backup import announce_backup
-from zraft.cluster.backup.reporter import Reporter, counted
-from zraft.cluster.backup.revisions import saved_store
-from zraft.cluster.backup.save import SaveSpec, commit_barrier, write_cluster_backup
+from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.connect.view import ClusterView
 from zraft.errors import StorageError, ZraftError
-from zraft.inputs.units import rounded_size
 from zraft.protocol.results import Result
 from zraft.protocol.supervisor import RecordBackup
-from zraft.storage.scratch import Scratch
 
 if TYPE_CHECKING:
     from zraft.client.sync.client import Client
 
 MINUTE_MS = 60_000
 FIRST_GAP_MS, LAST_GAP_MS, CALM_MS = 1_000, 10 * MINUTE_MS, 60 * MINUTE_MS  # rule 10
-BARRIER_MS = 30_000
+RETRY_MS = 1_000  # after the first failure, which is often a change of the leader
 POLL_MS = 100  # for a request to stop
 
 
@@ -72,12 +55,6 @@ class ChainBegan(NamedTuple):
     size_bytes: int
 
 
-class ChainDeleted(NamedTuple):
-    """An old chain was deleted."""
-
-    name: str
-
-
 class Recovered(NamedTuple):
     """A round has succeeded after failures."""
 
@@ -97,15 +74,6 @@ class FollowResult(Result, tag="zraft.backup.follow/1", kw_only=True):
     time: str
 
 
-class _Upload(NamedTuple):
-    """A record that may or may not have arrived."""
-
-    data: bytes
-    tip: Tip
-    log_index: int
-    read_ms: int
-
-
 def follow(
     spec: FollowSpec,
     report: Reporter,
@@ -119,18 +87,21 @@ def follow(
         CannotFollow: the cluster has classes, or another state machine (exit 78).
     """
     with closing(Follower(spec, report, on_event)) as follower:
-        begun_ms, has_failed = clock.now_ms(), False
-        file = follower.run_round()
+        begun_ms, failures = clock.now_ms(), 0
+        follower.run_round(should_stop)
         while True:
-            while not should_stop() and (left_ms := follower.due_ms(begun_ms) - clock.now_ms()) > 0:
-                clock.pause(min(POLL_MS, left_ms))
+            due_ms = follower.due_ms(begun_ms)
+            if failures == 1:
+                due_ms = min(due_ms, clock.now_ms() + RETRY_MS)
+            while not (should_stop() or follower.has_news) and clock.now_ms() < due_ms:
+                clock.pause(max(0, min(POLL_MS, due_ms - clock.now_ms())))
             begun_ms, is_last = clock.now_ms(), should_stop()
             try:
-                file = follower.run_round(is_last=is_last)
+                file = follower.run_round(should_stop, is_last=is_last)
             except ZraftError as error:
                 if is_last or isinstance(error, CannotFollow):
                     raise
-                has_failed = True
+                failures += 1
                 on_event(error)
                 continue
             if is_last:
@@ -139,10 +110,10 @@ def follow(
                     destination=spec.destination.name,
                     chain=file.chain,
                     revision=file.revision,
-                    time=file.time,
+                    time=file.as_of,
                 )
-            if has_failed and file is not None:
-                has_failed = False
+            if failures and file is not None:
+                failures = 0
                 on_event(Recovered(file))
 
 
@@ -152,105 +123,125 @@ class Follower:
     def __init__(
         self, spec: FollowSpec, report: Reporter, on_event: Callable[[FollowEvent], None]
     ) -> None:
+        self.full_backup: FullBackup | None = None
+        """The newest one that was begun."""
         self._spec = spec
         self._report = report
         self._on_event = on_event
         self._reader: ClusterReader | None = None
-        self._tip: Tip | None = None
-        self._full_path = ""
-        self._upload: _Upload | None = None
-        self._began_ms = self._stored_ms = 0
-        self._announced_ms: int | None = None
-        self._next_full_ms = 0
+        self._chain: ChainWriter | None = None
+        self._awaited: FullBackup | None = None
+        self._is_planned = False
+        self._announced: ChainFile | None = None
+        self._next_announcement_ms = self._next_full_ms = 0
         self._gap_ms = FIRST_GAP_MS
 
     def close(self) -> None:
-        """Close the connections. The next round makes new ones."""
-        if self._reader is not None:
-            self._reader.close()
-            self._reader = None
+        """Close the connections, and give up what is unfinished."""
+        self._disconnect()
+        self._switch_to(None)
+        if self.full_backup is not None:
+            self.full_backup.close()
+
+    @property
+    def has_news(self) -> bool:
+        """Whether a full backup has ended, which the next round takes over or reports."""
+        return self._awaited is not None and self._awaited.chain.done()
 
     def due_ms(self, begun_ms: int) -> int:
         """Return when the round is due that follows one which began then."""
         due_ms = begun_ms + self._spec.every_ms
-        is_held_back = self._tip is None and self._next_full_ms > begun_ms
+        is_held_back = self._chain is None and self._next_full_ms > begun_ms
         return min(due_ms, self._next_full_ms) if is_held_back else due_ms
 
-    def run_round(self, *, is_last: bool = False) -> ChainFile | None:
+    def run_round(
+        self, should_stop: Callable[[], bool] = bool, *, is_last: bool = False
+    ) -> ChainFile | None:
         """Bring the copy up to date, and return its end. None: a full backup has to wait."""
-        try:
-            if self._tip is not None:
-                self._extend()
-            is_due = self._tip is None or (
-                not is_last and clock.now_ms() >= self._began_ms + self._spec.full_every_ms
-            )
-            if is_due and (is_last or clock.now_ms() >= self._next_full_ms):
-                self._begin()  # if this fails, the old chain goes on
-        except ZraftError as error:
-            if not isinstance(error, StorageError):
-                self.close()  # a client never finds a cluster that was restored under its name
-            raise
-        return None if self._tip is None else self._tip.file
+        if self.has_news:
+            try:
+                self._take_over()
+            except ZraftError as error:  # the old chain goes on
+                self._on_event(error)
+                self._next_full_ms = max(self._next_full_ms, clock.now_ms() + self._spec.every_ms)
+        self._extend()
+        if self._awaited is None and self._needs_full_backup(is_last=is_last):
+            self._begin_full_backup()
+        if self._chain is None and self._awaited is not None:
+            self._wait_for_full_backup(should_stop)
+            self._take_over()
+        if self._chain is None:
+            return None
+        self._announce(self._chain.tip)
+        return self._chain.tip.file
+
+    def _connect(self) -> ClusterReader:
+        view = ClusterView.open(self._spec.cluster, self._spec.environ)
+        return ClusterReader(view, self._spec.connect)
 
     def _connected(self) -> ClusterReader:
         if self._reader is None:
-            view = ClusterView.open(self._spec.cluster, self._spec.environ)
-            self._reader = ClusterReader(view, self._spec.connect)
+            self._reader = self._connect()
         return self._reader
+
+    def _disconnect(self) -> None:
+        if self._reader is not None:
+            self._reader.close()
+            self._reader = None
+
+    def _switch_to(self, chain: ChainWriter | None) -> None:
+        if self._chain is not None:
+            self._chain.close()
+        self._chain = chain
 
     def _extend(self) -> None:
         try:
-            if not self._spec.destination.exists(self._full_path):  # rule 4
-                raise ChainEnded("its full backup is gone")
-            self._store_record()  # rule 9: after a failure, first the same name and bytes again
-            if not self._spec.full_only:
-                self._read_record()
-                self._store_record()
+            if self._chain is not None:
+                self._chain.extend(self._connected)
         except ChainEnded as reason:
-            self._tip = self._upload = None
+            self._switch_to(None)
+            self._disconnect()  # the next chain may be of another cluster
             self._on_event(reason)
+        except ZraftError as error:
+            if not isinstance(error, StorageError):
+                self._disconnect()  # a client never finds a cluster restored under its name
+            raise
 
-    def _read_record(self) -> None:
-        assert self._tip is not None
-        read_ms = clock.now_ms()
-        record, tip, index = self._connected().read_round(self._tip)
-        if tip.file.revision > record.after or read_ms >= self._stored_ms + QUIET_MS:
-            self._upload = _Upload(encode_record(record), tip, index, read_ms)
+    def _needs_full_backup(self, *, is_last: bool) -> bool:
+        now_ms = clock.now_ms()
+        if self._chain is None:
+            return is_last or now_ms >= self._next_full_ms
+        planned_ms = self._chain.first.read_ms + self._spec.full_every_ms
+        return not is_last and now_ms >= max(planned_ms, self._next_full_ms)
 
-    def _store_record(self) -> None:
-        if (upload := self._upload) is not None:
-            self._spec.destination.put(upload.tip.file.path, upload.data)
-            self._tip, self._upload = upload.tip, None
-            self._note_stored(upload.tip.file, upload.log_index, upload.read_ms)
+    def _begin_full_backup(self) -> None:
+        spec = self._spec
+        retention = Retention(spec.destination, spec.keep_ms, self._on_event)
+        self._is_planned = self._chain is not None
+        self._awaited = self.full_backup = FullBackup(
+            self._connect, retention, self._report.warning, full_only=spec.full_only
+        )
 
-    def _begin(self) -> None:
-        spec, report, reader = self._spec, self._report, self._connected()
-        begun_ms = clock.now_ms()
-        # What is cheap comes first, so that an outage does not count as a full backup (rule 10).
-        chains = chains_in(spec.destination.paths())
-        where = commit_barrier(reader.client, BARRIER_MS)
-        unwatched = Unwatched("", 0, 0) if spec.full_only else reader.unwatched(where)
-        is_planned = False
-        try:
-            with Scratch.within() as scratch, report.working("taking a full backup"):
-                path = scratch / "full.zbak"
-                save = SaveSpec(path=path, node=where.node, index=where.index, begun_ms=begun_ms)
-                backup, _ = write_cluster_backup(reader.view, save, report)
-                store, size_bytes = saved_store(backup), backup.meta.size_bytes
-                revision = 0 if store is None else store.revision
-                file = first_file(backup.cluster_id, time_after_now_ms(), revision)
-                samples = {} if spec.full_only else newest_item(backup)
-                uploaded = f"of {rounded_size(size_bytes)} uploaded"
-                spec.destination.put(file.path, counted(read_file(path), uploaded, report))
-            is_planned = self._tip is not None
-        finally:
-            if not is_planned:
-                self._back_off()
-        self._tip, self._full_path = Tip(file, unwatched, samples), file.path
-        self._began_ms = begun_ms
-        self._on_event(ChainBegan(file, size_bytes))
-        self._note_stored(file, backup.meta.index, begun_ms)
-        self._prune(expired(chains, file, spec.keep_ms))
+    def _wait_for_full_backup(self, should_stop: Callable[[], bool]) -> None:
+        assert self._awaited is not None
+        has_warned = False
+        with self._report.working(self._awaited.step):
+            while not self._awaited.has_ended(POLL_MS):
+                self._report.progress(self._awaited.step)
+                if should_stop() and not has_warned:
+                    has_warned = True
+                    self._report.warning(
+                        "ending after the full backup; a second signal ends it now"
+                    )
+
+    def _take_over(self) -> None:
+        """Go on with the chain of the full backup that has ended, or raise its error."""
+        full, self._awaited = self._awaited, None
+        assert full is not None
+        if full.has_cost and (full.chain.exception() or not self._is_planned):
+            self._back_off()
+        self._switch_to(chain := full.chain.result())
+        self._on_event(ChainBegan(chain.first.file, full.size_bytes))
 
     def _back_off(self) -> None:
         """Rule 10: each unplanned full backup doubles the wait for the next one."""
@@ -260,28 +251,13 @@ class Follower:
         self._next_full_ms = now_ms + self._gap_ms
         self._gap_ms = min(2 * self._gap_ms, LAST_GAP_MS)
 
-    def _note_stored(self, file: ChainFile, index: int, read_ms: int) -> None:
+    def _announce(self, tip: Tip) -> None:
         """Rule 14. A host that misses this shows an older backup, which errs on the safe side."""
-        self._stored_ms, now_ms = read_ms, clock.now_ms()
-        if self._announced_ms is None or now_ms >= self._announced_ms + MINUTE_MS:
-            view = self._connected().view
-            if view.file.cluster_id == file.cluster_id:  # a late record may be of a lost cluster
-                self._announced_ms = now_ms
-                stored = RecordBackup(index=index, age_ms=now_ms - read_ms)
-                announce_backup(view.directory, view.file, stored)
-
-    def _prune(self, chains: list[Chain]) -> None:
-        try:
-            for chain in chains:
-                self._spec.destination.delete([file.path for file in chain.files])
-                self._on_event(ChainDeleted(chain.last.chain))
-        except StorageError as error:  # the copy is sound, also with a key that may not delete
-            self._on_event(error)
-
-
-def expired(earlier: list[Chain], new: ChainFile, keep_ms: int) -> list[Chain]:
-    """Return the chains to delete after a full backup (rule 13). `earlier` lacks the new one."""
-    own = [chain for chain in earlier if chain.last.cluster_id == new.cluster_id]
-    second_newest = [chain for chain in own if chain.missing is None][-1:]
-    ended = [chain for chain in own if keep_ms and chain.last.time_ms < new.time_ms - keep_ms]
-    return [chain for chain in ended if chain not in second_newest][:2]
+        spec, now_ms = self._spec, clock.now_ms()
+        if tip.file != self._announced and now_ms >= self._next_announcement_ms:
+            with closing(ClusterView.open(spec.cluster, spec.environ)) as view:
+                if view.file.cluster_id == tip.file.cluster_id:  # else that cluster is lost
+                    self._announced, self._next_announcement_ms = tip.file, now_ms + MINUTE_MS
+                    every_ms = spec.full_every_ms if spec.full_only else spec.every_ms
+                    stored = RecordBackup(tip.log_index, clock.now_ms() - tip.read_ms, every_ms)
+                    announce_backup(view.directory, view.file, stored)

@@ -111,14 +111,23 @@ class Bucket:
         if piece:
             yield piece.take_bytes()
 
-    def paths(self) -> list[str]:
+    def chain_names(self) -> list[str]:
+        """See `Destination`."""
+
+        def list_all(deliver: Callable[[Sequence[str]], None]) -> None:
+            deliver(self._store().list_with_delimiter()["common_prefixes"])
+
+        with self._errors("list"):
+            return [name for names in self._retried(list_all) for name in names]
+
+    def paths(self, chain: str = "") -> list[str]:
         """See `Destination`."""
         found: dict[str, None] = {}
 
         def list_rest(deliver: Callable[[list[str]], None]) -> None:
             # Not every provider lists in order. Then the listing has to begin again.
             last = max(found) if found and [*found] == sorted(found) else None
-            for page in self._store().list(offset=last, chunk_size=1000):
+            for page in self._store().list(chain or None, offset=last, chunk_size=1000):
                 deliver([one["path"] for one in page])
 
         with self._errors("list"):

@@ -333,6 +333,10 @@ CODES = {
         suggest("backup save FILE") + "; then check the job that should have done so",
         alert="ZraftBackupOld",
     ),
+    "copy-old": _warning(
+        "A continuous copy was being kept, and has not grown for more than five minutes.",
+        "read the log of its follower, or start it again: " + suggest("backup follow DEST"),
+    ),
     "memory-low": _warning(
         "A node or its store has used 80 % of the memory that it may have.",
         "add memory, or delete data: " + suggest("kv delete --prefix PREFIX"),

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from zraft.advice import suggest
 from zraft.cluster.checks.settings import value_text
-from zraft.cluster.health import objects, replicas
+from zraft.cluster.health import copies, objects, replicas
 from zraft.cluster.health.conditions import settled_index
 from zraft.cluster.health.failures import divergence_advice, has_diverged
 from zraft.cluster.health.problems.facts import Facts, Finding
@@ -30,6 +30,8 @@ def _data(facts: Facts) -> Iterator[Finding]:
     ages_ms = [row.backup_age_ms for row in facts.rows.values() if row.backup_age_ms is not None]
     if ages_ms and min(ages_ms) > MAX_BACKUP_AGE_MS:
         yield Finding("backup-old", [], f"the last backup is {format_ms(min(ages_ms))} old")
+    if age_ms := copies.old_copy_ms(facts.rows.values()):
+        yield Finding("copy-old", [], f"the continuous copy is {format_ms(age_ms)} old")
 
 
 def _divergence(facts: Facts) -> Iterator[Finding]:

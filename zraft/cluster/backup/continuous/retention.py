@@ -1,0 +1,54 @@
+"""Deleting old chains: after a full backup, and when the destination takes no more."""
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from zraft.cluster.backup.continuous.chains import Chain, ChainFile, chains_in
+from zraft.cluster.backup.continuous.destinations import Destination
+from zraft.errors import StorageError
+
+
+class ChainDeleted(NamedTuple):
+    """An old chain was deleted."""
+
+    name: str
+
+
+class Retention(NamedTuple):
+    """A destination, and how far back its chains are to reach."""
+
+    destination: Destination
+    keep_ms: int  # 0: delete nothing
+    on_event: Callable[[ChainDeleted | StorageError], None]
+
+    def put(self, file: ChainFile, content: Callable[[], bytes | Iterable[bytes]]) -> None:
+        """Store a file. If that fails, expired chains may be what fills the destination."""
+        while True:
+            try:
+                return self.destination.put(file.path, content())
+            except StorageError as error:
+                try:
+                    chains = chains_in(self.destination.paths()) if self.keep_ms else []
+                except StorageError:
+                    raise error from error.__cause__
+                if not self.prune(chains, file):
+                    raise
+
+    def prune(self, chains: list[Chain], new: ChainFile) -> bool:
+        """Rule 13: delete up to two of these chains, and return whether that has made room."""
+        own = [chain for chain in chains if chain.last.cluster_id == new.cluster_id]
+        newest = [chain for chain in own if chain.missing is None][-1:]
+        expired = [
+            chain
+            for chain in own
+            if self.keep_ms and chain.last.time_ms < new.time_ms - self.keep_ms
+            if chain not in newest and chain.last.chain != new.chain
+        ]
+        try:
+            for chain in expired[:2]:
+                self.destination.delete([file.path for file in chain.files])
+                self.on_event(ChainDeleted(chain.last.chain))
+        except StorageError as error:  # the copy is sound, also with a key that may not delete
+            self.on_event(error)
+            return False
+        return bool(expired)
