@@ -6,20 +6,32 @@
 2. The follower is killed. The commits that a fetch then lacks are what the loss of all hosts costs.
 3. A day's chain is made of real pages, one for each commit, and is fetched.
 
-It needs Linux, the extra `sqlite`, and about 3 GB in $TMPDIR.
+    .venv/bin/python scripts/bench_backups.py --upkeep --megabytes 1000
+
+This measures the copy's greatest age instead, on three hosts with addresses of the loopback device:
+during a daily full backup, while the leader's host is replaced, and after a migration that
+rewrites half of the rows.
+
+It needs Linux, the extra `sqlite`, and about 15 times the database's size in $TMPDIR.
 """
 
 import argparse
+import json
+import math
 import os
 import random
 import re
+import shutil
 import signal
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import psutil
@@ -28,7 +40,7 @@ import zraft
 import zraft.sqlite
 from zraft.cluster.backup.continuous.chains import Chain, ChainFile, chains_in
 from zraft.cluster.backup.continuous.folder import Folder
-from zraft.cluster.backup.continuous.records import Record, decode_record, encode_record
+from zraft.cluster.backup.continuous.records import Head, Part, decode_record, encode_record
 from zraft.cluster.backup.fold import store_reader
 from zraft.storage.backups import open_backup, read_sections
 
@@ -36,6 +48,7 @@ ZRAFT = [sys.executable, "-m", "zraft"]
 ROW_BYTES = 1_000
 ROUND_S = 20
 COMMITS_PER_RECORD = 100
+FRESH_S = 15
 COPY = Path("copy")
 rng = random.Random(1)
 
@@ -98,10 +111,16 @@ class Load:
                 db.execute("UPDATE notes SET text = ? WHERE id = ?", values)
                 db.execute("UPDATE last SET at = ?", [self.last_time])
             durations.append(time.monotonic() - started)
-            if (copy := chain()) and copy.last.time_ms / 1000 > time.time() - number / 10:
-                age_s = time.time() - copy.last.time_ms / 1000  # of a file from these commits
+            if (copy := chain()) and copy.last.as_of_ms / 1000 > time.time() - number / 10:
+                age_s = time.time() - copy.last.as_of_ms / 1000  # of a file from these commits
                 self.oldest_copy_s = max(self.oldest_copy_s, age_s)
         return durations
+
+    def migrate(self) -> None:
+        """Rewrite half of the rows in one commit."""
+        with self._db as db:
+            text = f"lower(hex(randomblob({ROW_BYTES // 2})))"
+            db.execute(f"UPDATE notes SET text = {text} WHERE id < ?", [self._rows // 2])
 
 
 def measure_follower(load: Load, rounds: int) -> None:
@@ -148,8 +167,9 @@ def measure_day(records: int) -> None:
     full = open_backup(COPY / copy.files[0].path)
     items = (item for items in store_reader(read_sections(full)).items() for item in items)
     keys = [item[0] for item in items if len(item[1]) > ROW_BYTES]  # those of the rows' pages
-    real = [decode_record((COPY / file.path).read_bytes()) for file in copy.files[1:]]
-    pages = [put[1] for record in real for put in record.puts if len(put[1]) > ROW_BYTES]
+    real = [decode_record((COPY / file.path).read_bytes())[1] for file in copy.files[1:]]
+    real_puts = (put for parts in real for part in parts for put in part.puts)
+    pages = [put[1] for put in real_puts if len(put[1]) > ROW_BYTES]
     last, size_bytes = copy.last, 0
     for number in range(last.number + 1, records + 1):
         file = ChainFile(last.chain, number, last.time_ms + 1, last.revision + 1)
@@ -157,7 +177,7 @@ def measure_day(records: int) -> None:
             rng.sample(keys, COMMITS_PER_RECORD), rng.sample(pages, COMMITS_PER_RECORD), strict=True
         )
         puts = [(key, page, 2, file.revision, number, 0) for key, page in moved]
-        data = encode_record(Record(file.path, last.revision, puts, [], {}))
+        data = b"".join(encode_record(Head(file.path, last.revision), [Part(puts, [], {})]))
         size_bytes, last = (COPY / file.path).write_bytes(data), file
     print(f"full backup: {full.meta.size_bytes / 1e6:.0f} MB; a record: {size_bytes / 1e3:.0f} kB")
     seconds, busy_s, peak_bytes = run("backup", "fetch", str(COPY), "day.zbak")
@@ -167,11 +187,119 @@ def measure_day(records: int) -> None:
     )
 
 
+def on_host(number: int, *words: str) -> str:
+    """Run a command on a host, and return its output. This program is on the first one."""
+    environ = os.environ | {"ZRAFT_HOME": str(home_of(number))}
+    return subprocess.check_output([*ZRAFT, *words], env=environ, text=True)
+
+
+def home_of(number: int) -> Path:
+    return Path("state" if number == 1 else f"state{number}").absolute()
+
+
+def address_of(number: int) -> str:
+    return f"127.77.{os.getpid() % 250}.{number}"
+
+
+def join(number: int, *flags: str) -> None:
+    code = json.loads(on_host(1, "cluster", "invite", "--uses", "1", "--json"))["join"]
+    on_host(number, "cluster", "join", code, "--host", address_of(number), "-q", *flags)
+
+
+def replace_leader() -> None:
+    on_host(1, "node", "transfer-leadership", "--to", "n3", "-q")
+    with closing(
+        zraft.Cluster.open("default", os.environ | {"ZRAFT_HOME": str(home_of(3))})
+    ) as cluster:
+        supervisor, node = cluster.supervisor(), cluster.whoami("n3")
+    assert supervisor is not None
+    for pid in (supervisor.pid, node.pid):
+        os.kill(pid, signal.SIGKILL)
+    time.sleep(12)  # only a member that has been silent for ten seconds can be replaced
+    join(4, "--replace", "n3")
+
+
+def age_s() -> float:
+    copy = chain()
+    return math.inf if copy is None else time.time() - copy.last.as_of_ms / 1000
+
+
+def wait_for(condition: Callable[[], object]) -> None:
+    while not condition():
+        time.sleep(0.1)
+
+
+def measure_beside(load: Load, what: str, work: Callable[[], object]) -> None:
+    """Commit during some work, and for a round after it. Print the copy's greatest age."""
+    begun, ended, oldest_s = time.monotonic(), math.inf, 0.0
+    with ThreadPoolExecutor() as pool:
+        working = pool.submit(work)
+
+        def watch() -> None:  # in a thread, because a commit may wait for a leader
+            nonlocal ended, oldest_s
+            while time.monotonic() < ended + 12:
+                oldest_s = max(oldest_s, age_s())
+                if working.done():
+                    ended = min(ended, time.monotonic())
+                time.sleep(0.1)
+
+        watching, commits = pool.submit(watch), 0
+        while not watching.done():
+            with suppress(zraft.sqlite.OperationalError):  # as in an election
+                commits += len(load.commits(1))
+        working.result()
+    rate = commits / (time.monotonic() - begun)
+    print(f"{what}: {ended - begun:.0f} s, {rate:.1f} commits/s, greatest age {oldest_s:.1f} s")
+
+
+@contextmanager
+def fresh_follower(load: Load, *flags: str) -> Iterator[int]:
+    """Yield the pid of a follower whose chain has its first record."""
+    shutil.rmtree(COPY)
+    COPY.mkdir()
+    with subprocess.Popen([*ZRAFT, "backup", "follow", str(COPY), *flags]) as follower:
+        try:
+            while (copy := chain()) is None or not copy.last.number:
+                assert follower.poll() is None
+                load.commits(1)
+            yield follower.pid
+        finally:
+            follower.terminate()
+
+
+def measure_upkeep(megabytes: int) -> None:
+    run("cluster", "up", "--host", address_of(1), "--http", "off")
+    for number in (2, 3):
+        join(number)
+    with closing(zraft.sqlite.connect("bench")) as db:
+        load = Load(db, megabytes)
+        with fresh_follower(load, "--full-every", "1s"):
+            second = partial(wait_for, lambda: len(chains_in(Folder(COPY).paths())) > 1)
+            measure_beside(load, "daily full backup", second)
+        with fresh_follower(load) as pid:
+            measure_beside(load, "replacement of a host", replace_leader)
+            begun, files = time.time(), {*COPY.glob("2*/*")}
+            load.migrate()
+            ended = time.time()
+            print(f"migration: {ended - begun:.0f} s; the copy is then {age_s():.1f} s old")
+            while age_s() > min(FRESH_S, time.time() - ended):
+                load.commits(0.5)
+            size_bytes = sum(path.stat().st_size for path in {*COPY.glob("2*/*")} - files)
+            print(
+                f"it has the migration, and is at most {FRESH_S} s old, {time.time() - ended:.1f} s"
+                f" later, with {size_bytes / 1e6:.0f} MB of records"
+            )
+            print(f"follower: peak {peak_of(pid) / 1e6:.0f} MB")
+    seconds, busy_s, peak_bytes = run("backup", "fetch", str(COPY), "last.zbak")
+    print(f"fetch: {seconds:.1f} s, {busy_s:.1f} s of processor time, {peak_bytes / 1e6:.0f} MB")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--megabytes", type=int, default=200)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--records", type=int, default=8_640)
+    parser.add_argument("--upkeep", action="store_true")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as home:
         os.chdir(home)
@@ -180,6 +308,9 @@ def main() -> None:
         os.environ["ZRAFT_HOME"] = f"{home}/state"
         COPY.mkdir()
         try:
+            if options.upkeep:
+                measure_upkeep(options.megabytes)
+                return
             run("cluster", "up", "-n", "3")
             with closing(zraft.sqlite.connect("bench")) as db:
                 load = Load(db, options.megabytes)
@@ -191,9 +322,11 @@ def main() -> None:
             measure_loss(load)
             measure_day(options.records)
         finally:
-            for name in ("default", "again"):
-                down = ["cluster", "down", "--purge", "--yes", "-C", name]
-                subprocess.run([*ZRAFT, *down], check=False, capture_output=True)
+            for state in Path.cwd().glob("state*"):
+                for name in ("default", "again"):
+                    down = [*ZRAFT, "cluster", "down", "--here", "--purge", "--yes", "-C", name]
+                    environ = os.environ | {"ZRAFT_HOME": str(state)}
+                    subprocess.run(down, env=environ, check=False, capture_output=True)
 
 
 if __name__ == "__main__":
