@@ -86,6 +86,8 @@ def table(columns, options=""):
 
 
 KEYED = table("k INTEGER PRIMARY KEY, v, w")
+NAMES = "ALTER TABLE a ADD name; UPDATE a SET name = 'row ' || k;"  # so that an edit is no new row
+NAMED = KEYED + NAMES
 UNIQUE = table("k INTEGER PRIMARY KEY, v UNIQUE ON CONFLICT REPLACE, w")
 KEYLESS = table("k, v, w")
 MIXED = "DELETE FROM a WHERE k = 2; UPDATE a SET v = 'X' WHERE k = 1; INSERT INTO a (k) VALUES (7)"
@@ -120,7 +122,7 @@ UNDONE = {
         "DELETE FROM a",
         "INSERT INTO a (v) VALUES ('later')",
     ),
-    "another column since": (KEYED, "UPDATE a SET v = ''", "UPDATE a SET w = 0 WHERE k = 1"),
+    "another column since": (NAMED, "UPDATE a SET v = ''", "UPDATE a SET w = 0 WHERE k = 1"),
     "another column since, and a delete": (KEYED, MIXED, "UPDATE a SET w = 0 WHERE k = 1"),
     "case and type": (
         table("k PRIMARY KEY, v COLLATE NOCASE, w"),
@@ -133,7 +135,7 @@ UNDONE = {
         LATER,
     ),
     "swapped unique values": (
-        UNIQUE,
+        UNIQUE + NAMES,
         "UPDATE a SET v = k; UPDATE a SET v = substr('yzx', k, 1)",
         "UPDATE a SET w = 0 WHERE k < 3",
     ),
@@ -324,7 +326,7 @@ def test_a_full_text_index_stays_right(app, name, later):
 @pytest.mark.parametrize("later", [LATER, "UPDATE a SET v = 'later' WHERE k = 1"])
 @pytest.mark.parametrize("name", ["own content", "external content", "fts4"])
 def test_a_commit_that_has_only_indexed_the_same_texts_again_is_undone(app, name, later):
-    app.play(INDEXES[name], "UPDATE a SET w = 5", later)
+    app.play(INDEXES[name] + NAMES, "UPDATE a SET w = 5", later)
     app.undo()
     app.check(*SEARCHES)
 

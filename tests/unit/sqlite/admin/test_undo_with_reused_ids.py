@@ -1,4 +1,4 @@
-"""`zraft sqlite undo` in tables without AUTOINCREMENT, where a new row can get an old id."""
+"""`zraft sqlite undo` where a new row may have got the id of a deleted one."""
 
 import random
 
@@ -89,6 +89,82 @@ def test_a_reset_counter_reuses_ids_too(app):
     assert "id = 1: it may be a new row" in app.refusal()
 
 
+REFILL = """DELETE FROM users; {}
+    INSERT INTO users (name, is_admin)
+    VALUES ('stranger', 0), ('bob', {admin}), ('grace', {admin})"""
+RESET = "UPDATE sqlite_sequence SET seq = 0;"
+
+
+@pytest.mark.parametrize("keys", [[], ["users.name"]])
+@pytest.mark.parametrize(("option", "reset"), [("", ""), ("AUTOINCREMENT", RESET)])
+@pytest.mark.parametrize(("mistake", "admin"), [("a value", 0), ("a deleted child", 1)])
+def test_equal_rows_of_a_refilled_table_prove_no_other(app, mistake, admin, option, reset, keys):
+    app.play(SHOP.format(option), MISTAKES[mistake], REFILL.format(reset, admin=admin))
+    app.natural_keys = keys
+    assert "id = 1: it may be a new row" in app.refusal()
+
+
+def test_nor_do_they_if_the_commit_itself_has_refilled_it(app):
+    app.play(SHOP.format(""), REFILL.format("", admin=1), "INSERT INTO cards VALUES ('new', 1)")
+    assert "id = 1: it may be a new row" in app.refusal()
+
+
+def test_a_copied_table_has_lost_its_counter(app):
+    columns = "(id INTEGER PRIMARY KEY AUTOINCREMENT, name, is_admin)"
+    app.play(
+        f"""CREATE TABLE "users" {columns};
+        INSERT INTO users (name, is_admin) VALUES ('ada', 1), ('ada', 1), ('ada', 1)""",
+        MISTAKES["a value"],
+        f"""DELETE FROM users WHERE id = 3; CREATE TABLE "copy" {columns};
+        INSERT INTO copy SELECT * FROM users; DROP TABLE users; ALTER TABLE copy RENAME TO users;
+        INSERT INTO users (name, is_admin) VALUES ('stranger', 0)""",
+    )
+    assert DOUBT in app.refusal()
+
+
+def test_a_parent_that_the_commit_has_changed_is_doubted_without_a_foreign_key(app):
+    notes = "CREATE TABLE notes (text, user); INSERT INTO notes VALUES ('of grace', 3)"
+    app.play(SHOP.format("") + notes, f"DELETE FROM notes; {MISTAKES['a value']}", STRANGER)
+    assert DOUBT in app.refusal()
+
+
+ACCOUNTS = """
+    CREATE TABLE users (id INTEGER PRIMARY KEY AUTOINCREMENT, email UNIQUE, joined, seen, is_admin);
+    INSERT INTO users VALUES (1, 'a@', 'May', 10, 1), (2, 'b@', 'June', 20, 1),
+        (3, 'c@', 'July', 30, 1), (4, NULL, NULL, NULL, 1);
+"""
+
+
+def test_a_changed_unique_value_needs_a_natural_key(app):
+    app.play(ACCOUNTS, MISTAKES["a value"], "UPDATE users SET email = 'new@' WHERE id = 3")
+    assert DOUBT in app.refusal()
+    app.natural_keys = ["users.joined"]
+    app.undo()
+    app.check()
+
+
+def test_a_natural_key_that_differs_outweighs_all_that_has_stayed(app):
+    app.play(ACCOUNTS, MISTAKES["a value"], "UPDATE users SET joined = 'now' WHERE id = 3")
+    app.natural_keys = ["users.joined"]
+    assert DOUBT in app.refusal()
+
+
+def test_a_natural_key_counts_where_the_id_is_a_foreign_key(app):
+    later = "UPDATE profiles SET bio = 'new' WHERE user = 3"
+    app.play(SHOP.format(""), "DELETE FROM photos", later)
+    app.natural_keys = ["profiles.bio"]
+    assert "user = 3: it may be a new row" in app.refusal()
+
+
+@pytest.mark.parametrize("mistake", [MISTAKES["a value"], "UPDATE users SET joined = NULL"])
+def test_with_autoincrement_all_rows_may_have_been_edited_since(app, mistake):
+    later = """UPDATE users SET seen = 100 + id; UPDATE users SET email = 'd@' WHERE id = 4;
+        INSERT INTO users (email) VALUES ('new@')"""
+    app.play(ACCOUNTS, mistake, later)
+    app.undo()
+    app.check()
+
+
 @pytest.mark.parametrize("later", [VISIT.format(3), "INSERT INTO cards VALUES ('new', 3)"])
 def test_a_deleted_row_gets_nothing_of_one_that_the_same_commit_has_added(app, later):
     app.play(SHOP.format(""), STRANGER, later)
@@ -110,7 +186,7 @@ def test_an_id_that_is_reused_after_the_question_counts(app):
             reversal.apply()
 
 
-@pytest.mark.parametrize("key", ["users", "users.nmae", "users.id", "", "\udcff"])
+@pytest.mark.parametrize("key", ["users", "users.nmae", "users.id", "cards.user", "", "\udcff"])
 def test_a_natural_key_is_a_column_besides_the_id(app, key):
     app.play(SHOP.format(""), MISTAKES["a value"], "")
     app.natural_keys = [key]

@@ -1,8 +1,11 @@
 """Refuses a reverse that might take a new row for a deleted one.
 
-Without AUTOINCREMENT, SQLite gives a new row the highest id plus one. So once the newest rows are
-deleted, their ids are used again, and the result looks like an UPDATE. But a row that has stayed
-proves that no id up to its own was reused. The ids above the highest such row are *doubtful*.
+A new row with the id of a deleted one looks like an UPDATE. So two kinds of ids are *doubtful*:
+
+- That of a row which has lost what told it apart. A table may have been emptied and filled again,
+  and the counter of AUTOINCREMENT may have been reset and have grown back.
+- Without AUTOINCREMENT, all above the highest row that has stayed. SQLite gives a new row the
+  highest id plus one, so it reuses these in ordinary work.
 
 An id's *owner* is the table that has assigned it. Other tables have it through foreign keys.
 The user can settle a doubt by naming a *natural key* of the owner, such as an email address.
@@ -43,9 +46,9 @@ class ReusedIds:
                 self._parents[key.child.name, own.lower()].append((key.parent, theirs))
         self._doubtful: dict[str, str | None] = {}
         self._replaced = {
-            change.name: f"{ids} AND NOT {self._has_same_natural_key(change, 'o', 'n')}"
+            change.name: ids
             for change in changes
-            if change.updates and change.id and (ids := _perhaps_replaced(change))
+            if change.updates and change.id and (ids := self._perhaps_replaced(change))
         }
 
     def check(self) -> None:
@@ -54,8 +57,12 @@ class ReusedIds:
         for change in self._changes:
             with working_on(change.name):
                 for column, owner in self._ids_in(change):
-                    if doubt := self._doubt(owner, _relied_on(change, column), set()):
+                    used = _relied_on(change, column)
+                    if doubt := self._doubt(owner, used, set()):
                         raise _obstacle(change, *doubt)
+                    edits = self._edits(owner, used, "after", "main")
+                    if found := values(owner.db, f"SELECT id FROM ({edits}) WHERE is_new LIMIT 1"):
+                        raise _obstacle(change, owner, found[0])
         if self._replaced:
             self._check_replaced()
 
@@ -91,11 +98,12 @@ class ReusedIds:
         seen.add(place)
         for parent, theirs in self._parents[place]:
             yield from self._owners(parent, theirs, seen)
-        if not self._parents[place] and table.id and table.id.lower() == column.lower():
+        is_owner = not self._parents[place] or table.name in self._natural_keys
+        if is_owner and table.id and table.id.lower() == column.lower():
             yield table
 
     def _doubtful_ids(self, table: Table) -> str | None:
-        """Return a query for the live ids that a later commit may have reused; None if none."""
+        """Return a query for the live ids above the highest row that has stayed, or None."""
         if table.name in self._doubtful:
             return self._doubtful[table.name]
         self._doubtful[table.name] = None  # foreign keys may form a cycle
@@ -120,6 +128,63 @@ class ReusedIds:
         )
         return self._doubtful[table.name]
 
+    def _perhaps_replaced(self, change: Change) -> str | None:
+        """Return a query for the ids that the commit itself may have reused; None if none."""
+        if change.id == change.rowid:
+            return None  # nothing refers to a bare rowid, and later changes to its row are refused
+        if _counts_up(change, "before", "after") and change.name not in self._natural_keys:
+            return None
+        db, edits = change.db, quote(f"zraft edits {change.name}")
+        changed = f"SELECT {change.id} FROM {change.old}"
+        db.execute(
+            f"CREATE TEMP TABLE {edits} AS {self._edits(change, changed, 'before', 'after')}"
+        )
+        # A wrong UPDATE may have changed all rows, so one that is not new has stayed too.
+        stayed = values(db, f"SELECT id FROM {edits} WHERE NOT is_new ORDER BY 1 DESC LIMIT 1")
+        stayed += values(
+            db,
+            f"SELECT {change.id} FROM before.{change.sql_name}"
+            f" WHERE {change.id} NOT IN ({changed}) ORDER BY 1 DESC LIMIT 1",
+        )
+        ids = f"SELECT id FROM {edits} WHERE ifnull(is_new, id > {max(stayed, default=_LOWEST)})"
+        return ids if values(db, f"{ids} LIMIT 1") else None
+
+    def _edits(self, table: Table, ids: str, earlier: str, later: str) -> str:
+        """Return a query for those of some rows that differ in two states: `id` and `is_new`.
+
+        A row is new if its natural key has changed, or else a value in a unique index, or else all
+        the values that no other row had. If it had no such value, `is_new` is NULL.
+        """
+        key, rows = table.id, f"{earlier}.{table.sql_name}"
+        columns = [column for column in table.columns if column != key]
+        natural = self._natural_keys.get(table.name, [])
+        unique = _unique_columns(table) if later == "main" else []  # a mistake may change these
+
+        def was_its_own(column: str) -> str:  # SQLite runs this once, and only if a row needs it
+            start = f"substr({column}, 1, 100)"
+            return (
+                f"a.{key} IN (SELECT {key} FROM {rows}"
+                f" WHERE {start} IN (SELECT {start} FROM {rows} WHERE {key} IN edited)"
+                f" AND +{column} COLLATE BINARY NOT IN (0, 1, '')"  # the usual defaults
+                f" GROUP BY {start} HAVING count(*) = 1)"
+            )
+
+        kept = {column: same("a", "b", [column]) for column in columns}
+        cases = [
+            f"WHEN {self._has_same_natural_key(table, 'a', 'b')} THEN 0",
+            *(f"WHEN NOT {kept[x]} THEN 1" for x in natural),
+            *(f"WHEN NOT {kept[x]} AND a.{x} NOT NULL THEN 1" for x in unique),
+            *(f"WHEN {kept[x]} AND {was_its_own(x)} THEN 0" for x in columns),
+            *(f"WHEN NOT {kept[x]} AND {was_its_own(x)} THEN 1" for x in columns),
+        ]
+        pairs = f"{rows} a CROSS JOIN {later}.{table.sql_name} b ON b.{key} = a.{key}"
+        return (
+            f"WITH edited AS MATERIALIZED (SELECT a.{key} FROM {pairs}"
+            f" WHERE a.{key} IN ({ids}) AND NOT {same('a', 'b', table.columns)})"
+            f" SELECT a.{key} AS id, CASE {' '.join(cases)} END AS is_new"
+            f" FROM {pairs} WHERE a.{key} IN edited"
+        )
+
     def _has_same_natural_key(self, table: Table, a: str, b: str) -> str:
         if not (columns := self._natural_keys.get(table.name)):
             return "0"
@@ -136,10 +201,10 @@ def find_natural_keys(db: Connection, names: Iterable[str]) -> dict[str, list[st
             " AND t.name || '.' || c.name = ? COLLATE NOCASE",
             (name.encode(errors="replace").decode(),),
         ).fetchall()
-        if not found:
+        if not (found and Table(db, found[0][0]).id):
             raise ControlError(
                 f'"{name}" cannot be a natural key; nothing was undone',
-                why="the database has no such column, or it is the primary key",
+                why="it must be a column of a table whose ids SQLite assigns, and not that id",
                 try_="name a table and a column that tells its rows apart, such as users.email",
             )
         keys[found[0][0]].append(quote(found[0][1]))
@@ -159,43 +224,26 @@ def _relied_on(change: Change, column: str) -> str:
     )
 
 
-def _perhaps_replaced(change: Change) -> str | None:
-    """Return a query for the ids that the commit itself may have reused; None if there are none.
-
-    Whole rows are too much to ask for here, because a wrong UPDATE changes all of them. So a row
-    has also stayed if it has kept a value that is its own, such as a name.
-    """
-    if change.id == change.rowid or _counts_up(change, "before", "after"):
-        return None  # nothing refers to a bare rowid, and later changes to its row are refused
-    db, key = change.db, change.id
-    before, after = f"before.{change.sql_name}", f"after.{change.sql_name}"
-    updated = f"SELECT n.{key} FROM {change.pairs}"
-    [highest] = values(db, f"{updated} ORDER BY 1 DESC LIMIT 1")
-    proofs = [
-        f"SELECT {key} FROM {before} WHERE {key} NOT IN (SELECT {key} FROM {change.old})",
-        *(
-            f"SELECT o.id FROM (SELECT {key} AS id, {column} AS value FROM {before}"
-            f" GROUP BY substr({column}, 1, 100) HAVING count(*) = 1) o"
-            f" CROSS JOIN {after} n ON n.{key} = o.id"
-            f" WHERE +n.{column} COLLATE BINARY = +o.value"
-            f" AND +o.value COLLATE BINARY NOT IN (0, 1, '')"  # the usual defaults
-            for column in sorted(change.columns, key=change.updated.__contains__)
-            if column != key
-        ),
+def _unique_columns(table: Table) -> list[str]:
+    """Return the stored columns that are a part of a unique index."""
+    names = values(
+        table.db,
+        "SELECT c.name FROM pragma_index_list(?, 'after') i, pragma_index_info(i.name, 'after') c"
+        ' WHERE i."unique" AND c.name NOT NULL',
+        table.name,
+    )
+    return [
+        column for column in map(quote, names) if column in table.columns and column != table.id
     ]
-    stayed = _LOWEST
-    for proof in proofs:
-        stayed = max([stayed, *values(db, f"{proof} ORDER BY 1 DESC LIMIT 1")])
-        if stayed >= highest:
-            return None
-    return f"{updated} WHERE n.{key} > {stayed}"
 
 
 def _counts_up(table: Table, earlier: str, later: str) -> bool:
-    """Return whether a table has AUTOINCREMENT, and its counter was not reset in between."""
+    """Return whether a table has AUTOINCREMENT, and nothing shows a reset of its counter."""
     column = str(table.id)[1:-1].replace('""', '"')
     if not table.db._db.column_metadata("after", table.name, column)[4]:
         return False
+    if len({values(table.db, f"PRAGMA {x}.schema_version")[0] for x in (earlier, later)}) > 1:
+        return False  # a migration copies a table, and the copy counts on from its highest row
     counter = "SELECT total(seq) FROM {}.sqlite_sequence WHERE name = ?1"
     grown = f"SELECT ({counter.format(later)}) >= ({counter.format(earlier)})"
     return bool(values(table.db, grown, table.name)[0])
