@@ -8,4 +8,5 @@ tables          what the commit did to one table, and the reverse of that
 virtual_tables  full-text indexes and R-trees
 foreign_keys    finds the rows that the reverse leaves without a parent
 reused_ids      refuses to take a new row for a deleted one
+statistics      keeps those of ANALYZE from making a query quadratic
 """

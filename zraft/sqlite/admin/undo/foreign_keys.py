@@ -1,7 +1,7 @@
 """Finds the rows that the reverse of a commit leaves without a parent.
 
 SQLite's own enforcement would cascade, and its `foreign_key_check` reads whole tables. Here, `c` is
-a child, `p` or `q` its parent, and `k` the key of a changed row.
+a child, `p` its parent, and `k` the key of a changed row.
 """
 
 from collections.abc import Iterator
@@ -30,21 +30,23 @@ class ForeignKey(NamedTuple):
     child_columns: list[str]
     parent_columns: list[str]
 
-    def refers(self, sign: str = "", parent: str = "p") -> str:
+    def refers(self, sign: str = "") -> str:
         """With the sign "+", the parent's index is used, and without it the child's."""
         pairs = zip(self.parent_columns, self.child_columns, strict=True)
-        return " AND ".join(f"{parent}.{to} = {sign}c.{column}" for to, column in pairs)
+        return " AND ".join(f"p.{to} = {sign}c.{column}" for to, column in pairs)
 
     def orphans(self, schema: str, children: str) -> str:
         """Return a query for those of some children that have no parent."""
         columns = [f"c.{column}" for column in self.child_columns]
+        # A function's result has no collation or affinity, so those of the parent apply.
+        sought = ", ".join(f"ifnull({column}, NULL)" for column in columns)
+        keys = ", ".join(f"p.{column}" for column in self.parent_columns)
+        parents = f"SELECT {keys} FROM {schema}.{self.parent.sql_name} p"
         return (
             f"SELECT {self.child.describe('c')}, {', '.join(f'quote({c})' for c in columns)}"
-            # Unlike a subquery, a join can make the index that the parent may lack.
-            f" FROM {children} LEFT JOIN {schema}.{self.parent.sql_name} q"
-            f" ON {self.refers('+', 'q')}"
-            f" WHERE {' AND '.join(f'{column} NOT NULL' for column in columns)}"
-            f" AND q.{self.parent_columns[0]} IS NULL"
+            f" FROM {children} WHERE {' AND '.join(f'{column} NOT NULL' for column in columns)}"
+            # IN makes the index that the parent may lack. NOT IN would search it for NULLs.
+            f" AND CASE WHEN ({sought}) IN ({parents}) THEN 0 ELSE 1 END"
         )
 
 

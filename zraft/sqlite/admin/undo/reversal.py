@@ -19,6 +19,7 @@ from zraft.sqlite.admin.past import find_period
 from zraft.sqlite.admin.pinned import blocks_of, pinned_at
 from zraft.sqlite.admin.undo.foreign_keys import check_foreign_keys, foreign_keys
 from zraft.sqlite.admin.undo.reused_ids import ReusedIds, find_natural_keys
+from zraft.sqlite.admin.undo.statistics import hide_from_connection, hide_in_copy
 from zraft.sqlite.admin.undo.tables import Change, Obstacle, values, working_on
 from zraft.sqlite.admin.undo.virtual_tables import VirtualTable, shadow_tables, without_comments
 from zraft.sqlite.connecting import open_in
@@ -123,7 +124,9 @@ class Reversal:
         # What triggers and cascades did is a part of the commit, and so of its reverse.
         db._db.config(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER, 0)
         db.execute("PRAGMA foreign_keys = OFF")
+        hide_from_connection(db)
         for side in ("before", "after"):
+            hide_in_copy(self._scratch / side)
             db.execute(f"ATTACH ? AS {side}", (f"{(self._scratch / side).as_uri()}?immutable=1",))
 
     def _find_changes(self, blocks: set[int]) -> None:

@@ -59,7 +59,7 @@ def found_by(sought: str, known: str, key: Iterable[str]) -> str:
     # One comparison has the collation of the index, which may differ from the column's. The `+`
     # fixes the order of the join.
     equal = [f"{sought}.{column} = +{known}.{column}" for column in key]
-    collations = "", " COLLATE BINARY", " COLLATE NOCASE"
+    collations = "", " COLLATE BINARY", " COLLATE NOCASE", " COLLATE RTRIM"
     return " AND ".join(one + collation for one in equal for collation in collations)
 
 
