@@ -192,6 +192,7 @@ BEHAVING = {
     TIMES[0],
     TIMES[3],
     TIMES[10],
+    "time(1, tzinfo=tz.gettz(BERLIN))",
     *MAPPINGS[4:],
     "Row(['a'])",
     "UserList([Colour.RED])",

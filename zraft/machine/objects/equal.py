@@ -266,7 +266,9 @@ def _is_collection(value: object) -> bool:
 
 
 def _has_seasons(value: object) -> bool:
-    """Return whether adding days to a time may change its offset. With pytz it never does."""
+    """Return whether a time's offset depends on the day. In a datetime of pytz it never does."""
+    if isinstance(value, time):  # its offset waits for a date
+        return value.tzinfo is not None and value.utcoffset() is None
     if not isinstance(value, datetime):
         return False
     return len({value.replace(month=month, day=1).utcoffset() for month in range(1, 13)}) > 1

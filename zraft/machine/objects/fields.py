@@ -123,6 +123,7 @@ class ExactField(Field):
     def __init__(self, legacy: Field, value: object) -> None:
         """Take a field that the earlier levels accept, and its initial value."""
         self.name, self.info, self.kind = legacy.name, legacy.info, legacy.kind
+        self._key_codec = legacy._keys
         self._keys, self._values = self._codecs(
             ExactCodec(legacy._keys), ExactCodec(legacy._values)
         )
@@ -185,6 +186,8 @@ class ShortField(EqualField):
         for name, value in vars(equal).items():
             setattr(self, name, value)  # after `vars(self)`, each attribute would be slower to read
         self._strict = strict
+        if strict:
+            self._keys = EqualKeyFinder(ExactCodec(self._key_codec), strict=True)
         self._values = short_codec(equal._values.legacy, strict=strict)
         self._view = _SHORT_VIEWS.get(self.kind)
 

@@ -129,9 +129,10 @@ class KeyFinder:
 class EqualKeyFinder(KeyFinder):
     """From level 6 on, a key that cannot be stored stands for an equal one that can."""
 
-    def __init__(self, codec: ExactCodec) -> None:
+    def __init__(self, codec: ExactCodec, *, strict: bool = False) -> None:
         super().__init__(codec)
-        self._storable = EqualCodec(codec, for_keys=True).storable
+        self._storable = EqualCodec(codec, for_keys=True, strict=strict).storable
+        self._findable = EqualCodec(codec, for_keys=True).storable  # a lookup stores nothing
 
     def storable(self, key: object) -> object:
         """See `KeyFinder.storable`."""
@@ -153,7 +154,7 @@ class EqualKeyFinder(KeyFinder):
         if type(key) not in self._codec.as_is:
             hash(key)  # its substitute may have a hash that it lacks
             with suppress(*MISFITS):
-                key = self._storable(key)
+                key = self._findable(key)
         return super().find(key, draft, added)
 
 

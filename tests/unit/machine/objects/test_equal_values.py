@@ -62,7 +62,7 @@ def test_level_10_stores_no_value_with_which_later_calls_could_compute_something
     answers, _ = try_everywhere(row, 10)
     refused = set()
     if row.loses_behaviour:
-        refused = {*ARGUMENTS, "default", "field", "item", "nested", "record"}
+        refused = {*ARGUMENTS, "default", "field", "item", "nested", "record", "key", "member"}
     elif row.hint == "dict[str, int]" and not row.value.startswith("{"):
         refused = {"field"}  # inside of a value, a Counter stays one
     assert answers == {place: None if place in refused else True for place in answers}
@@ -253,6 +253,15 @@ def test_an_initial_value_that_becomes_a_dict_warns_when_the_class_is_loaded(hin
     with pytest.warns(RuntimeWarning, match=f"the {name} in Shop.thing is stored as a plain dict"):
         logged = Logged(kind)
     assert logged.proxy.ask("self.thing") == "{'a': 1}"
+
+
+def test_a_time_that_level_10_refuses_as_a_key_still_finds_an_older_one():
+    logged = shop("dict[datetime, int]", "{}", level=9)
+    entry = "self.thing[TWICE.replace(tzinfo=tz.gettz(BERLIN))]"
+    logged.proxy.run(f"{entry} = 1")
+    logged.raise_to(10)
+    logged.proxy.run(f"{entry} += 1")
+    assert logged.proxy.ask(entry) == "2"
 
 
 def test_from_level_10_on_a_command_cannot_make_a_dict_of_a_counter():
