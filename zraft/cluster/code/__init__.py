@@ -8,6 +8,7 @@ preflight       the checks of all hosts before a restart or a deploy
 installed       comparing the installed classes with those in the log
 edits           refusing a restart with code that needs a deploy
 import_watch    noticing what an import does that would not work in a node
+file_watch      noticing the files that an import looks for in the working directory
 checks          starting the children that load the classes
 child           running a job that imports the classes in a child process
 """

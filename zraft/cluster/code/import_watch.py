@@ -14,6 +14,7 @@ from typing import Any
 
 from zraft.cluster.code.checks import ImportJob, ImportReport
 from zraft.cluster.code.child import serve
+from zraft.cluster.code.file_watch import FileWatch
 from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.errors import ZraftError
 from zraft.inputs.text import printable
@@ -21,7 +22,6 @@ from zraft.machine.load import directory_above
 from zraft.machine.object_settings import directories_of, load_with_build, split_names
 from zraft.machine.own_modules import file_of, imported_modules
 
-_CWD = "//"  # another spelling of /, which tells a path that was built from the working directory
 _USES_CLUSTER = (
     "importing your classes connects to the cluster, so no node may be able to start after a full"
     " stop or a restore. Make the client with lazy=True, and call it only after the import"
@@ -33,41 +33,19 @@ class ImportWatch:
 
     def __init__(self, settings: Machine) -> None:
         self._settings = settings
-        self._paths: set[str] = set()  # that were opened or looked for
+        names = {settings.name, *split_names(settings.objects)} - {BUILT_IN_MACHINE}
+        self._modules = {name.partition(":")[0] for name in names}
+        self._files = FileWatch({name.partition(".")[0] for name in self._modules})
         self._uses_cluster = False
         sys.addaudithook(self._on_event)
-        # Libraries test for an optional file before they open it, and that raises no audit event.
-        for name in ("stat", "lstat", "access"):
-            self._watch(name)
-        getcwd = os.getcwd
-        os.getcwd = lambda: _CWD if getcwd() == "/" else getcwd()
 
-    def _watch(self, name: str) -> None:
-        def watched(path: Any, *arguments: Any, **options: Any) -> Any:
-            self._note(path)
-            return function(path, *arguments, **options)
-
-        function = getattr(os, name)
-        setattr(os, name, watched)
-        for functions in (os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks):
-            if function in functions:
-                functions.add(watched)  # shutil looks there
-
-    def _on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
-        if event in {"open", "os.listdir", "os.scandir"}:
-            self._note(arguments[0])
-        elif event == "zraft.find_nodes":
+    def _on_event(self, event: str, _arguments: tuple[Any, ...]) -> None:
+        if event == "zraft.find_nodes":
             self._uses_cluster |= _is_importing()
-
-    def _note(self, path: object) -> None:
-        if isinstance(path, str | Path):
-            # In /, `abspath` would drop a leading "..". `Path` would turn /// into /.
-            self._paths.add(os.path.join(os.getcwd(), path))  # noqa: PTH109, PTH118
 
     def directories(self) -> list[str]:
         """Return the directories from which the classes were loaded."""
-        names = {self._settings.name, *split_names(self._settings.objects)} - {BUILT_IN_MACHINE}
-        modules = {name.partition(":")[0] for name in names} & sys.modules.keys()
+        modules = self._modules & sys.modules.keys()
         return sorted({directory_above(sys.modules[name], name) for name in modules} - {""})
 
     def faults(self, *project: str) -> list[str]:
@@ -79,7 +57,7 @@ class ImportWatch:
         loaded = [*map(Path, self.directories())]
         homes = loaded or [*map(Path, directories_of(self._settings))]
         roots = {*homes, *(one.parent for one in homes if one.name == "src"), *map(Path, project)}
-        found = [*_missed_files({*self._paths}, roots), *_hidden_modules(loaded)]
+        found = [*_missed_files(self._files, roots), *_hidden_modules(loaded)]
         if self._uses_cluster:
             found.append(_USES_CLUSTER)
         return [*map(printable, found)]
@@ -92,19 +70,14 @@ def _is_importing() -> bool:
     return any(frame.f_code.co_name == "<module>" for frame, _ in traceback.walk_stack(None))
 
 
-def _missed_files(paths: Collection[str], roots: Collection[Path]) -> Iterator[str]:
-    tried = {*map(os.path.normpath, paths)}
-    for path in sorted(paths):
-        if not path.startswith(_CWD) or os.path.lexists(path):
-            continue
-        for file in sorted({os.path.normpath(root / path.lstrip("/")) for root in roots}):
-            if file not in tried and os.path.lexists(file):
-                yield (
-                    f"importing your classes looks for {path.lstrip('/')} in the working directory."
-                    f" Nodes run in /, so they do not read {file}. Use an absolute path that"
-                    " leads there, which you can build from __file__. If a library looks for it,"
-                    " import that library inside `with contextlib.chdir(...)`"
-                )
+def _missed_files(files: FileWatch, roots: Collection[Path]) -> Iterator[str]:
+    for wanted, file in files.missed(roots):
+        yield (
+            f"importing your classes looks for {wanted} in the working directory."
+            f" Nodes run in /, so they do not read {file}. Use an absolute path that"
+            " leads there, which you can build from __file__. If a library looks for it,"
+            " import that library inside `with contextlib.chdir(...)`"
+        )
 
 
 def _hidden_modules(directories: Collection[Path]) -> Iterator[str]:
@@ -115,12 +88,26 @@ def _hidden_modules(directories: Collection[Path]) -> Iterator[str]:
             if (module := sys.modules.get(entry.name.removesuffix(".py"))) is None:
                 continue
             own, used = entry / "__init__.py" if entry.is_dir() else entry, file_of(module)
-            is_other = used is None or used.resolve() != own.resolve()
-            if os.access(own, os.R_OK) and is_other and _is_meant(entry.stem, directory):
+            if not os.access(own, os.R_OK) or (used and used.resolve() == own.resolve()):
+                continue
+            if _is_meant(entry.stem, directory) and not _is_installed_copy(entry.stem, directory):
                 yield (
                     f"nodes import {entry.stem} from {used or 'Python itself'}, which hides {own}."
-                    " Rename that file, or move it into a package"
+                    " Rename that file, or move it into a package. If it is that library's source,"
+                    " install it again"
                 )
+
+
+def _is_installed_copy(package: str, directory: Path) -> bool:
+    """Return whether all that is imported of a package has the same source in a directory."""
+    same = []
+    for name, module in imported_modules().items():
+        if name.partition(".")[0] == package and (used := file_of(module)):
+            path = directory.joinpath(*name.split("."))
+            own = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
+            with suppress(OSError):  # a build adds modules, such as _version.py
+                same.append(own.read_bytes() == used.read_bytes())
+    return bool(same) and all(same)
 
 
 def _is_meant(name: str, directory: Path) -> bool:

@@ -1,5 +1,6 @@
 """What a trial import in a node's working directory reports."""
 
+import contextlib
 import os
 
 import pytest
@@ -47,14 +48,54 @@ def faults_of(project, prelude):
         ('[*Path("fees").glob("*")]', True),
         ('os.path.exists(os.path.abspath("fees"))', True),
         ('Path("fees").resolve().exists()', True),
-        ('os.path.exists("/fees")', False),  # as a search upwards from a library does
+        ('(Path.cwd().resolve() / "fees").exists()', True),
+        ('Path(__file__).relative_to(Path.cwd()); os.stat("fees")', True),
+        ('import multiprocessing; os.path.exists("/fees")', False),  # that import calls getcwd
+        ('Path.cwd(); [(p / "fees").exists() for p in Path("/a/b/c/d").parents]', False),
+        ('import shutil; os.makedirs(f"{__file__}.d/fees"); shutil.rmtree(f"{__file__}.d")', False),
         ('with __import__("contextlib").chdir(Path(__file__).parent): os.stat("fees")', False),
     ],
 )
 def test_only_what_depends_on_the_working_directory_is_missed(tmp_path, prelude, is_missed):
-    (tmp_path / "fees").mkdir()
+    (tmp_path / "fees/2030").mkdir(parents=True)
     faults = faults_of(tmp_path, prelude)
-    assert [f"do not read {tmp_path}/fees." in one for one in faults] == [True] * is_missed
+    assert [f"do not read {tmp_path}/fees" in one for one in faults] == [True] * is_missed
+
+
+@pytest.mark.parametrize(
+    ("prelude", "missed"),
+    [
+        ('[*Path().glob("*.toml")]', "fees.toml"),
+        ('[*Path.cwd().glob("*.toml")]', "fees.toml"),
+        ('import glob; glob.glob("*.toml")', "fees.toml"),
+        ('os.listdir(".")', "fees.toml"),
+        ('[*Path("etc").glob("*.toml")]', "etc/fees.toml"),
+        ('[*Path("etc").iterdir()]', "etc/fees.toml"),
+        ('[*Path().glob("*.ini")]', None),
+        ('os.listdir("/etc"); os.path.exists("/etc/fees.toml")', None),
+        ('import sys, importlib.metadata as m; sys.path.append("."); [*m.distributions()]', None),
+    ],
+)
+def test_a_listing_of_the_working_directory_misses_the_projects_files(tmp_path, prelude, missed):
+    (tmp_path / "etc").mkdir()
+    for name in ("fees.toml", "etc/fees.toml"):
+        (tmp_path / name).touch()
+    with contextlib.chdir(tmp_path):
+        faults = faults_of(tmp_path, prelude)
+    assert [f"do not read {tmp_path}/{missed}." in one for one in faults] == [True] * bool(missed)
+
+
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_an_installed_library_hides_its_source_only_after_an_edit(tmp_path, monkeypatch, is_edited):
+    for place in ("site-packages", "project"):
+        (tmp_path / place / "fees").mkdir(parents=True)
+        (tmp_path / place / "fees/__init__.py").touch()
+        (tmp_path / place / "fees/rates.py").write_text("FEE = 7")
+    if is_edited:
+        (tmp_path / "project/fees/rates.py").write_text("FEE = 8")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site-packages"))
+    faults = faults_of(tmp_path / "project", "import fees.rates")
+    assert ["which hides" in one for one in faults] == [True] * is_edited
 
 
 def test_a_hidden_module_counts_only_if_the_project_would_import_it(tmp_path):
