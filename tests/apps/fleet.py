@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import subprocess
 from contextlib import contextmanager
 
 from tests.hosts.network import hosts
@@ -31,9 +32,17 @@ class Fleet:
                 (host.directory / name).parent.mkdir(exist_ok=True)
                 (host.directory / name).write_text(text)
 
-    def run(self, host, line, exits=0):
-        line = f"{self.python} -P -m zraft {line} --timeout 200s"
-        return host.run(line, exits=exits, timeout_s=WAIT_S)
+    def run(self, host, line):
+        return host.run(self._command(line), timeout_s=WAIT_S)
+
+    def refusal(self, host, line):
+        with host.running(self._command(line), stderr=subprocess.PIPE) as process:
+            _, error = process.communicate(timeout=WAIT_S)
+        assert process.returncode == 78, error
+        return error
+
+    def _command(self, line):
+        return f"{self.python} -P -m zraft {line} --timeout 200s"
 
     def call(self, host, method):
         return json.loads(self.run(host, f"call Shop.{method}"))

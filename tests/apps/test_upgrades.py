@@ -57,7 +57,7 @@ def test_no_result_changes_in_an_upgrade_host_by_host(python, old, name):
             assert fleet.call(host, "sell") == 7
 
         if name == "relative-dotenv":
-            assert "looks for .env" in fleet.run(first, "cluster deploy", exits=78)
+            assert "looks for .env" in fleet.refusal(first, "cluster deploy")
             fleet.install({"shop.py": APPLICATIONS[name].replace('".env"', "")})
         fleet.run(first, "cluster deploy")
         fleet.call(first, "sell")

@@ -60,14 +60,17 @@ def test_an_import_that_hangs_is_ended_and_one_that_leaves_a_thread_is_not_await
     with pytest.raises(ConfigError, match="takes more than 300 ms"):
         check_hosts(cluster, cluster._ask_owners, CheckClasses(timeout_ms=300), ["n1"])
     project.write(f"{SOUND}\nimport threading as t\nt.Thread(target=t.Event().wait).start()\n")
-    cluster.check_classes()
+    check_hosts(cluster, cluster._ask_owners, CheckClasses(held=True), ["n1"])
 
 
 def test_up_moves_the_nodes_into_an_environment_that_can_run_them(running):
     place, project = running
     new = place.base / "new"
     python = make_environment(new)
-    project.write(f"{SOUND}\nassert sys.prefix == {sys.prefix!r}, 'a library is missing'\n")
+    library = place.base / "library"
+    has_library = f"sys.prefix == {sys.prefix!r} or os.path.exists({str(library)!r})"
+    project.write(f"{SOUND}\nimport os\nassert {has_library}, 'a library is missing'\n")
+    project.run("cluster deploy")
     supervisor = place.supervisor_pid()
     printed = project.run("cluster up", python=python)
     assert f"nodes stay in {sys.prefix}" in printed
@@ -75,7 +78,7 @@ def test_up_moves_the_nodes_into_an_environment_that_can_run_them(running):
     assert f"nodes run in {sys.prefix}" in project.run("cluster restart", python=python)
     assert place.supervisor_pid() == supervisor
 
-    project.write(SOUND)
+    library.touch()
     assert f"nodes now start in {new}" in project.run("cluster up", python=python)
     assert "nodes run in" not in project.run("cluster restart", python=python)
     with project.client() as client:
