@@ -189,6 +189,7 @@ def test_a_continuous_copy_gives_the_database_of_a_time(zraft, tmp_path):
         assert f"as of {files[count - 1].as_of}" in export(*words)
         with closing(sqlite3.connect(tmp_path / "a.db")) as db:
             assert db.execute("SELECT count(*) FROM t").fetchall() == [(count,)]
+    assert "may lack the commits of the last" in export("--before", files[1].as_of)
     assert "no backup from before" in export("--before", files[0].as_of, expect=4)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a.db", "copy"]
 

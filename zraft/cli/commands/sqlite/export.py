@@ -150,7 +150,7 @@ def _from_backup(
     *,
     may_replace: bool,
 ) -> _Outcome:
-    report, fetched = TransferReporter(run.out), None
+    report, fetched, gaps = TransferReporter(run.out), None, []
     with exit_on_signals():
         if _is_destination(source):
             destination = open_destination(
@@ -170,6 +170,9 @@ def _from_backup(
         else:
             backup = Path(source).absolute()
             found = export_from_backup(backup, name, path, report, may_replace=may_replace)
+    if fetched and before_us is not None:
+        gap = format_ms(max(0, before_us - parse_time("--before", fetched.time)) // 1000)
+        gaps = [f"it may lack the commits of the last {gap} before the time of --before"]
     cluster, last = found.backup.origin.cluster, found.last_commit
     moment = f" as of {fetched.time} ({format_ms(max(0, fetched.age_ms))} ago)" if fetched else ""
     fields = {
@@ -180,5 +183,6 @@ def _from_backup(
     }
     return fields, [
         f"from a backup of cluster {cluster}{moment}",
+        *gaps,
         *([f"last commit in the file: {commit_text(last)}"] if last else []),
     ]
