@@ -140,6 +140,7 @@ def test_the_check_needs_a_fresh_chain_of_each_cluster_and_lists_no_more(tmp_pat
         ("follow . --every 0", 2, "more than 0"),
         ("follow . --keep 14", 2, "not a duration"),
         ("list gs://bucket", 2, "s3://BUCKET/PREFIX"),
+        ("follow . -C gone", 3, "if the cluster is lost: zraft -C gone backup fetch . latest.zbak"),
         ("save s3://bucket/monday.zbak", 2, "zraft -C default backup follow s3://"),
         ("restore s3://bucket/prod --yes", 2, "zraft -C default backup fetch s3://"),
         ("list missing", 74, "no folder"),

@@ -17,7 +17,7 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Cell, Output
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.before import Before, parse_time
-from zraft.errors import ControlError, ZraftError
+from zraft.errors import ControlError, NotRunning, ZraftError
 from zraft.inputs.text import is_url
 from zraft.inputs.units import format_ms, rounded_size
 lazy from zraft.client.sync.client import Client
@@ -57,7 +57,7 @@ def follow(
     Ctrl-C ends it after a last round. S3 takes its key, region and endpoint from AWS_* variables.
     """
     timeout_s = run.timeout_ms(REQUEST_TIMEOUT_MS) / 1000
-    with _stop_requests() as should_stop:
+    with _stop_requests() as should_stop, _naming_the_copy(dest):
         spec = following.FollowSpec(
             cluster=run.cluster,
             environ=run.environ,
@@ -203,6 +203,17 @@ class TransferReporter:
     def warning(self, text: str) -> None:
         """See `Reporter`."""
         self._out.warning(text)
+
+
+@contextmanager
+def _naming_the_copy(dest: str) -> Iterator[None]:
+    """If the cluster is gone, advise its copy first. An empty new one would be in the way."""
+    try:
+        yield
+    except NotRunning as error:
+        fetch = suggest("backup fetch", dest, "latest.zbak", note="and then restore that file")
+        error.advice = ("if the cluster is lost: " + fetch, *error.advice)
+        raise
 
 
 def _print_event(event: FollowEvent, out: Output) -> None:
