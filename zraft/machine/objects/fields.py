@@ -203,7 +203,10 @@ class ShortField(EqualField):
             return rows, value.changes()
         if self._strict and self._view is not None and is_custom_collection(value):
             plain, given = self.kind.__name__, type(value).__name__
-            raise TypeError(f"the next call would find a plain {plain} in place of its {given}")
+            raise TypeError(
+                f"the next call would find a plain {plain} in place of its {given};"
+                f" assign a {plain} instead"
+            )
         return super().changes(rows, value)
 
 

@@ -169,7 +169,9 @@ class Change(Table):
             f" WHERE NOT EXISTS (SELECT 1 FROM {self.new} n WHERE {found_by('n', 'o', key)})"
         )
         if found := self.db.execute(f"{conflicts} LIMIT 1").fetchall():
-            raise self.obstacle(found[0][0], f"a later commit has {found[0][1]}")
+            obstacle = self.obstacle(found[0][0], f"a later commit has {found[0][1]}")
+            obstacle.advice = ("if that later commit was a mistake too, undo it first",)
+            raise obstacle
 
     def reverse(self, *, keeps_rowids: bool) -> None:
         """Write the reverse, once `check` has passed in the same transaction."""
