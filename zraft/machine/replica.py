@@ -402,12 +402,15 @@ class Replica(ReplicaState):
         last = new_record(Outcome, (entry_type, ctx.term, code, result, ran_at))
         return new_record(BatchOutcome, (ctx.index, [result], last))
 
-    def free_compacted(self, clock_ns: Callable[[], int], ends_ns: int) -> bool:
-        """Free the store's compacted changes until `ends_ns`; return whether some may be left."""
-        if isinstance(store := self._machine, KV) and not self.is_mid_entry:
-            while store.free_compacted():
-                if clock_ns() >= ends_ns:
-                    return True
+    def free_compacted(self, clock_ns: Callable[[], int], slice_ns: int) -> bool:
+        """Free the store's compacted changes for a time slice; return whether some may be left."""
+        store = self._machine
+        if not isinstance(store, KV) or self.is_mid_entry or not store.free_compacted():
+            return False
+        ends_ns = clock_ns() + slice_ns
+        while store.free_compacted():
+            if clock_ns() >= ends_ns:
+                return True
         return False
 
     # Queries
