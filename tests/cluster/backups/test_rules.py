@@ -9,6 +9,7 @@ import stat
 import threading
 from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -36,7 +37,7 @@ from zraft.cluster.backup.continuous.folder import Folder
 from zraft.cluster.backup.continuous.records import decode_record
 from zraft.cluster.connect.view import ClusterView
 from zraft.cluster.control import Cluster, UpSpec
-from zraft.errors import Conflict, ForeignDataError, NotFound, StorageError, ZraftError
+from zraft.errors import Conflict, ForeignDataError, NotFound, StorageError, Unavailable, ZraftError
 from zraft.inputs.times import parse_time_us
 from zraft.machine.sections import SESSIONS, SectionReader
 from zraft.machine.sessions import SessionTable
@@ -241,24 +242,75 @@ def test_rule_3_a_listing_replaces_compacted_changes(live, kv, dest, time, monke
     assert_is_current(live, dest)
 
 
-@pytest.mark.parametrize(
-    ("is_witnessed", "reason"), [(False, "have restarted"), (True, "another history")]
-)
-def test_rule_3_a_listing_does_not_join_two_histories(
-    dest, time, monkeypatch, is_witnessed, reason
-):
+@pytest.mark.parametrize("is_witnessed", [False, True])
+def test_rule_3_a_listing_does_not_join_two_histories(dest, time, monkeypatch, is_witnessed):
     if is_witnessed:  # as if the hosts' memory was put back too
-        monkeypatch.setattr(changes.ClusterReader, "_require_witnesses", lambda *_: None)
+        monkeypatch.setattr(changes.Check, "has_witnesses", lambda *_: True)
     with live_cluster(1, settings=STEADY) as live, driven(live, dest, time) as copy:
         with disks_put_back(live, dest.with_name("old")) as kv:
             kv.put("k", "lost")
             copy.round(0)
         with client_of(live) as client:
-            client.kv.put("k", "same revision")
+            client.kv.put("k" if is_witnessed else "other", "same revision")
             compact(client.kv)
         assert copy.round(0).number == 0
-        assert reason in copy.endings[0]
+        assert ("have restarted" in copy.endings[0]) != is_witnessed
         assert_is_current(live, dest)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("end", ["full backup", "listing", "same last put"])
+def test_rule_2_histories_that_agree_in_their_samples_are_not_joined(dest, time, end):
+    with live_cluster(1, settings=STEADY) as live, contextlib.ExitStack() as stack:
+        with client_of(live) as client:
+            for key in "abc":
+                client.kv.put(key, "1")
+        with disks_put_back(live, dest.with_name("old")) as kv:
+            if end != "full backup":
+                copy = stack.enter_context(driven(live, dest, time))
+            if end == "same last put":
+                kv.put("order", "open")  # only this value differs
+                kv.put("status", "ok")
+            else:
+                kv.delete("a")
+                kv.delete("b")
+            if end == "listing":
+                kv.compact(kv.entry("c").revision)
+            if end == "full backup":
+                copy = stack.enter_context(driven(live, dest, time))
+            else:
+                assert record_of(dest, copy.round())[0].is_listing == (end == "listing")
+        with client_of(live) as client:
+            client.kv.put("order", "paid")
+            client.kv.put("status", "ok")
+        assert copy.round().number == 0
+        assert_is_current(live, dest)
+
+
+@pytest.mark.thorough
+def test_rule_2_restarts_do_not_end_a_chain(dest, time):
+    with live_cluster(3, settings=STEADY) as live, driven(live, dest, time) as copy:
+        zraft = InProcessShell(live)
+        zraft.run("cluster", "restart", "--rolling")
+        zraft.run("kv", "put", "k", "1")
+        assert copy.round().number == 1
+        live.cluster.down()
+        live.bring_up()
+        zraft.run("kv", "put", "k", "2")
+        assert (copy.round().number, copy.endings) == (2, [])
+        assert_is_current(live, dest)
+
+
+def test_rule_2_waits_for_a_restarting_node_that_may_be_a_witness():
+    def status(name, uptime_ms, restored_index):
+        return SimpleNamespace(**locals(), voters=["n1", "n2", "n3"], config_index=0)
+
+    check, steady = changes.Check(clock.now_ms() - 600_000), status("n3", DAY_MS, 0)
+    with pytest.raises(Unavailable):
+        check.has_witnesses([status("n1", 1_000, 6), None, steady], 7)
+    assert check.has_witnesses([status("n1", 1_000, 6), status("n2", 1, 7), steady], 7)
+    assert not check.has_witnesses([status("n1", 1_000, 6), status("n2", 1, 6), steady], 7)
+    assert not check.has_witnesses([status("n1", 300_000, 6), None, steady], 7)
 
 
 def test_a_large_record_has_parts_and_waits_on_disk(live, kv, copy, dest, monkeypatch):

@@ -5,6 +5,7 @@ full_backup   begins a chain, in a thread
 writer        adds records to a chain
 retention     deletes old chains
 changes       what a round reads from the cluster, and the doubts that end a chain
+witnesses     whether the nodes vouch for a chain's past
 fetch         turns a chain into an ordinary backup
 assembly      adds up the files that `fetch` has chosen
 rights        the level, the access keys and the users in a backup

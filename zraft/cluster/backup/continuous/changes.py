@@ -13,6 +13,7 @@ from zraft import clock
 from zraft.cluster.backup.continuous.chains import ChainFile, time_after_now_ms, time_before_now_ms
 from zraft.cluster.backup.continuous.records import Head, Part, Rights
 from zraft.cluster.backup.continuous.rights import rights_digest, rights_in
+from zraft.cluster.backup.continuous.witnesses import Check
 from zraft.cluster.backup.fold import store_reader
 from zraft.cluster.connect.view import ClusterView
 from zraft.errors import Compacted, ConfigError, Unavailable
@@ -59,6 +60,7 @@ class Tip(NamedTuple):
     file: ChainFile
     log_index: int
     read_ms: int  # by `clock.now_ms`, before the state was read
+    check: Check  # a round without a record moves it too
     level: int = 0
     rights_digest: int = 0
     samples: Rows = {}  # noqa: RUF012  # the last changes up to the file's revision
@@ -102,28 +104,23 @@ class ClusterReader:
                 raise Unavailable(f"{name} did not tell its users and access keys")
         raise ChainEnded("the users or access keys have changed, and only newer nodes tell how")
 
-    def check_history(self, tip: Tip) -> None:
+    def check_history(self, tip: Tip, leader: str | None, *, is_listing: bool) -> None:
         """Rule 2: a cluster whose disks were put back issues the same revisions again."""
         kv, revision = self.client.kv, tip.file.revision
+        index = None if is_listing else tip.log_index  # rule 3
         try:
             found = {key: kv.entry(key, revision=revision).item for key in tip.samples}
-        except Compacted:  # rule 3
-            self._require_witnesses(tip)
-            now = (kv.entry(key).item for key in tip.samples)
+        except Compacted:
+            index, now = None, (kv.entry(key).item for key in tip.samples)
             found = {item.key: item for item in now if item and item.mod_revision <= revision}
         if any(item != tip.samples[key] for key, item in found.items()):
             raise ChainEnded("the cluster has another history than the chain")
-
-    def _require_witnesses(self, tip: Tip) -> None:
-        """No disk is put back under a running node, so a majority of such has the chain's past."""
-        statuses = [*filter(None, self.view.statuses(timeout_ms=ASK_MS).values())]
-        since_ms = clock.now_ms() - tip.read_ms
-        voters = max(statuses, key=lambda one: one.config_index).voters if statuses else []
-        uptimes_ms = [one.uptime_ms for one in statuses if one.name in voters]
-        if 2 * len(uptimes_ms) <= len(voters):
-            raise Unavailable("no majority of the nodes has told its status")
-        if 2 * sum(uptime_ms > since_ms for uptime_ms in uptimes_ms) <= len(voters):
-            raise ChainEnded("the store's history does not reach back, and nodes have restarted")
+        if leader in self.view.file.names:  # so that a silent host does not delay each round
+            status = self.view.ask_all([leader], GetStatus(), timeout_ms=ASK_MS)[leader]
+            if isinstance(status, NodeStatus) and tip.check.has_led_since(status):
+                return
+        if not tip.check.has_witnesses(self.view.statuses(timeout_ms=ASK_MS).values(), index):
+            raise ChainEnded("nodes have restarted, and may have another history than the chain")
 
     def rows(self, first: bytes, last: bytes, revision: int) -> Iterator[Row]:
         """Yield the items from one key through another. This package cannot import `KeyRange`."""
@@ -165,9 +162,10 @@ class Round:
     def __init__(self, reader: ClusterReader, last: Tip, *, is_listing: bool) -> None:
         """Choose that state, and read all but the changes of its store."""
         self._reader, self._last = reader, last
-        read_ms, as_of_ms = clock.now_ms(), time_before_now_ms()
+        read_ms, as_of_ms, check = clock.now_ms(), time_before_now_ms(), Check.now()
         now = reader.client.kv.entry(ANY_KEY)
         status = reader.followed_status(now)
+        self._leader = status.leader
         if status.cluster_id != last.file.cluster_id:
             raise ChainEnded("another cluster has taken the place of the chain's")
         if now.revision < last.file.revision:  # rule 2
@@ -186,7 +184,8 @@ class Round:
             digest = rights_digest(rights)
         file = ChainFile(last.file.chain, last.file.number + 1, as_of_ms, revision)
         self.head = Head(file.path, last.file.revision, time_after_now_ms(), rights, is_listing)
-        self.tip = Tip(file, index, read_ms, level, digest, {} if is_listing else last.samples)
+        samples = {} if is_listing else last.samples
+        self.tip = Tip(file, index, read_ms, check, level, digest, samples)
         """The chain's new end, once all parts have been read."""
 
     @property
@@ -209,7 +208,7 @@ class Round:
             if size_bytes > PART_BYTES:
                 yield self._part(changed, unchanged)
                 changed, unchanged, size_bytes = {}, [], 0
-        self._reader.check_history(self._last)
+        self._reader.check_history(self._last, self._leader, is_listing=self.head.is_listing)
         yield self._part(changed, unchanged)
 
     def _part(self, changed: Rows, unchanged: list[bytes]) -> Part:

@@ -9,6 +9,7 @@ from zraft.cluster.backup.continuous.background import in_background
 from zraft.cluster.backup.continuous.chains import Chain, chains_in, first_file, time_before_now_ms
 from zraft.cluster.backup.continuous.changes import ChainEnded, ClusterReader, Tip, followed
 from zraft.cluster.backup.continuous.retention import Retention
+from zraft.cluster.backup.continuous.witnesses import Check
 from zraft.cluster.backup.continuous.writer import ChainWriter, pieces_of
 from zraft.cluster.backup.reporter import counted
 from zraft.cluster.backup.revisions import saved_store
@@ -82,7 +83,7 @@ class FullBackup:
             self._retention.prune(self._earlier, self.chain.result().first.file)
 
     def _store(self, reader: ClusterReader) -> Tip:
-        begun_ms, as_of_ms = clock.now_ms(), time_before_now_ms()
+        begun_ms, as_of_ms, check = clock.now_ms(), time_before_now_ms(), Check.now()
         where = commit_barrier(reader.client, BARRIER_MS)
         if not self._full_only:
             reader.followed_status(where)
@@ -93,7 +94,7 @@ class FullBackup:
             backup, _ = write_cluster_backup(reader.view, on_follower(reader.view, save), self)
             store, self.size_bytes = saved_store(backup), backup.meta.size_bytes
             file = first_file(backup.cluster_id, as_of_ms, 0 if store is None else store.revision)
-            tip = Tip(file, backup.meta.index, begun_ms)
+            tip = Tip(file, backup.meta.index, begun_ms, check)
             if not self._full_only:
                 tip = followed(tip, backup)
             uploaded = f"of {rounded_size(self.size_bytes)} uploaded"

@@ -60,6 +60,8 @@ class ChainWriter:
             if step.has_changes or step.tip.read_ms >= self.tip.read_ms + QUIET_MS:
                 self._upload = spool, step.tip
                 unless_needed.pop_all()
+            else:
+                self.tip = self.tip._replace(check=step.tip.check)
 
     def _store(self) -> None:
         if self._upload is not None:
