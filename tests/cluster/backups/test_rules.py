@@ -778,11 +778,11 @@ def test_a_full_destination_is_reported_and_loses_nothing(live, kv, copy, dest, 
 def test_expired_chains_make_room_in_a_full_destination(live, kv, dest, time, monkeypatch, is_full):
     def put_if_room(self, path, content):
         if any((dest / name).exists() for name in expired):
-            raise StorageError("no room")
+            raise StorageError("no room") from OSError(errno.ENOSPC, "")
         put(self, path, content)
 
     with driven(live, dest, time, keep_ms=0) as keeper:
-        *expired, newest = [keeper.first.chain, *(keeper.round(DAY_MS).chain for _ in range(3))]
+        *expired, newest = [keeper.first.chain, *(keeper.round(DAY_MS).chain for _ in range(2))]
     put = Folder.put
     if is_full:
         monkeypatch.setattr(Folder, "put", put_if_room)
@@ -792,9 +792,29 @@ def test_expired_chains_make_room_in_a_full_destination(live, kv, dest, time, mo
         kv.put("k", "needs room")
         copy.round(20 * DAY_MS)
     left = {chain.last.chain for chain in copy.chains()}
-    assert {copy.first.chain} <= left <= {copy.first.chain, newest}
-    assert newest in left or not is_full, "it was the only whole one to stay"
+    assert left == {copy.first.chain, newest}
     assert_is_current(live, dest)
+
+
+@pytest.mark.parametrize(
+    ("why", "counts"),
+    [("SlowDown: busy", [5, 5, 5]), ("XMinioAdminBucketQuotaExceeded: full", [3, 2, 2])],
+)
+def test_rule_13_failed_uploads_and_a_wrong_clock_spare_an_earlier_chain(
+    live, kv, dest, time, monkeypatch, why, counts
+):
+    def refuse(*_):
+        raise StorageError("cannot write", why=why)
+
+    with driven(live, dest, time, keep_ms=0) as keeper:
+        for _ in range(3):
+            keeper.round(DAY_MS)
+    with driven(live, dest, time, full_every_ms=2000 * DAY_MS) as copy:
+        monkeypatch.setattr(Folder, "put", refuse)
+        for count in counts:
+            with pytest.raises(StorageError):
+                copy.round(365 * DAY_MS)
+            assert len(copy.chains()) == count
 
 
 @pytest.mark.parametrize("number", [1, 3])
