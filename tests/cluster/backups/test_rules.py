@@ -363,6 +363,26 @@ def test_records_flow_during_a_full_backup_whose_chain_then_catches_up(
     assert_is_current(live, dest)
 
 
+def test_a_chain_goes_on_if_the_next_one_cannot_catch_up(live, kv, dest, time, monkeypatch):
+    with driven(live, dest, time, keep_ms=0) as keeper:
+        pass
+    with driven(live, dest, time, keep_ms=DAY_MS // 2) as copy:
+        time.advance(DAY_MS)
+        with held_full_backup(monkeypatch) as is_held:
+            copy.follower.run_round()
+            assert is_held.wait(60)
+            compact(kv)
+            copy.follower.run_round()
+            monkeypatch.setattr(changes.Check, "has_led_since", lambda *_: False)
+            monkeypatch.setattr(changes.Check, "has_witnesses", lambda *a: a[2] is not None)
+        copy.follower.full_backup.pruned.result()
+        kv.put("k", "later")
+        assert (copy.round(0).chain, copy.endings) == (copy.first.chain, [])
+        assert "cannot catch up" in str(copy.events[-1])
+    assert (dest / keeper.first.path).exists()
+    assert_is_current(live, dest)
+
+
 def test_the_last_round_gives_up_a_planned_full_backup(live, kv, copy, dest, time, monkeypatch):
     monkeypatch.setattr(full_backup, "ABANDON_S", 0)
     time.advance(DAY_MS)

@@ -131,7 +131,6 @@ class Follower:
         self._reader: ClusterReader | None = None
         self._chain: ChainWriter | None = None
         self._awaited: FullBackup | None = None
-        self._is_planned = False
         self._announced: ChainFile | None = None
         self._next_announcement_ms = self._next_full_ms = 0
         self._gap_ms = FIRST_GAP_MS
@@ -217,9 +216,12 @@ class Follower:
     def _begin_full_backup(self) -> None:
         spec = self._spec
         retention = Retention(spec.destination, spec.keep_ms, self._on_event)
-        self._is_planned = self._chain is not None
         self._awaited = self.full_backup = FullBackup(
-            self._connect, retention, self._report.warning, full_only=spec.full_only
+            self._connect,
+            retention,
+            self._report.warning,
+            full_only=spec.full_only,
+            is_planned=self._chain is not None,
         )
 
     def _wait_for_full_backup(self, should_stop: Callable[[], bool]) -> None:
@@ -238,7 +240,7 @@ class Follower:
         """Go on with the chain of the full backup that has ended, or raise its error."""
         full, self._awaited = self._awaited, None
         assert full is not None
-        if full.has_cost and (full.chain.exception() or not self._is_planned):
+        if full.has_cost and (full.chain.exception() or not full.is_planned):
             self._back_off()
         self._switch_to(chain := full.chain.result())
         self._on_event(ChainBegan(chain.first.file, full.size_bytes))

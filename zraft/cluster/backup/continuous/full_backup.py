@@ -14,7 +14,7 @@ from zraft.cluster.backup.continuous.writer import ChainWriter, pieces_of
 from zraft.cluster.backup.reporter import counted
 from zraft.cluster.backup.revisions import saved_store
 from zraft.cluster.backup.save import SaveSpec, commit_barrier, on_follower, write_cluster_backup
-from zraft.errors import ZraftError
+from zraft.errors import Unavailable, ZraftError
 from zraft.inputs.units import rounded_size
 from zraft.storage.files import DiskStep
 from zraft.storage.scratch import Scratch
@@ -33,9 +33,11 @@ class FullBackup:
         warn: Callable[[str], None],
         *,
         full_only: bool,
+        is_planned: bool,
     ) -> None:
         """Start it."""
         self.has_cost = False  # rule 10: an outage does not count as a full backup
+        self.is_planned = is_planned  # a sound chain goes on meanwhile
         self.size_bytes = 0
         self.step = "taking a full backup"  # only the main thread can show it
         self._connect, self._retention, self._warn = connect, retention, warn
@@ -74,8 +76,15 @@ class FullBackup:
         self._earlier = chains_in(self._retention.destination.paths())
         with closing(self._connect()) as reader:
             chain = ChainWriter(self._retention, self._store(reader), full_only=self._full_only)
-            with suppress(ZraftError, ChainEnded):  # the next round meets them again
-                chain.extend(lambda: reader)
+            try:
+                with suppress(ZraftError):  # the next round meets it again
+                    chain.extend(lambda: reader)
+            except ChainEnded as reason:
+                if self.is_planned:  # else this full backup is the best that there is
+                    raise Unavailable(
+                        "the new chain cannot catch up, so another full backup follows",
+                        why=str(reason),
+                    ) from None
         return chain
 
     def _prune(self) -> None:
