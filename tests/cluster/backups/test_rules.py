@@ -41,7 +41,7 @@ from zraft.errors import Conflict, ForeignDataError, NotFound, StorageError, Una
 from zraft.inputs.times import parse_time_us
 from zraft.machine.sections import SESSIONS, SectionReader
 from zraft.machine.sessions import SessionTable
-from zraft.protocol.node import ChangeKeys, NewKey
+from zraft.protocol.node import ChangeKeys, GetRights, NewKey
 from zraft.protocol.supervisor import RecordBackup
 from zraft.storage.backups import open_backup, read_sections
 
@@ -167,6 +167,18 @@ def test_a_chain_goes_on_while_the_next_full_backup_fails(live, kv, copy, dest, 
         assert copy.round(DAY_MS).chain == copy.first.chain
         assert "no room" in str(copy.events.pop())
         assert_is_current(live, dest)
+
+
+def test_full_backups_go_on_while_each_record_fails(live, kv, copy, dest, monkeypatch):
+    def no_room(*_):
+        raise StorageError("no room for a record")
+
+    monkeypatch.setattr(writer.ChainWriter, "_read", no_room)
+    kv.put("k", "only in a full backup")
+    with pytest.raises(StorageError):
+        copy.round(DAY_MS)
+    copy.follower.full_backup.pruned.result()
+    assert_is_current(live, dest)
 
 
 def test_rule_1_each_process_has_a_chain_of_its_own(live, kv, copy, dest, time):
@@ -441,6 +453,20 @@ def test_rule_5_a_fetch_has_the_users_and_keys_of_its_moment(live, kv, copy, des
     assert ("readers" in earlier.users.roles, earlier.keys.find(b"\xab" * 32)) == (True, None)
     assert "readers" not in now.users.roles
     assert now.keys.find(b"\xab" * 32).until_ms <= now.meta.log_time_ms + DAY_MS
+
+
+def test_rule_5_waits_for_a_node_that_lags(live, copy, monkeypatch):
+    ask_all, lags = ClusterView.ask_all, [1]
+
+    def lagging(view, names, request, **options):
+        replies = ask_all(view, names, request, **options)
+        if isinstance(request, GetRights) and lags:
+            replies["n1"] = msgspec.structs.replace(replies["n1"], index=lags.pop())
+        return replies
+
+    monkeypatch.setattr(ClusterView, "ask_all", lagging)
+    InProcessShell(live).run("role", "add", "late")
+    assert (copy.round().number, copy.endings, lags) == (1, [], [])
 
 
 @pytest.mark.parametrize("fields", [{"objects": {"Bank": 1}}, {"revision": 0}])

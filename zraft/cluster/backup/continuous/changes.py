@@ -15,7 +15,7 @@ from zraft.cluster.backup.continuous.records import Head, Part, Rights
 from zraft.cluster.backup.continuous.rights import rights_digest, rights_in
 from zraft.cluster.backup.continuous.witnesses import Check
 from zraft.cluster.backup.fold import store_reader
-from zraft.cluster.connect.view import ClusterView
+from zraft.cluster.connect.view import POLL_MS, ClusterView
 from zraft.errors import Compacted, ConfigError, Unavailable
 from zraft.machine.kv.commands import Range, RangeFlag, encode_get, encode_lease_query, encode_range
 from zraft.machine.kv.results import decode_get_result, decode_lease_facts, decode_range_result
@@ -23,6 +23,7 @@ from zraft.machine.kv.snapshot import Row
 from zraft.machine.levels import NEWEST, WITH_HISTORY
 from zraft.protocol.node import GetRights, GetStatus, NodeStatus, RightsReply
 from zraft.storage.backups import Backup, read_sections
+from zraft.transport.deadlines import Deadline
 
 if TYPE_CHECKING:
     from zraft.client.sync.client import Client
@@ -96,13 +97,22 @@ class ClusterReader:
 
     def rights(self, answer: Answer) -> RightsReply:
         """Return the rights at or after an answer's index. During an upgrade, few nodes tell."""
-        for name in sorted(self.view.file.names, key=lambda name: name != answer.node):
-            reply = self.view.ask_all([name], GetRights(), timeout_ms=ASK_MS)[name]
-            if isinstance(reply, RightsReply) and reply.index >= answer.index:
-                return reply
-            if reply is None and name == answer.node:
-                raise Unavailable(f"{name} did not tell its users and access keys")
-        raise ChainEnded("the users or access keys have changed, and only newer nodes tell how")
+        deadline = Deadline(ASK_MS)
+        while True:
+            is_behind = False
+            for name in sorted(self.view.file.names, key=lambda name: name != answer.node):
+                reply = self.view.ask_all([name], GetRights(), timeout_ms=ASK_MS)[name]
+                if isinstance(reply, RightsReply):
+                    if reply.index >= answer.index:
+                        return reply
+                    is_behind = True
+                if reply is None and name == answer.node:
+                    raise Unavailable(f"{name} did not tell its users and access keys")
+            if not is_behind or deadline.over:
+                raise ChainEnded(
+                    "the users or access keys have changed, and only newer nodes tell how"
+                )
+            clock.pause(POLL_MS)
 
     def check_history(self, tip: Tip, leader: str | None, *, is_listing: bool) -> None:
         """Rule 2: a cluster whose disks were put back issues the same revisions again."""

@@ -163,9 +163,12 @@ class Follower:
             except ZraftError as error:  # the old chain goes on
                 self._on_event(error)
                 self._next_full_ms = max(self._next_full_ms, clock.now_ms() + self._spec.every_ms)
-        self._extend()
-        if self._awaited is None and self._needs_full_backup(is_last=is_last):
-            self._begin_full_backup()
+        try:
+            self._extend()
+        except ZraftError:  # if it lasts, full backups are all that the copy gets
+            self._begin_full_backup_if_due(is_last=is_last)
+            raise
+        self._begin_full_backup_if_due(is_last=is_last)
         if self._chain is None and self._awaited is not None:
             self._wait_for_full_backup(should_stop)
             self._take_over()
@@ -213,7 +216,9 @@ class Follower:
         planned_ms = self._chain.first.read_ms + self._spec.full_every_ms
         return not is_last and now_ms >= max(planned_ms, self._next_full_ms)
 
-    def _begin_full_backup(self) -> None:
+    def _begin_full_backup_if_due(self, *, is_last: bool) -> None:
+        if self._awaited is not None or not self._needs_full_backup(is_last=is_last):
+            return
         spec = self._spec
         retention = Retention(spec.destination, spec.keep_ms, self._on_event)
         self._awaited = self.full_backup = FullBackup(
