@@ -10,6 +10,7 @@ import re
 import shutil
 import stat
 import tempfile
+import weakref
 from collections.abc import Callable
 from pathlib import Path
 
@@ -35,6 +36,8 @@ class Scratch:
                 on_wait()
                 self._fd = _lock(path, waits=True)
             _empty(path)
+        # Once, and at the latest at exit: a daemon thread never leaves its `with` block.
+        self._remove = weakref.finalize(Scratch, _remove, path, self._fd)
 
     @classmethod
     def within(cls, parent: Path | None = None) -> Scratch:
@@ -51,7 +54,7 @@ class Scratch:
 
     def close(self) -> None:
         """Delete the directory."""
-        _remove(self.path, self._fd)
+        self._remove()
 
 
 def remove_abandoned(parent: Path, cluster: str = "") -> None:
