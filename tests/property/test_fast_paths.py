@@ -28,7 +28,7 @@ from tests.releases.class_results import (
 )
 from tests.support.desk_code import draw
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.levels import NEWEST, WITH_SHORT_PATHS
+from zraft.machine.levels import NEWEST, WITH_PLAIN_DICTS, WITH_SHORT_PATHS
 from zraft.machine.objects import calls
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.machine.objects.classes import newest_methods
@@ -70,13 +70,16 @@ def machine_at(kind, level):
 # Views
 
 
+@pytest.mark.parametrize("level", [WITH_PLAIN_DICTS - 1, NEWEST.number])
 @pytest.mark.parametrize("seed", range(3))
-def test_fields_behave_as_with_the_general_views(seed):
+def test_fields_behave_as_with_the_general_views(seed, level):
     rng, ctx = random.Random(seed), Ctx(1, 1, 1)
-    general, short = machine_at(Desk, WITH_SHORT_PATHS - 1), machine_at(Desk, NEWEST.number)
+    general, short = machine_at(Desk, WITH_SHORT_PATHS - 1), machine_at(Desk, level)
     returned = 0
     for _ in range(600):
         code, is_query = draw(rng), rng.random() < 0.2
+        if level >= WITH_PLAIN_DICTS:  # it refuses a Counter, which the general views take
+            code = code.replace("Counter(", "dict(")
         body = calls.encode_call(Desk, Desk.ask if is_query else Desk.run, code)
         old, new = (outcome(m.query if is_query else m.apply, ctx, body) for m in (general, short))
         assert new == old, code
