@@ -308,7 +308,9 @@ class AsyncEndings:
         if not (is_denied := memory.are_errors_denied):
             try:
                 return (await send(txn._replace(then=[*txn.then, *errors]))).succeeded
-            except Full, TooLargeError:
+            except (Full, TooLargeError) as refusal:
+                if needs_errors and isinstance(refusal, TooLargeError):
+                    raise  # the job can wait in its slot
                 kept = [one for one in errors if isinstance(one, Delete)]
             except InvalidCommand as refusal:
                 is_denied = isinstance(refusal, PermissionDenied)
