@@ -271,7 +271,7 @@ def test_mistakes_get_advice(site):
         ("user add f:secret", 2, "--password"),
         ("user add \udcff", 2, "UTF-8"),
         ("user show", 4, "name a user"),
-        ("user enable-auth", 2, "zraft user grant root root"),
+        ("user enable-auth", 2, "zraft -C default user grant root root"),
         ("key add f --user none", 4, "zraft user list"),
         ("key add f --user f --role admin", 2, "excludes"),
     ]:
