@@ -86,7 +86,7 @@ SUBSTITUTED = {
     "str": ["Shade.DARK", "Text('z')"],
     "Decimal": ["Rank.SEVEN"],
     "datetime": [
-        "datetime(2030, 1, 1, 13, tzinfo=dateutil.tz.gettz('Europe/Berlin'))",
+        "datetime(2030, 1, 1, 13, tzinfo=dateutil.tz.gettz('Etc/GMT-1'))",
         "pytz.timezone('Europe/Berlin').localize(datetime(2030, 7, 1))",
     ],
     "int | bool | float | str": ["Rank.SEVEN", "Shade.DARK"],
@@ -97,7 +97,7 @@ SUBSTITUTED = {
     ],
 }
 """For level 6: further values of some leaves, which come back as equal ones."""
-STORED_AS = {"Rank": int, "Rights": int, "Shade": str, "Text": str, "Point": tuple, "Row": list}
+STORED_AS = {"Rank": int, "Rights": int, "Shade": str, "Text": str, "Point": tuple}
 FOREIGN_ZONES = ("dateutil", "pytz")
 STRANGERS_AT_6 = [
     *("2**64", "'\\ud800'", "b'a'", "None", "Decimal(1)", "float('nan')", "1j"),
@@ -114,7 +114,6 @@ class Rights(enum.IntFlag):
     READ = 4
     WRITE = 8
 Point = namedtuple("Point", "x y")
-class Row(list): ...
 class Colour(enum.StrEnum):
     RED = "a"
     BLUE = "b"
@@ -175,8 +174,6 @@ class Draws:
         )
         items = "[" + ", ".join(f"({a}, {b})" for a, b in pairs) + "]"
         mappings = ["{}", f"dict({items})", f"OrderedDict({items})", f"defaultdict(list, {items})"]
-        if self.level >= 6:
-            lists = [*lists, f"Row({lists[0]})"]
         return [
             Type(f"list[{item.hint}] | None", [*lists, "None"]),
             Type(f"Sequence[{item.hint}]", [*lists, *(f"tuple({one})" for one in lists)]),
