@@ -22,7 +22,7 @@ VITAL = (
     "tests/cluster/storage/test_durability.py::test_no_acknowledged_write_is_lost[8]",
     "tests/cluster/storage/test_backups.py::test_a_cluster_is_restored_",
     "tests/cluster/backups/test_commands.py::test_a_lost_cluster_comes_back_",
-    "tests/cluster/backups/test_commands.py::test_each_fetch_from_a_folder_",
+    "tests/cluster/backups/test_torture.py::test_each_fetch_from_a_folder_",
     "tests/cluster/lifecycle/test_deploy.py::test_a_deploy_repairs_the_node_",
     "tests/cluster/sqlite/test_faults.py::test_the_death_of_a_leader_",
     "tests/cluster/sqlite/test_faults.py::test_a_paused_writer_",
