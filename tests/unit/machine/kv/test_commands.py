@@ -193,7 +193,8 @@ def test_bytes_that_are_no_value_are_refused(data: bytes) -> None:
     "fields",
     [
         [5], [5, b"k"], [5, b"", 0], [5, b"k", -1], [5, b"k", None], [1, b"k", b"v"],
-        [7, b"a", b"b", 0, 0], [7, b"a", b"b", 0, 4, 0], [7, "a", b"b", 0, 0, 0], [99],
+        [7, b"a", b"b", 0, 0], [7, b"a", b"b", 0, 5, 0], [7, b"a", b"b", 0, 8, 0],
+        [7, "a", b"b", 0, 0, 0], [99],
     ],
     ids=repr,
 )  # fmt: skip
