@@ -27,8 +27,8 @@ SUBCLASSES = {
     "Conflict": "CasConflict LockBusy",
     "ControlError": "NotHeld NotLeader OtherMachine",
     "DecodeError": "HistoryError UnknownKind",
-    "Exception": "ChainEnded CommandError FellBehind LimitReached Lost Obstacle PicklableError"
-    " SuspectRefusal TakenOver _Elapsed _NodeExited _OutOfRuns _Stop _Unusable",
+    "Exception": "ChainEnded CommandError Damaged FellBehind LimitReached Lost Obstacle OutOfReach"
+    " PicklableError SuspectRefusal TakenOver Unusable _Elapsed _NodeExited _OutOfRuns _Stop",
     "ForeignDataError": "OutdatedDataError",
     "Http2Error": "StreamError",
     "IOError": "Aftermath FailedCommit",  # that of APSW
