@@ -279,7 +279,7 @@ def test_a_learner_solves_an_exercise_after_a_wrong_and_an_endless_answer(browse
         expect(result).to_be_empty()
 
         editor.press("Control+Enter")
-        expect(page.locator("#lesson .bar")).to_contain_text("Stop")
+        expect(page.locator("#lesson .bar:not(.below)")).to_contain_text("Stop")
         editor.fill("def grant_vote(voter, request):\n    return voter.trem")
         check("line 2: return voter.trem")  # and not the verdict of the check that was running
         page.click("#lesson .back")
