@@ -320,7 +320,7 @@ class UpOperation:
             machine = settings.get("machine", {})
             known = _classes_in(existing.settings.get("machine", {})) if existing else set()
             is_new = not self._spec.restore and bool(_classes_in(machine) - known)
-            if is_new or not self._spec.owned:  # nobody would read a test's warnings
+            if is_new or not self._spec.owned:  # a test's cluster shows no warnings
                 with self._deadline.paused():
                     warnings = review_import(machine, self._environ, is_new=is_new)
         try:

@@ -1,7 +1,7 @@
 """Files that the processes of one user share, and that end with the last of them.
 
-Each process that has a file open holds a shared `flock` on it. So whoever gets an exclusive one has
-found a file that nobody uses, and deletes it. Every process looks for those before it opens a file,
+Each process that has a file open holds a shared `flock` on it. One that gets an exclusive lock has
+found an unused file, and deletes it. Every process looks for those before it opens a file,
 and after it has given one up.
 """
 

@@ -15,7 +15,7 @@ POLL_S = 0.1
 RESULTS_AHEAD = 4
 
 type Work[T] = Callable[[Callable[[T], None]], object]
-"""It delivers its results to its argument, which raises once nobody waits for them."""
+"""It delivers its results to its argument, which raises once no caller waits for them."""
 
 
 def in_background[T](call: Callable[[], T]) -> Future[T]:
