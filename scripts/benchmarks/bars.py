@@ -19,7 +19,7 @@ from scripts.benchmarks.compare import page
 from scripts.benchmarks.compare.rounds import Result
 from scripts.benchmarks.machine import describe_run
 from scripts.benchmarks.wakeups import watch_wakeups
-from zraft.bench.plot import figure
+from zraft.testing.bench.plot import figure
 
 MAX_DELAY_MS = 20
 STEADY = 0.8  # slowest / fastest plain loop, on a core without other load

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from types import TracebackType
 
 from scripts.benchmarks.latency import Rates
-from zraft.bench.generator import Load, generate, succeeded
 from zraft.client.sync.client import Client
+from zraft.testing.bench.generator import Load, generate, succeeded
 
 KEYS = 1_000
 TIMEOUT_S = 30.0

@@ -34,13 +34,14 @@ class Helper:
     ) -> None:
         """Start it; it prints "ready" once it is. `end_ms` is the timeout for its exit.
 
-        `prefix` is a command that runs it.
+        `module` may be a file's path. `prefix` is a command that runs it.
         """
         self._end_ms = end_ms
         self._module = module
         self._buffer = b""
+        program = [module] if module.endswith(".py") else ["-m", module]
         self._process = subprocess.Popen(
-            [*prefix, sys.executable, "-P", "-m", module, *words],
+            [*prefix, sys.executable, "-P", *program, *words],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             start_new_session=True,

@@ -13,7 +13,7 @@ from scripts.benchmarks.compare.contenders import Sample
 from scripts.benchmarks.latency import Rates
 from scripts.benchmarks.machine import describe_run
 from scripts.benchmarks.wakeups import watch_wakeups
-from zraft.bench.generator import Load
+from zraft.testing.bench.generator import Load
 
 ROUNDS = 3
 COUNT = 30_000

@@ -27,10 +27,10 @@ from scripts.benchmarks.place import (
     open_place,
 )
 from zraft import AsyncClient, Client, clock
-from zraft.bench.generator import Load, generate, succeeded
 from zraft.cluster.control import Settings
 from zraft.machine.kv.results import decode_put_result
 from zraft.protocol.client import Reply
+from zraft.testing.bench.generator import Load, generate, succeeded
 
 SCHEMA = "zraft.bench.watch/1"
 MODULE = "scripts.benchmarks.watch"

@@ -18,7 +18,7 @@ it uses its disk before it has a socket. A node that waits for its slow disk rec
 reads in `faults.json` that the fault has ended.
 
 Faults of calls are not in the list. Nodes and gateways read them from `faults.json`, and count
-their hits in files (`zraft.call_faults`).
+their hits in files (`zraft.faults.calls`).
 """
 
 import contextlib
@@ -33,12 +33,12 @@ import zmq
 
 from zraft import clock
 from zraft.advice import suggest
-from zraft.call_faults import kinds
-from zraft.call_faults.armed import calls_dir
-from zraft.call_faults.counters import Counters, remove_counters
-from zraft.call_faults.records import remove_records
 from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.errors import ControlError, NotFound, StorageError
+from zraft.faults.calls import kinds
+from zraft.faults.calls.armed import calls_dir
+from zraft.faults.calls.counters import Counters, remove_counters
+from zraft.faults.calls.records import remove_records
 from zraft.faults.kinds import check
 from zraft.faults.node_faults import (
     AT_START,

@@ -22,7 +22,6 @@ from typing import Protocol
 import zmq
 
 from zraft import clock
-from zraft.call_faults.armed import REREAD_SIGNAL
 from zraft.cluster.checks.gateways import (
     GATEWAY_PROGRAM,
     TlsFacts,
@@ -34,6 +33,7 @@ from zraft.cluster.checks.gateways import (
 from zraft.cluster.connect.supervisors.ownership import Owner
 from zraft.errors import EXIT_CONFIG
 from zraft.events.spec import EventReporter
+from zraft.faults.calls.armed import REREAD_SIGNAL
 from zraft.protocol.supervisor import GatewayRow, LastExit, ProcessState
 from zraft.storage.files import PRIVATE_DIRECTORY
 from zraft.system import IS_LINUX, processes

@@ -23,10 +23,10 @@ from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.cluster.connect.supervisors.variables import child_environment
 from zraft.errors import EXIT_LOCKED, HOPELESS_EXITS
 from zraft.events.spec import EventReporter
-from zraft.inputs.text import install_hint
 from zraft.protocol.supervisor import Up
 from zraft.storage.files import PRIVATE_FILE
 from zraft.system.processes import open_pidfd
+from zraft.text import install_hint
 from zraft.topology.paths import ClusterFile
 from zraft_supervisor.children import signal_name
 from zraft_supervisor.layout import ClusterDirs

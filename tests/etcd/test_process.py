@@ -21,8 +21,8 @@ from tests.unit.system.test_any_system import running
 from zraft.cluster.checks.gateways import INSECURE, find_gateway, gateway_row
 from zraft.cluster.connect.supervisors.record import find_supervisor
 from zraft.errors import ConfigError
-from zraft.inputs.text import install_hint
 from zraft.system import processes
+from zraft.text import install_hint
 from zraft.topology.paths import read_cluster
 
 

@@ -19,10 +19,10 @@ from tests.support.etcd_server import etcd
 from zraft.cluster.checks.gateways import gateway_dir
 from zraft.cluster.provision.keyring import revoke_keys
 from zraft.etcd.access.auth import AUTH_FAILED, NOT_ENABLED
+from zraft.etcd.passwords import hash_password
 from zraft.etcd.rpc.errors import INVALID_TOKEN, LOG_IN_AGAIN, PERMISSION_DENIED, USER_EMPTY
 from zraft.etcd.rpc.messages import pb
 from zraft.etcd.services.watch import DENIED
-from zraft.topology.passwords import hash_password
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

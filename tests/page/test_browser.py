@@ -23,8 +23,8 @@ from tests.page.browser import PATIENCE_MS, open_page
 from tests.page.layout import FRAME
 from tests.page.story import two_leaders
 from tests.unit.cli.commands.run.test_run_calls import lost_ticket
-from tests.unit.recordings.test_recordings import write_logs
-from zraft.recordings.building import of_check
+from tests.unit.cli.recordings.test_recordings import write_logs
+from zraft.cli.recordings.building import of_check
 from zraft.testing.live.run.calls import select_calls
 from zraft.web.export import one_file
 

@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
+from zraft.cli.kv_text import dumps, txn_text
+from zraft.cli.kv_text.dumps import Dump
+from zraft.cli.kv_text.json_stream import JsonStream
+from zraft.cli.kv_text.txn_parts import BadLine
+from zraft.cli.kv_text.txn_words import split_words
 from zraft.errors import ControlError
-from zraft.kv_text import dumps, txn_text
-from zraft.kv_text.dumps import Dump
-from zraft.kv_text.json_stream import JsonStream
-from zraft.kv_text.txn_parts import BadLine
-from zraft.kv_text.txn_words import split_words
 from zraft.machine.kv.commands import Put, decode_command, encode_txn
 
 pytestmark = pytest.mark.slow

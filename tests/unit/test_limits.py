@@ -22,6 +22,7 @@ from tests.support.kv_store import Store
 from tests.support.objects import Hosted
 from zraft.cli.commands.kv.options import parse_ttl_ms
 from zraft.cli.durations import parse_duration_ms
+from zraft.cli.kv_text.json_stream import JsonStream
 from zraft.cli.main import load_command, main
 from zraft.client.values.arguments import to_ttl_ms
 from zraft.cluster.checks.refusals import check_nodes
@@ -32,7 +33,6 @@ from zraft.core.configuration import ChangeRefused, changed
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberInfo
 from zraft.errors import ZraftError
 from zraft.inputs.files import parse_toml
-from zraft.kv_text.json_stream import JsonStream
 from zraft.machine.apply import apply_safely
 from zraft.machine.authorized_keys import AddKey, KeyTable
 from zraft.machine.base import CommandError, Ctx

@@ -28,8 +28,8 @@ from zraft.errors import (
     ZraftError,
     did_you_mean,
 )
-from zraft.inputs.text import escape_controls
 from zraft.protocol.results import to_json
+from zraft.text import escape_controls
 
 EXIT_OK = 0
 EXIT_INTERNAL = 1

@@ -29,7 +29,7 @@ from zraft.cli.parameters import convert_directly, for_typer, option, switch
 from zraft.cli.stdout import STDOUT_PATHS, make_file_private, reserved_stdout
 from zraft.cli.words import flags_behind_program, switch_before, with_lists_joined
 from zraft.errors import ControlError, Unavailable, ZraftError
-from zraft.inputs.text import printable
+from zraft.text import printable
 from zraft.topology.paths import (
     ACCESS_FILE_CLUSTER,
     DEFAULT_CLUSTER,

@@ -28,11 +28,11 @@ from zraft import clock
 from zraft.advice import Advisor, Text
 from zraft.cli.held_warnings import HeldWarnings
 from zraft.errors import ControlError
-from zraft.inputs.text import escape_controls
-from zraft.inputs.text import join_and as join_and  # noqa: PLC0414
-from zraft.inputs.text import plural as plural  # noqa: PLC0414
-from zraft.inputs.text import printable as printable  # noqa: PLC0414  # commands take it from here
 from zraft.protocol.results import Result, to_json
+from zraft.text import escape_controls
+from zraft.text import join_and as join_and  # noqa: PLC0414
+from zraft.text import plural as plural  # noqa: PLC0414
+from zraft.text import printable as printable  # noqa: PLC0414  # commands take it from here
 
 Mode = Literal["table", "wide", "json", "plain"]
 MODES: tuple[Mode, ...] = ("table", "wide", "json", "plain")

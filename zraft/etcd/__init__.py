@@ -14,4 +14,5 @@ It is a client of its own node, and no node imports it or waits for it.
     store/      reads, writes and snapshots through the node
     http/       HTTP/2 and HTTP/1.1 on one port
     rpc/        what all layers share: messages, errors, a call and its limits
+    passwords   the hashes of users' passwords, which only a gateway checks
 """

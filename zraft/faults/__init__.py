@@ -1,5 +1,6 @@
-"""Fault injection inside a node, driven by `zraft fault`.
+"""Fault injection inside a node or a gateway, driven by `zraft fault`.
 
+calls/       faults that strike the calls of a program, and the record of those calls
 links        the fault rules of a node's links, and partitions
 kinds        faults that drop, delay, duplicate, reorder or corrupt a fraction of the frames
 node_faults  what the faults of disks and clocks share: limits, texts and state

@@ -9,21 +9,16 @@ A failed operation changes nothing. Each fault has its own random generator, so 
 the same operations. A delay ends with its fault.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zraft import clock
 from zraft.faults.files import FilesLayer, InjectedError
 from zraft.faults.node_faults import INJECTED, NodeFault
 from zraft.protocol.node import DiskOperation
-
-if TYPE_CHECKING:
-    from zraft.storage.files import Files
+from zraft.system.filesystem import Files
 
 LOOK_MS = 100  # how often a long delay checks whether its fault has been healed
 

@@ -5,12 +5,9 @@ functions of the file system in use, which are those of `os` unless a fault is i
 healthy node runs no code of this package when it writes.
 """
 
-from __future__ import annotations
+from typing import cast
 
-from typing import TYPE_CHECKING, cast
-
-if TYPE_CHECKING:
-    from zraft.storage.files import Files
+from zraft.system.filesystem import Files
 
 OPERATIONS = (
     "open",

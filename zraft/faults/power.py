@@ -13,8 +13,6 @@ What was written before the tracking began counts as durable, except in files th
 (`lose_content`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil
@@ -23,16 +21,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from zraft import clock
 from zraft.core.model import Random
 from zraft.faults.files import FilesLayer
 from zraft.protocol.node import PowerLoss
 from zraft.system.files import reopen
-
-if TYPE_CHECKING:
-    from zraft.storage.files import Files
+from zraft.system.filesystem import Files
 
 SECTOR_BYTES = 512
 SYNC_MS = 10

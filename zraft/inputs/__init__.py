@@ -1,9 +1,8 @@
-"""Parsing and quoting of user input, with clear errors for what is invalid.
+"""Parsing of user input, with clear errors for what is invalid.
 
 files         reading user-supplied files: encodings, line ends, pipes, size limits
 certificates  reading X.509 certificates
 units         parsing sizes, durations, counts and percentages
 times         parsing points in time
-text          escaping user text for terminals and shells
-settings      which settings version 0.4.3 knows
+settings      which settings are paths or lists, and the format of `cluster.toml` that each needs
 """

@@ -14,7 +14,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 from zraft.errors import ConfigError
-from zraft.inputs.text import install_hint
+from zraft.text import install_hint
 
 if TYPE_CHECKING:
     from cryptography import x509

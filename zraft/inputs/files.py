@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import Any
 
 from zraft.errors import ControlError, ZraftError
-from zraft.inputs.text import printable
 from zraft.inputs.units import format_size
+from zraft.text import printable
 
 type Source = str | os.PathLike[str]
 

@@ -16,7 +16,6 @@ from typing import Any, cast
 
 from zraft.advice import Advice, quoted, suggest
 from zraft.errors import ConfigError, NotRunning, Unavailable, ZraftError
-from zraft.inputs.text import pip_install
 from zraft.machine.base import StateMachine
 from zraft.machine.lazy_imports import completing_lazy_imports
 from zraft.machine.objects.calls import BECOMES_DICT
@@ -25,6 +24,7 @@ from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.own_modules import is_given, is_own_module
 from zraft.system.import_guard import guard
 from zraft.system.search_path import refuse_if_skipped, search_in
+from zraft.text import pip_install
 
 METHODS = ("apply", "query", "snapshot", "restore", "digest")
 _BY_SIGNAL = 128  # a command exits with this plus the number of the signal that ends it

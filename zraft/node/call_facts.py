@@ -5,9 +5,9 @@ from contextlib import suppress
 
 import msgspec
 
-from zraft.call_faults.call import LeasedKey, ProgramCall
-from zraft.call_faults.store import is_timer
 from zraft.errors import DecodeError
+from zraft.faults.calls.call import LeasedKey, ProgramCall
+from zraft.faults.calls.store import is_timer
 from zraft.machine.base import CommandError
 from zraft.machine.kv import commands, results
 from zraft.machine.objects.addressed import Addressed, decode_addressed, is_addressed

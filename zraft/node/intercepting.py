@@ -5,7 +5,7 @@ Otherwise the iteration uses the sockets directly, so it costs nothing.
 
     sockets ──▶ receive ──▶ before ──▶ server ──▶ flush_replies ──▶ after ──▶ sockets
 
-The faults are coroutines (`zraft.call_faults.interceptor`), which this module resumes from the
+The faults are coroutines (`zraft.faults.calls.interceptor`), which this module resumes from the
 node's loop. It lets pass what a gateway or another node has sent, because those calls were
 intercepted where they arrived.
 """
@@ -21,11 +21,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft import clock
-from zraft.call_faults.call import FellBehind, Lost, ProgramCall
-from zraft.call_faults.host import ASK_MS, Work, wait_until
-from zraft.call_faults.interceptor import BEHIND_MS, POLL_MS, Interceptor
 from zraft.core.model import NOBODY, MemberId
 from zraft.errors import InvalidCommand, Unavailable
+from zraft.faults.calls.call import FellBehind, Lost, ProgramCall
+from zraft.faults.calls.host import ASK_MS, Work, wait_until
+from zraft.faults.calls.interceptor import BEHIND_MS, POLL_MS, Interceptor
 from zraft.node.call_facts import (
     changes_in,
     client_of,

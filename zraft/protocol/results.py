@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 
 import msgspec.json
 
-from zraft.inputs.text import escape_controls_in_json
+from zraft.text import escape_controls_in_json
 
 
 class Result(msgspec.Struct, tag_field="schema", kw_only=True):

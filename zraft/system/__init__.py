@@ -16,6 +16,7 @@ search_path adding a directory for imports, without other users' modules in it
 signals     signal delivery to an event loop, through a pipe
 interrupts  deferring terminating signals, and recognizing what a handler has raised
 commands    tying a user's command to this process, and receiving signals on its behalf
+child       the process of a user's command, and its descendants
 reaper      ending what a command started, after `zraft run` was killed
 import_guard   keeping the import of a user's module from taking over a process
 line_coverage  letting coverage.py count the lines that run in node processes

@@ -7,5 +7,4 @@ addresses  tcp addresses and endpoints, and `known.json`
 hostnames  host names, and `names.json`, the cache of their IP addresses
 resolver   DNS lookups with a timeout
 keys       CURVE key pairs, their roles, and `host.key`
-passwords  the hashes of users' passwords
 """

@@ -24,8 +24,8 @@ from zraft.errors import (
     ZraftError,
     say_last_words,
 )
-from zraft.inputs.text import install_hint
 from zraft.system.signals import end_with_parent, reset_inherited
+from zraft.text import install_hint
 from zraft.topology.addresses import host_and_port
 
 NICE = 5  # nodes go first

@@ -23,10 +23,10 @@ from zraft.cluster.health.problems.facts import Facts
 from zraft.cluster.health.replicas import class_versions
 from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ControlError, InvalidCommand, ZraftError
-from zraft.inputs.text import escape_controls
 from zraft.machine.kv.results import KeyValue
 from zraft.machine.objects import shell
 from zraft.machine.objects.addressed import encode_addressed
+from zraft.text import escape_controls
 from zraft.topology.paths import read_cluster_file
 
 JOBS_PER_STATE = 25

@@ -20,7 +20,7 @@ _EXPORT = re.compile(r"^export ((?:async )?(?:function|class|const) ([\w$]+))", 
 
 
 def one_file(recording: object, language: str | None = None) -> str:
-    """Return the page with a recording in it: see `zraft.recordings.building`.
+    """Return the page with a recording in it: see `zraft.cli.recordings.building`.
 
     Without a language, "en" or "zh", it takes that of the browser.
     """

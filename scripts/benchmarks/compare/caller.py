@@ -20,7 +20,7 @@ import msgspec
 
 import zraft
 from scripts.benchmarks.helper import say, say_ready
-from zraft.bench.generator import Histogram, Load
+from zraft.testing.bench.generator import Histogram, Load
 
 MAX_PAUSE_S = 0.08  # of each of several writers, after each call
 TIMEOUT_S = 60

@@ -15,10 +15,10 @@ from urllib.parse import urlsplit
 import hpack
 
 from zraft import clock
-from zraft.bench.generator import Histogram
 from zraft.errors import Unavailable
 from zraft.etcd.http import frames
 from zraft.etcd.http.frames import frame
+from zraft.testing.bench.generator import Histogram
 
 TIMEOUT_S = 90
 INITIAL_WINDOW_BYTES = 65_535

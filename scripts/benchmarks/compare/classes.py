@@ -22,7 +22,7 @@ from scripts.benchmarks.compare.contenders import ROOT, STEP_MS, check_out, envi
 from scripts.benchmarks.compare.rounds import Plan, Result
 from scripts.benchmarks.helper import Helper
 from scripts.benchmarks.place import open_place
-from zraft.bench.generator import Load
+from zraft.testing.bench.generator import Load
 
 SLICES = 4  # of each load in each round, after one more to warm up
 

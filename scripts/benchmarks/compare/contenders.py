@@ -19,10 +19,10 @@ from scripts.benchmarks.place import BUILD, NAME, Place, cpu_seconds
 from scripts.benchmarks.yardstick import BareLoop
 from tests.support.archives import untar
 from zraft import clock
-from zraft.bench.generator import Histogram, Load, succeeded
-from zraft.bench.generators import start_generators
 from zraft.cluster.control import Settings
 from zraft.errors import ConfigError
+from zraft.testing.bench.generator import Histogram, Load, succeeded
+from zraft.testing.bench.generators import start_generators
 
 ROOT = BUILD.parent
 NODES = 3

@@ -31,8 +31,8 @@ from scripts.benchmarks.helper import Helper
 from scripts.benchmarks.place import NAME, Place
 from tests.conformance.processes import eventually
 from tests.support.etcd_server import Refused
-from zraft.bench.generator import Histogram, Load
 from zraft.cluster.control import Cluster
+from zraft.testing.bench.generator import Histogram, Load
 from zraft.topology.paths import cluster_dir, read_cluster
 
 WAYS = {"client": "etcd from Python", "gateway": "etcd"}

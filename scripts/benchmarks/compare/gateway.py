@@ -23,8 +23,8 @@ from scripts.benchmarks.compare.servers import STARTS, Servers, Start, revision,
 from scripts.benchmarks.place import Place, open_place
 from tests.conformance import programs
 from tests.conformance.processes import eventually
-from zraft.bench.generator import Load
 from zraft.etcd.rpc.messages import pb
+from zraft.testing.bench.generator import Load
 
 OBJECTS = 10_000
 MEMORY_KEYS = 1_000_000

@@ -12,8 +12,8 @@ from scripts.benchmarks.compare.servers import Servers
 from scripts.benchmarks.compare.shell import TIMEOUT_MS
 from scripts.benchmarks.cpu import children_cpu_s
 from scripts.benchmarks.place import Place, cpu_seconds
-from zraft.bench.generator import Histogram, Load
 from zraft.errors import Unavailable
+from zraft.testing.bench.generator import Histogram, Load
 
 ROUND_MS = 20  # about as long as one request on each of many connections takes
 MISSING = "etcd or h2load is missing: `scripts/newest-etcd`, `apt install nghttp2-client`"

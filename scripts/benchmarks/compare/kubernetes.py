@@ -22,7 +22,7 @@ from tests.conformance.kubernetes import Json, Kubernetes, new_kubernetes
 from tests.conformance.processes import TIMEOUT_S
 from tests.etcd.certificates import AUTHORITY, issue
 from zraft import clock
-from zraft.bench.generator import Histogram
+from zraft.testing.bench.generator import Histogram
 
 OBJECTS = 5_000
 PATH = "/api/v1/namespaces/bench/configmaps"

@@ -15,8 +15,8 @@ from scripts.benchmarks.compare.channel import WATCH, Channel, OnMessage
 from scripts.benchmarks.compare.contenders import Sample, repeat_for, time_each
 from scripts.benchmarks.compare.servers import Servers
 from zraft import clock
-from zraft.bench.generator import Histogram
 from zraft.etcd.rpc.messages import CompareTarget, pb
+from zraft.testing.bench.generator import Histogram
 
 OUTSTANDING = 64
 KINDS = 50  # each has a prefix, and one watcher

@@ -30,7 +30,7 @@ from scripts.benchmarks.helper import Helper
 from scripts.benchmarks.place import NAME, Place, open_cluster, open_place
 from tests.releases.programs import has_history
 from zraft import Client, clock
-from zraft.bench import generator
+from zraft.testing.bench import generator
 
 KILLS = 20  # in each round
 DEFAULT_NODES = 5  # of `cluster up`
@@ -72,7 +72,7 @@ def _kill_leaders(
         stack.enter_context(cluster_of(source, place, transport=transport))
         environ = environ_of(source, place)
         if load is not None:
-            writer = stack.enter_context(Helper(generator.__name__, [NAME], environ, end_ms=0))
+            writer = stack.enter_context(Helper(generator.__file__, [NAME], environ, end_ms=0))
             writer.wait_ready()
             endless = replace(load, duration_ms=limit_ms, interval_ms=limit_ms)
             writer.tell(msgspec.json.encode(endless).decode())

@@ -19,7 +19,7 @@ from scripts.benchmarks.compare.deployed import ALL_CPU, GET, GETS, HEADLINES, P
 from scripts.benchmarks.compare.encrypted import OF_RELEASE, WAYS
 from scripts.benchmarks.compare.noise import spread
 from scripts.benchmarks.compare.rounds import Result, Samples
-from zraft.bench.plot import figure
+from zraft.testing.bench.plot import figure
 
 BASELINES = {"before": "before", "cost": "release", "nodes": "3"}
 """The contender that a part's others are compared with. The default is etcd, else the first."""

@@ -22,7 +22,7 @@ from scripts.benchmarks.compare.rounds import Entrant, Plan, Result, alternate, 
 from scripts.benchmarks.compare.servers import start_etcd
 from scripts.benchmarks.place import open_place
 from tests.cluster.harness import STEADY
-from zraft.bench.generator import Load
+from zraft.testing.bench.generator import Load
 
 NODE_COUNTS = (1, 3, 5, 7, 9)
 STEADY_AGE = 250_000  # writes, after which the history is full and a snapshot was taken

@@ -18,8 +18,8 @@ from scripts.benchmarks.compare.contenders import (
     Sample,
 )
 from scripts.benchmarks.place import Place, open_place
-from zraft.bench.generator import Load
-from zraft.bench.plot import figure
+from zraft.testing.bench.generator import Load
+from zraft.testing.bench.plot import figure
 
 Samples = dict[str, dict[str, list[Sample]]]
 """By load and contender, one for each round."""

@@ -22,7 +22,7 @@ from scripts.benchmarks.place import Place, cpu_seconds
 from tests.conformance.processes import background, eventually
 from tests.support.etcd_server import Answer, Etcd, Refused
 from zraft import clock
-from zraft.bench.generator import Histogram
+from zraft.testing.bench.generator import Histogram
 
 PATIENT_MS = 5_000  # an election timeout that a busy machine does not reach
 

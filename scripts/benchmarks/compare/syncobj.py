@@ -31,7 +31,7 @@ from scripts.benchmarks.helper import Helper, say
 from scripts.benchmarks.place import Place, cpu_seconds
 from tests.cluster.harness import wait_until
 from zraft import clock
-from zraft.bench.generator import Load, Tally, succeeded
+from zraft.testing.bench.generator import Load, Tally, succeeded
 
 INSTALL = ".venv/bin/python3 -m pip install pysyncobj"
 MODULE = "scripts.benchmarks.compare.syncobj"

@@ -14,10 +14,10 @@ from tests.cluster.cli.test_cli import InProcessShell, Shell
 from tests.cluster.harness import STEADY, live_cluster
 from tests.cluster.in_process import InProcess
 from zraft import Client, clock
+from zraft.cli.kv_text import importing
+from zraft.cli.kv_text.dumps import Record
 from zraft.client.sync.kv import KvClient
 from zraft.errors import OutcomeUnknown, Unavailable, Unsupported
-from zraft.kv_text import importing
-from zraft.kv_text.dumps import Record
 from zraft.machine.kv.commands import MAX_KEY_BYTES
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
 

@@ -6,8 +6,8 @@ import pytest
 
 import zraft
 from tests.cluster.client.test_users import site  # noqa: F401
-from zraft.kv_text.listing import Listing
-from zraft.kv_text.values import ReadOptions
+from zraft.cli.kv_text.listing import Listing
+from zraft.cli.kv_text.values import ReadOptions
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

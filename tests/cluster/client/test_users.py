@@ -10,11 +10,11 @@ from tests.cluster.harness import wait_until
 from tests.cluster.in_process import run_in_process
 from tests.cluster.machines import machines
 from zraft.client.recipes.wait_queue import KINDS
+from zraft.etcd.passwords import verify_password
 from zraft.machine.kv.commands import encode_get
 from zraft.machine.rights import messages as m
 from zraft.protocol.client import ANONYMOUS, Consistency, Flag, as_user
 from zraft.protocol.entries import pack
-from zraft.topology.passwords import verify_password
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

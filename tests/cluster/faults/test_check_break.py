@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.faults.test_check_run import command, place, processes_in
+from zraft.cli.recordings.building import of_check
 from zraft.node.server.members.rollbacks import SHARE_MS
-from zraft.recordings.building import of_check
 from zraft.testing.broken import runner
 from zraft.testing.broken.schedules import SCHEDULES, Schedule
 from zraft.testing.broken.stage import Stage

@@ -15,10 +15,10 @@ import pytest
 from tests.cluster.faults.test_check_run import place, processes_in  # noqa: F401
 from tests.cluster.harness import wait_until
 from zraft.cli.main import main
+from zraft.cli.recordings.building import of_check
 from zraft.cluster.control import Cluster
 from zraft.config import Config, to_jsonable
 from zraft.errors import ConfigError
-from zraft.recordings.building import of_check
 
 pytestmark = pytest.mark.cluster
 

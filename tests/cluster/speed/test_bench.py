@@ -22,8 +22,8 @@ from scripts.benchmarks.compare.servers import revision, start_zraft
 from scripts.benchmarks.place import open_cluster, open_place
 from tests.cluster.harness import wait_until
 from tests.releases.programs import LAST, python, unpack
-from zraft.bench import generator
 from zraft.errors import Unavailable
+from zraft.testing.bench import generator
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("linux")]
 

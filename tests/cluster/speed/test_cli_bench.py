@@ -12,7 +12,7 @@ import pytest
 from scripts.benchmarks.helper import Helper
 from tests.cluster.harness import NAME, LiveCluster, live_cluster
 from zraft import Client
-from zraft.bench import generator
+from zraft.testing.bench import generator
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

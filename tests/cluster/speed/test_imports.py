@@ -11,9 +11,7 @@ from tests.cluster.harness import live_cluster
 
 pytestmark = pytest.mark.cluster
 
-NEVER = (
-    "asyncio colorama pydantic rich ssl zraft.bench zraft.etcd zraft.lab zraft.testing zraft.web"
-)
+NEVER = "asyncio colorama pydantic rich ssl zraft.etcd zraft.lab zraft.testing zraft.web"
 NEVER += " cryptography"
 CLASSES = "zoneinfo zraft.machine.load zraft.machine.objects.classes zraft.machine.objects.machine"
 CLASSES += " sqlite3 zraft.machine.durable zraft.node.server.user_code.databases.checkpoints"
@@ -62,5 +60,5 @@ def test_a_supervisor():
 def test_a_node_of_the_store(live):
     report = (live.directory / "n1" / "err").read_text()
     others = "psutil shutil typer zraft.cli zraft.client zraft.cluster zraft.faults.power"
-    others += " zraft.call_faults.interceptor zraft.protocol.supervisor"
+    others += " zraft.faults.calls.interceptor zraft.protocol.supervisor"
     check_imports(report, "zraft.core.raft", f"{NEVER} {CLASSES} {others}")

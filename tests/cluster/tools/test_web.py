@@ -19,7 +19,7 @@ from tests.cluster.harness import NAME, LiveCluster, live_cluster, wait_until
 from tests.cluster.machines import machines
 from tests.cluster.supervised import home
 from zraft import Client, clock
-from zraft.inputs.text import install_hint
+from zraft.text import install_hint
 from zraft.web.export import packed_in
 from zraft.web.tokens import read_tokens
 

@@ -5,7 +5,7 @@ import io
 import pytest
 
 from zraft.cli.output import Output
-from zraft.inputs.text import readable_repr
+from zraft.text import readable_repr
 
 ORDINARY = "山田\u3000太郎 12\xa0€ a\u200cb 👩\u200d🔬"
 CONTROLS, ESCAPED = "\x1b[31m\x9b\r\u202e", r"\x1b[31m\x9b\r\u202e"

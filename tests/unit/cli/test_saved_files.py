@@ -6,11 +6,11 @@ import json
 import pytest
 
 from zraft.cli.commands.user import _new_hash
+from zraft.cli.kv_text.dumps import Dump, Record
+from zraft.cli.kv_text.json_stream import JsonStream
 from zraft.cli.main import main
+from zraft.etcd.passwords import verify_password
 from zraft.inputs.files import STDIN, read_pieces
-from zraft.kv_text.dumps import Dump, Record
-from zraft.kv_text.json_stream import JsonStream
-from zraft.topology.passwords import verify_password
 
 
 @pytest.fixture(params=["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])

@@ -19,7 +19,7 @@ from zraft.cluster.checks.refusals import check_data_dir
 from zraft.config import load_config
 from zraft.errors import ConfigError, ControlError
 from zraft.inputs import files, units
-from zraft.inputs.text import EXTRAS, install_hint
+from zraft.text import EXTRAS, install_hint
 
 TEXT = "größe = 1\n\n日本 😀 \u2028\x0c\nlast"
 ENCODINGS = ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"]

@@ -72,7 +72,7 @@ print(os.getpid())
 time.sleep(600)'''])
 """
 COMMAND = """
-from zraft.wrapping.child import Child
+from zraft.system.child import Child
 child = Child(["sleep", "600"], {}, [])
 print(child.pid)
 """

@@ -12,7 +12,6 @@ from typing import Annotated, cast
 import msgspec
 
 from zraft.advice import suggest
-from zraft.bench.plot import Chart, bars, figure, svg
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK, usage_error
@@ -22,14 +21,15 @@ from zraft.cli.parameters import option, switch
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, check_runs, connected
 from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
 from zraft.system.interrupts import exit_on_signals
+from zraft.testing.bench.plot import Chart, bars, figure, svg
 from zraft.transport.deadlines import IdleTimeout
-lazy from zraft.bench.failover import time_failover
-lazy from zraft.bench.generator import Histogram, Load, Tally, generate, succeeded, total
-lazy from zraft.bench.generators import start_generators
 lazy from zraft.client.values.arguments import ReadConsistency
 lazy from zraft.cluster.connect.supervisors.record import recorded_config
 lazy from zraft.cluster.control import Cluster
 lazy from zraft.config import BUILT_IN_MACHINE
+lazy from zraft.testing.bench.failover import time_failover
+lazy from zraft.testing.bench.generator import Histogram, Load, Tally, generate, succeeded, total
+lazy from zraft.testing.bench.generators import start_generators
 
 CONSISTENCIES = ("linearizable", "lease", "stale")
 PERCENTILES = {"p50": 50, "p90": 90, "p95": 95, "p99": 99, "p99.9": 99.9, "max": 100}

@@ -16,9 +16,9 @@ from zraft.cli.output import plural
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.settings import Settings
-from zraft.inputs.text import escape_controls_in_json
 from zraft.protocol.results import Result
 from zraft.system.files import fsync
+from zraft.text import escape_controls_in_json
 lazy from zraft.cli.errors import usage_error
 lazy from zraft.cli.shared.values import write_bytes
 lazy from zraft.cluster.checks.settings import Sections, by_key

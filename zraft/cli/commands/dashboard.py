@@ -23,12 +23,10 @@ from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.stdout import STDOUT_PATHS, make_file_private
 from zraft.errors import ConfigError, ControlError, NotRunning
-from zraft.inputs.text import install_hint, printable
+from zraft.text import install_hint, printable
 from zraft.web.tokens import Permission, wait_for_tokens
 lazy from zraft.cli.commands.sim.explore import play_file
-lazy from zraft.cluster.connect.ports import HIGHEST_PORT, can_bind
-lazy from zraft.cluster.control import Cluster
-lazy from zraft.recordings.building import (
+lazy from zraft.cli.recordings.building import (
     LOGS,
     PageRecording,
     of_check,
@@ -36,6 +34,8 @@ lazy from zraft.recordings.building import (
     of_script,
     of_seed,
 )
+lazy from zraft.cluster.connect.ports import HIGHEST_PORT, can_bind
+lazy from zraft.cluster.control import Cluster
 lazy from zraft.testing.rafttest.recorder import ScriptRecorder
 lazy from zraft.testing.sim.recorder import Recorder
 lazy from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port

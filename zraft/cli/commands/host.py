@@ -14,8 +14,8 @@ from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import join_and
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError, Unavailable, ZraftError
-from zraft.inputs.text import printable
 from zraft.protocol.results import Result
+from zraft.text import printable
 lazy from zraft.cli.shared.hosts import hosts_path
 lazy from zraft.cli.stdout import make_file_private
 lazy from zraft.cluster.connect.ports import LAST_FIRST_PORT, parse_host, parse_http

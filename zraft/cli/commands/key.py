@@ -12,8 +12,8 @@ from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.stdout import make_file_private
 from zraft.errors import ControlError
-from zraft.inputs.text import printable
 from zraft.protocol.results import Result
+from zraft.text import printable
 from zraft.topology.keys import Role, user_role
 lazy from zraft.cli.shared.users import ask, named_roles
 lazy from zraft.cluster.connect.credentials import render_access_file

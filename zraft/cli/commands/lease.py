@@ -13,13 +13,13 @@ from zraft import clock
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Limit, RequestId, parse_ttl_ms
 from zraft.cli.durations import format_ms
+from zraft.cli.kv_text.values import format_lease, key_fields
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import document_of, plural
 from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.connect import connected, needing_lease, no_such_lease, repeatable, writing
 from zraft.cli.shared.values import format_left, parse_lease, served_fields, shown
 from zraft.errors import Busy, ControlError, NotFound, OutcomeUnknown, Unavailable
-from zraft.kv_text.values import format_lease, key_fields
 
 if TYPE_CHECKING:
     from zraft.client.sync.kv import KvClient

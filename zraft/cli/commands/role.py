@@ -11,11 +11,11 @@ from zraft.cli.parameters import argument, option
 from zraft.cli.shared.users import RoleName, ask, change, print_rights, right_fields
 from zraft.cli.shared.values import to_bytes
 from zraft.errors import ControlError
-from zraft.inputs.text import printable
 from zraft.machine.kv.commands import prefix_end
 from zraft.machine.rights import messages
 from zraft.machine.rights.needs import OBJECT_PREFIX
 from zraft.machine.rights.ranges import KeyRange, Mode, Right
+from zraft.text import printable
 lazy from zraft.client.recipes.wait_queue import KINDS, recipe_prefix
 
 MODES = {mode.name.lower(): mode for mode in Mode}

@@ -22,9 +22,9 @@ from zraft.cluster.connect.view import ASK_MS, ClusterView
 from zraft.cluster.logs.request_search import RequestSearch, find_request, line_time
 from zraft.cluster.logs.request_trace import RequestStep, request_steps
 from zraft.errors import ControlError, NotFound, RequestError
-from zraft.inputs.text import printable
 from zraft.protocol.node import Trace
 from zraft.protocol.results import to_json
+from zraft.text import printable
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 

@@ -13,10 +13,10 @@ from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.users import RoleName, UserName, ask, change, print_rights, right_fields
 from zraft.errors import ControlError
-from zraft.inputs.text import printable
 from zraft.machine.rights import messages
+from zraft.text import printable
+lazy from zraft.etcd.passwords import COUNTED_BYTES, hash_password
 lazy from zraft.inputs.files import STDIN, read_text
-lazy from zraft.topology.passwords import COUNTED_BYTES, hash_password
 
 MAX_INPUT_BYTES = 4096
 

@@ -3,10 +3,10 @@
 from typing import Annotated
 
 from zraft import clock
+from zraft.cli.kv_text.values import excerpt
 from zraft.cli.parameters import option
 from zraft.errors import ControlError
 from zraft.inputs.times import parse_time_us
-from zraft.kv_text.values import excerpt
 
 Before = Annotated[
     str | None, option("TIME", "As it was before 14:05, '2027-01-31 14:05' or 10min ago.")

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zraft.advice import Advice, suggest
+from zraft.cli.kv_text.values import format_lease
 from zraft.cli.options import CommandContext
 from zraft.cli.output import plural
 from zraft.errors import (
@@ -18,7 +19,6 @@ from zraft.errors import (
     RequestError,
     Unavailable,
 )
-from zraft.kv_text.values import format_lease
 from zraft.topology.copies import isolate_copy, why_stopped
 lazy from zraft.cli.shared.status import observe
 lazy from zraft.client.engine.reasons import Reason, reason_of

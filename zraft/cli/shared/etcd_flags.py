@@ -10,7 +10,7 @@ from typing import Annotated, NamedTuple
 from zraft.cli.parameters import option, switch
 from zraft.errors import ControlError
 from zraft.inputs.settings import TLS_FILES
-from zraft.inputs.text import printable
+from zraft.text import printable
 lazy from zraft.cluster.checks.gateways import DEFAULT_LISTEN
 
 Etcd = Annotated[

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Annotated, Any
 
 from zraft.advice import suggest
+from zraft.cli.kv_text.values import encode_text, excerpt, key_fields
 from zraft.cli.options import CommandContext
 from zraft.cli.output import document_of
 from zraft.cli.parameters import argument
@@ -12,7 +13,6 @@ from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import shown
 from zraft.client.engine.reasons import Reason, reason_of
 from zraft.errors import Conflict, ControlError, InvalidCommand, NotFound, ZraftError
-from zraft.kv_text.values import encode_text, excerpt, key_fields
 from zraft.machine.kv.commands import prefix_end
 from zraft.machine.rights import messages
 from zraft.machine.rights.ranges import Right

@@ -8,9 +8,7 @@ from typing import Any
 from zraft.advice import suggest
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import usage_error
-from zraft.errors import ControlError, TooLargeError
-from zraft.inputs.text import escape_controls, printable_bytes
-from zraft.kv_text.values import (
+from zraft.cli.kv_text.values import (
     decode,
     encode_text,
     excerpt,
@@ -18,6 +16,8 @@ from zraft.kv_text.values import (
     key_fields,
     lease_id,
 )
+from zraft.errors import ControlError, TooLargeError
+from zraft.text import escape_controls, printable_bytes
 lazy from zraft.cli.output import Output
 lazy from zraft.inputs.files import STDIN, read_bytes, read_text
 lazy from zraft.machine.kv.results import KeyValue

@@ -6,7 +6,7 @@ from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.aio.waiter import AsyncWaitQueueEntry
 from zraft.client.recipes.wait_queue import Participant, recipe_prefix, this_process
 from zraft.errors import ControlError, LockLost, TimedOut
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 
 class AsyncBarrier:

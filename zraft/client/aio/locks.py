@@ -13,7 +13,7 @@ from zraft.client.net.threads import Process
 from zraft.client.recipes.wait_queue import Departures, Participant
 from zraft.client.values.arguments import check_seconds
 from zraft.errors import LockBusy, LockLost
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 RELEASE_POLL_S = 0.02
 

@@ -35,7 +35,7 @@ from zraft.client.recipes.wait_queue import recipe_prefix
 MAX_PRIORITY = (1 << 31) - 1
 DELAYED = b"g"  # sorts behind every priority
 TIMED = b"g8"  # the first slot whose time is the cluster's
-DELAY_CLAIM = b"delayed"  # the value of a delay claim; `zraft.call_faults.store` knows it too
+DELAY_CLAIM = b"delayed"  # the value of a delay claim; `zraft.faults.calls.store` knows it too
 DEFERRED = b"deferred"  # the value of a claim that hides a job, as until the end of a deploy
 DEAD_SUFFIX = ".dead"
 ALL_QUEUES = b"zraft/queue/"

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple, Self, cast
 from zraft.client.recipes.keepalive import OUTAGES, RETRY_S
 from zraft.client.recipes.periods import describe_periods
 from zraft.errors import ZraftError
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 if TYPE_CHECKING:
     from zraft.client.aio.factories import AsyncFactories

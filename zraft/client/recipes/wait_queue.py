@@ -14,9 +14,9 @@ from typing import NamedTuple
 from zraft.client.values.arguments import Text, as_bytes
 from zraft.client.values.key_ranges import KeyRange
 from zraft.errors import ControlError
-from zraft.inputs.text import printable
 from zraft.machine.kv.commands import key_after
 from zraft.machine.kv.results import KeyValue
+from zraft.text import printable
 
 KINDS = (
     "barrier",

@@ -7,7 +7,7 @@ from zraft.client.sync.requests import BaseClient
 from zraft.client.sync.waiter import WaitQueueEntry
 from zraft.client.recipes.wait_queue import Participant, recipe_prefix, this_process
 from zraft.errors import ControlError, LockLost, TimedOut
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 
 class Barrier:

@@ -29,8 +29,8 @@ from zraft.client.recipes.wait_queue import (
 )
 from zraft.client.values.transactions import NO_TOKEN
 from zraft.errors import ControlError, InvalidCommand, LockLost, NotHeld, TimedOut, ZraftError
-from zraft.inputs.text import printable
 from zraft.machine.kv.commands import encode_get
+from zraft.text import printable
 
 
 class WaitQueueEntry(ABC):

@@ -2,8 +2,8 @@
 
 from zraft.client.values.arguments import FenceSource, HeldLease
 from zraft.errors import LockLost, NotHeld
-from zraft.inputs.text import printable
 from zraft.machine.objects.addressed import NO_FENCE, Fence
+from zraft.text import printable
 
 
 class Fencing:

@@ -9,7 +9,7 @@ import msgspec
 
 from zraft.client.values.job_info import JobInfo, ScheduleInfo
 from zraft.errors import DecodeError
-from zraft.inputs.text import readable_repr
+from zraft.text import readable_repr
 
 MAX_DEPTH = 100  # a document that nests a value must stay encodable, and readable by others
 

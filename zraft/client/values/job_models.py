@@ -12,7 +12,7 @@ from functools import lru_cache
 from math import isnan
 from typing import TYPE_CHECKING, Any, get_args
 
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 if TYPE_CHECKING:
     from pydantic import TypeAdapter

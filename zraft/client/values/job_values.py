@@ -19,7 +19,7 @@ from zraft.client.values.job_models import (
     load_model,
 )
 from zraft.errors import DecodeError
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 _UNDECODABLE = (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError)
 _STORED_AS_TEXT = (Decimal, UUID, date, time, timedelta)  # of datetimes, only the naive ones

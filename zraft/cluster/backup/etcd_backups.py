@@ -21,7 +21,6 @@ from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
 from zraft.errors import ConfigError, ForeignDataError, StorageError
 from zraft.inputs.files import shown_path, typed_path
-from zraft.inputs.text import plural, printable
 from zraft.inputs.units import format_size
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import MAX_KEY_BYTES, MAX_REVISION, MAX_TTL_MS
@@ -38,6 +37,7 @@ from zraft.storage.backups import Backup, BackupOrigin, write_backup
 from zraft.storage.etcd_snapshots.accounts import EtcdRole
 from zraft.storage.etcd_snapshots.reader import EtcdSnapshot, Item
 from zraft.system.disk_space import spare_bytes
+from zraft.text import plural, printable
 
 NAMED_USERS = 5  # or roles
 NAMED_KEYS = 3  # of those that are too large

@@ -45,12 +45,12 @@ from zraft.cluster.provision.hosts_file import HostsFile
 from zraft.config import KEYS, Config, Machine, to_jsonable
 from zraft.errors import ConfigError, Conflict, ControlError, NotRunning
 from zraft.inputs.files import shown_path
-from zraft.inputs.text import printable
 from zraft.machine.object_settings import found_here, with_objects
 from zraft.protocol.supervisor import Up
 from zraft.storage.backups import Backup, Settings
 from zraft.storage.scratch import remove_abandoned_near
 from zraft.system.interrupts import exit_on_signals
+from zraft.text import printable
 from zraft.topology.paths import ClusterFile, advisor_for, cluster_dir, read_cluster
 
 if TYPE_CHECKING:

@@ -22,8 +22,8 @@ from zraft.advice import quoted
 from zraft.config import MIB, Etcd
 from zraft.errors import ConfigError
 from zraft.inputs.certificates import Certificate, leads_to, parse_der, parse_pem
-from zraft.inputs.text import printable
 from zraft.protocol.supervisor import UNUSABLE_FILE, Validity
+from zraft.text import printable
 
 EXAMINED_BYTES = 4 * MIB  # of each file; a bundle of all public authorities has 0.2 MB
 

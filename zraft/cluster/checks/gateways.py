@@ -17,12 +17,12 @@ from zraft.advice import Advisor, Text, quoted, suggest
 from zraft.config import BUILT_IN_MACHINE, Config, Etcd
 from zraft.errors import EXIT_CONFIG, ConfigError
 from zraft.inputs.settings import TLS_FILES
-from zraft.inputs.text import install_hint
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import GatewayRow, ProcessState, Validity
 from zraft.system import processes
 from zraft.system.locks import LOCK_FILE, lock_holder
 from zraft.system.procfs import ProcessStat
+from zraft.text import install_hint
 from zraft.topology.addresses import host_and_port
 from zraft.topology.hostnames import is_hostname
 from zraft.topology.paths import ALL_INTERFACES, LOOPBACK, ClusterFile, is_loopback

@@ -17,10 +17,10 @@ from zraft.cluster.code.child import serve
 from zraft.cluster.code.file_watch import FileWatch
 from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.errors import ZraftError
-from zraft.inputs.text import printable
 from zraft.machine.load import directory_above
 from zraft.machine.object_settings import directories_of, load_with_build, split_names
 from zraft.machine.own_modules import file_of, imported_modules
+from zraft.text import printable
 
 _USES_CLUSTER = (
     "importing your classes connects to the cluster, so no node may be able to start after a full"

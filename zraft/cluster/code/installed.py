@@ -24,7 +24,6 @@ from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.connect.view import ClusterView, load_access_file
 from zraft.config import Machine
 from zraft.errors import ConfigError, LevelError
-from zraft.inputs.text import printable
 from zraft.machine.base import StateMachine
 from zraft.machine.build import Build
 from zraft.machine.durable.contract import DurableMachine
@@ -38,6 +37,7 @@ from zraft.machine.objects.table import fingerprint_of
 from zraft.machine.own_modules import imported_modules, namespace_of
 from zraft.protocol.node import GetClasses, LoggedClasses
 from zraft.protocol.supervisor import CheckClasses, ClassesReply
+from zraft.text import printable
 from zraft.topology.paths import read_cluster
 
 if TYPE_CHECKING:  # importing SQLite would change the build

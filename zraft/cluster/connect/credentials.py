@@ -16,7 +16,7 @@ from zraft.advice import Advisor, suggest
 from zraft.cluster.connect.pasted import load_toml, unquoted
 from zraft.cluster.connect.ports import HIGHEST_STORED_PORT, split_host
 from zraft.errors import ControlError, ForeignDataError
-from zraft.inputs.text import printable
+from zraft.text import printable
 from zraft.topology.addresses import KnownMember, KnownMembers, NodeAddress, tcp_endpoint
 from zraft.topology.keys import KEY_BYTES, KeyPair, Role, pair_of
 from zraft.topology.paths import HexId, render_toml

@@ -7,7 +7,7 @@ import socket
 
 from zraft.advice import suggest
 from zraft.errors import ControlError, SupervisorError, Unavailable
-from zraft.inputs.text import printable
+from zraft.text import printable
 from zraft.topology.addresses import (
     BLOCKS,
     ENDPOINT_KINDS,

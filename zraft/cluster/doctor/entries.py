@@ -12,7 +12,6 @@ from msgspec import Struct
 
 from zraft.core.model import Configuration, EntryType
 from zraft.errors import DecodeError
-from zraft.inputs.text import escape_controls
 from zraft.inputs.units import format_ms
 from zraft.machine.authorized_keys import AddKey, RevokeKey, UseInvitation, decode_key_change
 from zraft.machine.base import CommandError
@@ -45,6 +44,7 @@ from zraft.machine.objects.calls import describe_call
 from zraft.machine.rights.messages import decode_change
 from zraft.machine.session_ops import SessionOp, decode_op
 from zraft.protocol.entries import Entry, decode_configuration, decode_entry
+from zraft.text import escape_controls
 
 VALUE_CHARACTERS = 32
 KEY_DIGITS = 8

@@ -38,7 +38,6 @@ from zraft.cluster.health.memory import (
 )
 from zraft.config import Timing
 from zraft.errors import ControlError, NotRunning, ZraftError
-from zraft.inputs.text import pip_install
 from zraft.protocol.supervisor import FULL_DISK_BYTES
 from zraft.storage.audit import audit_member
 from zraft.storage.directory import open_member
@@ -47,6 +46,7 @@ from zraft.system import IS_LINUX, processes
 from zraft.system.files import fdatasync, fsync
 from zraft.system.memory import memory_limits
 from zraft.system.procfs import volatile_kind
+from zraft.text import pip_install
 from zraft.topology.paths import (
     MAX_SOCKET_PATH_BYTES,
     ClusterFile,

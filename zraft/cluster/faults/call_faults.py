@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
 import msgspec
 
-from zraft.call_faults.kinds import LATE_MS, OUTAGE_MS, PLANNED_LATE_MS
 from zraft.errors import ControlError
+from zraft.faults.calls.kinds import LATE_MS, OUTAGE_MS, PLANNED_LATE_MS
 from zraft.protocol.node import CALL_FAULTS, CallSelector, FaultKind
 
 if TYPE_CHECKING:

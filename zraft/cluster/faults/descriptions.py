@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable, Sequence
 
-from zraft.call_faults import kinds as call_kinds
 from zraft.cluster.faults.views import FaultView
 from zraft.cluster.health.quorum import Electorate
 from zraft.cluster.health.status import FaultSummary
+from zraft.faults.calls import kinds as call_kinds
 from zraft.faults.node_faults import COUNTED, parameters
 from zraft.inputs.units import format_ms
 from zraft.protocol.node import CUTS

@@ -13,18 +13,18 @@ import zmq
 
 from zraft import clock
 from zraft.advice import suggest
-from zraft.call_faults.armed import calls_dir
-from zraft.call_faults.call import LeasedKey
-from zraft.call_faults.counters import Counters
-from zraft.call_faults.kinds import key_text
-from zraft.call_faults.store import Store, lock_prefixes
 from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.cluster.faults.views import FaultView, check_allowed
 from zraft.errors import ControlError, InvalidCommand, NotFound, Unavailable, ZraftError
-from zraft.inputs.text import printable
+from zraft.faults.calls.armed import calls_dir
+from zraft.faults.calls.call import LeasedKey
+from zraft.faults.calls.counters import Counters
+from zraft.faults.calls.kinds import key_text
+from zraft.faults.calls.store import Store, lock_prefixes
 from zraft.protocol.client import EXEMPT, Code, Consistency, Reply, Request
 from zraft.protocol.node import FaultRule
 from zraft.protocol.wire import decode_replies, encode_requests
+from zraft.text import printable
 from zraft.topology.paths import read_keys
 from zraft.transport.tcp import connect
 

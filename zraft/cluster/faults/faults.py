@@ -29,8 +29,6 @@ from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 import msgspec
 
 from zraft.advice import suggest
-from zraft.call_faults.armed import calls_dir
-from zraft.call_faults.kinds import check_call_fault
 from zraft.cluster.connect.advising import advising
 from zraft.cluster.connect.supervisors.record import supervisor_dir
 from zraft.cluster.connect.supervisors.remote import SILENT, UNKNOWN, Host, host_of, other_hosts
@@ -40,6 +38,8 @@ from zraft.cluster.faults.renewal import keep_renewing, lease_of_this_process
 from zraft.cluster.faults.views import FaultView, check_allowed
 from zraft.cluster.health.conditions import may_hold_data
 from zraft.errors import ControlError, NotFound
+from zraft.faults.calls.armed import calls_dir
+from zraft.faults.calls.kinds import check_call_fault
 from zraft.faults.node_faults import check_node_fault
 from zraft.protocol.node import (
     ClockName,
@@ -451,7 +451,7 @@ class Faults(CallFaults):
     def record_calls(self) -> Path:
         """Record the calls that reach this host, until the cluster stops; return the directory.
 
-        `zraft.call_faults.records.read_calls` reads it.
+        `zraft.faults.calls.records.read_calls` reads it.
         """
         self._ask(None, RecordCalls())
         return calls_dir(supervisor_dir(self._cluster.directory))

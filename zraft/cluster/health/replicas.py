@@ -6,9 +6,9 @@ from msgspec import Struct
 
 from zraft.cluster.checks.settings import by_key
 from zraft.cluster.health.quorum import Statuses
-from zraft.inputs.text import join_and
 from zraft.inputs.units import rounded_size
 from zraft.protocol.node import NodeStatus
+from zraft.text import join_and
 
 NEARLY_FULL = 0.8  # of what the store may take: time for a warning
 

@@ -6,10 +6,10 @@ from typing import Literal
 from zraft.cluster.health.conditions import last_contacts
 from zraft.cluster.health.failures import timeout_text
 from zraft.cluster.health.quorum import Statuses
-from zraft.inputs.text import join_and, plural
 from zraft.inputs.units import format_ms
 from zraft.protocol.node import PowerLoss
 from zraft.protocol.supervisor import LastExit, NodeRow
+from zraft.text import join_and, plural
 
 NOT_ASKED = "only an admin's key can ask the supervisors about processes"
 UNRESOLVED = "cannot resolve"

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from zraft.cluster.health.conditions import leader_status
 from zraft.cluster.health.quorum import Electorate, Statuses, assess_quorum, in_contact
-from zraft.inputs.text import join_and
+from zraft.text import join_and
 
 
 def stop_warning(names: Collection[str], statuses: Statuses, *, in_turn: bool = False) -> str:

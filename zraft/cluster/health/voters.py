@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from zraft.cluster.health.quorum import minority
-from zraft.inputs.text import join_and, plural
+from zraft.text import join_and, plural
 
 ALONE = "no other host answers: they are down, are cut off, hang, or refuse this machine's key"
 _NUMBERS = ("none", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine")

@@ -8,7 +8,7 @@ from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import Line, Merger
 from zraft.cluster.logs.request_trace import AROUND_NS, is_decided
 from zraft.cluster.logs.streams import Span, Stream
-from zraft.inputs.text import join_and
+from zraft.text import join_and
 
 LineTime = tuple[bool, int]
 """A line's sort key: whether it is from this boot (each boot has its own clock), and its time."""

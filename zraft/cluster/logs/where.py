@@ -24,7 +24,7 @@ from zraft.core.model import Role
 from zraft.errors import ControlError, did_you_mean
 from zraft.events.catalog import EVENTS
 from zraft.events.spec import CONTEXT_FIELDS, RESERVED_FIELDS
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 Fields = Mapping[str, Any]
 Value = Callable[[Fields], Any]

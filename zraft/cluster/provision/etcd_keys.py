@@ -14,10 +14,10 @@ from zraft.cluster.provision import etcd_credentials as etcd
 from zraft.cluster.provision.keyring import add_row, known_keys
 from zraft.errors import ControlError
 from zraft.inputs.files import name_of
-from zraft.inputs.text import printable
 from zraft.machine.levels import WITH_NEW_CREDENTIALS
 from zraft.protocol.node import NewKey
 from zraft.protocol.results import Result
+from zraft.text import printable
 from zraft.topology.addresses import KnownMembers
 from zraft.topology.keys import Role
 from zraft.topology.paths import ClusterFile

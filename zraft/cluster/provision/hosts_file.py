@@ -21,10 +21,10 @@ from zraft.cluster.connect.pasted import LIMIT_BYTES, load_toml
 from zraft.cluster.connect.ports import HIGHEST_STORED_PORT, HOST_FORMS, split_host
 from zraft.errors import ConfigError, Conflict, ControlError
 from zraft.inputs.files import Source, name_of, read_text
-from zraft.inputs.text import printable
 from zraft.storage.files import PRIVATE_DIRECTORY, DiskStep
 from zraft.storage.private import sync_names
 from zraft.system.files import fsync
+from zraft.text import printable
 from zraft.topology.addresses import (
     FIRST_PORT,
     KnownMember,

@@ -44,7 +44,6 @@ from zraft.errors import (
     Unavailable,
     ZraftError,
 )
-from zraft.inputs.text import plural
 from zraft.machine.levels import NEWEST
 from zraft.protocol.node import (
     ControlFailure,
@@ -60,6 +59,7 @@ from zraft.protocol.supervisor import AskToJoin, JoinOffer, SupervisorReply
 from zraft.storage.directory import new_id
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
 from zraft.storage.private import sync_names
+from zraft.text import plural
 from zraft.topology.addresses import (
     KNOWN_FILE,
     KnownMember,

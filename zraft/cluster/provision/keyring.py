@@ -15,7 +15,6 @@ from zraft.cluster.connect.view import ClusterView, NotYet, portable_name, with_
 from zraft.cluster.health.conditions import Statuses
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.errors import ControlError, NotFound
-from zraft.inputs.text import printable
 from zraft.protocol.node import (
     Accepted,
     ChangeKeys,
@@ -28,6 +27,7 @@ from zraft.protocol.node import (
     NodeStatus,
 )
 from zraft.protocol.results import Result
+from zraft.text import printable
 from zraft.topology.addresses import KnownKey, KnownMembers, NodeAddress
 from zraft.topology.keys import Role, new_key_pair, user_role
 from zraft.topology.paths import ClusterFile

@@ -23,7 +23,6 @@ from zraft.cluster.connect.pasted import LIMIT_BYTES, unquoted
 from zraft.cluster.connect.view import ClusterView
 from zraft.errors import Conflict, ControlError, NotRunning, Unavailable
 from zraft.inputs.files import read_text
-from zraft.inputs.text import printable
 from zraft.protocol.node import (
     ControlFailure,
     GetKnown,
@@ -34,6 +33,7 @@ from zraft.protocol.node import (
 )
 from zraft.protocol.results import Result
 from zraft.storage.files import OS_FILES, DiskStep, replace_file
+from zraft.text import printable
 from zraft.topology.addresses import KnownMember, KnownMembers, NodeAddress, read_known
 from zraft.topology.hostnames import is_hostname, update_cached_ips
 from zraft.topology.keys import KeyPair, Role, read_key_pair, user_in

@@ -46,12 +46,12 @@ from zraft.etcd.rpc.messages import ONEOF, Message, pb
 from zraft.etcd.store.monitor import NodeMonitor
 from zraft.etcd.store.users import RETRY_S, Users, is_outdated
 from zraft.etcd.wire.grpc import metadata_of
-from zraft.inputs.text import printable
 from zraft.machine.rights import words
 from zraft.machine.rights.messages import ROOT
 from zraft.protocol.client import ANONYMOUS
 from zraft.protocol.node import GetKnown, KnownReply
 from zraft.system.peers import PeerProcesses
+from zraft.text import printable
 from zraft.topology.keys import Role
 
 REFRESH_S = 1.0

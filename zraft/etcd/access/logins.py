@@ -15,11 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import lru_cache
 
+from zraft.etcd.passwords import verify_password
 from zraft.etcd.rpc.call import Call
 from zraft.etcd.rpc.errors import TOO_MANY_REQUESTS, RpcError
 from zraft.etcd.store.users import Users
 from zraft.machine.rights.messages import GetUser, User, UserInfo
-from zraft.topology.passwords import verify_password
 
 TOKEN = re.compile(rb"([0-9]{1,15})\.[0-9a-f]{32}")
 

@@ -1,4 +1,4 @@
-"""The one point of the gateway at which calls meet the faults and the record (`zraft.call_faults`).
+"""The point of the gateway at which calls meet the faults and the record (`zraft.faults.calls`).
 
 Calls pass it after their credentials were checked. The errors are etcd's own, and a lost request
 looks exactly like a lost reply.
@@ -12,10 +12,6 @@ from functools import partial
 from pathlib import Path
 from weakref import WeakKeyDictionary
 
-from zraft.call_faults.armed import REREAD_SIGNAL
-from zraft.call_faults.call import Lost
-from zraft.call_faults.host import ASK_MS, Work
-from zraft.call_faults.interceptor import Interceptor
 from zraft.client.aio.client import AsyncClient
 from zraft.etcd.http.connection import Connection, Exchange
 from zraft.etcd.methods import Method
@@ -24,6 +20,10 @@ from zraft.etcd.rpc.errors import DEADLINE_EXCEEDED, TIMED_OUT, RpcError
 from zraft.etcd.rpc.messages import Message
 from zraft.etcd.services.call_facts import NAMES, describe_request, describe_response
 from zraft.etcd.services.intercepted_stream import InterceptedStream
+from zraft.faults.calls.armed import REREAD_SIGNAL
+from zraft.faults.calls.call import Lost
+from zraft.faults.calls.host import ASK_MS, Work
+from zraft.faults.calls.interceptor import Interceptor
 from zraft.protocol.client import Consistency
 from zraft.system.peers import PeerProcesses
 
@@ -127,7 +127,7 @@ async def _intercepted(
 
 
 class _AsyncioHost:
-    """Implements `zraft.call_faults.host.Host`."""
+    """Implements `zraft.faults.calls.host.Host`."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client

@@ -1,11 +1,11 @@
-"""Describes etcd's requests and responses for the faults and the record (`zraft.call_faults`)."""
+"""Describes etcd's requests and responses for the faults and the record (`zraft.faults.calls`)."""
 
 from collections.abc import Iterator
 
-from zraft.call_faults.call import LeasedKey, ProgramCall
 from zraft.etcd.rpc.keys import store_lease
 from zraft.etcd.rpc.long_response import LongResponse
 from zraft.etcd.rpc.messages import ONEOF, Message
+from zraft.faults.calls.call import LeasedKey, ProgramCall
 
 NAMES = {
     "etcdserverpb.KV/Range": "range",

@@ -9,8 +9,6 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-from zraft.call_faults.call import FellBehind, Lost, ProgramCall
-from zraft.call_faults.interceptor import Interceptor
 from zraft.etcd.rpc.call import REQUEST_TIMEOUT_MS, Stream
 from zraft.etcd.rpc.errors import COMPACTED, STOPPED, TIMED_OUT, RpcError
 from zraft.etcd.rpc.keys import store_lease
@@ -18,6 +16,8 @@ from zraft.etcd.rpc.list_queue import ListQueue
 from zraft.etcd.rpc.long_response import LongResponse
 from zraft.etcd.rpc.messages import EventType, Message
 from zraft.etcd.services.call_facts import describe_request, describe_response
+from zraft.faults.calls.call import FellBehind, Lost, ProgramCall
+from zraft.faults.calls.interceptor import Interceptor
 
 MAX_QUEUED = 16  # responses, before the stream counts as congested
 

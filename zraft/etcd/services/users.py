@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Callable
 from contextlib import suppress
 
+from zraft.etcd.passwords import hash_password, is_hash
 from zraft.etcd.rpc.call import Call
 from zraft.etcd.rpc.errors import Code, RpcError
 from zraft.etcd.rpc.keys import range_end
@@ -15,7 +16,6 @@ from zraft.machine.levels import WITH_USERS
 from zraft.machine.rights import messages
 from zraft.machine.rights.messages import AuthState, Role, User, UserInfo
 from zraft.machine.rights.ranges import Mode, Right
-from zraft.topology.passwords import hash_password, is_hash
 
 NO_PERMISSION = Code.INVALID_ARGUMENT, "etcdserver: permission not given"
 NO_HASH = Code.INVALID_ARGUMENT, "zraft: hashedPassword must be a hash of bcrypt, in base64"

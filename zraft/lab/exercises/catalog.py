@@ -7,12 +7,12 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.core.model import Settings
-from zraft.inputs.text import printable
 from zraft.lab.exercises import mistakes, rules
 from zraft.lab.exercises.answer import Answer, Call
 from zraft.lab.exercises.wording import Text, load_texts, say
 from zraft.testing.explore.profiles import PLAIN, SINGLE_ENTRIES, Profile, budget
 from zraft.testing.planted_bugs.patches import Patch
+from zraft.text import printable
 
 
 class Exercise(NamedTuple):

@@ -5,7 +5,6 @@ from contextlib import AbstractContextManager
 from enum import StrEnum
 from typing import NamedTuple
 
-from zraft.inputs.text import printable
 from zraft.lab.exercises.answer import Answer, AnswerFailed, Call, running
 from zraft.lab.exercises.catalog import Exercise
 from zraft.lab.exercises.scenarios import Trace, play, scenario_of, scenarios
@@ -13,6 +12,7 @@ from zraft.lab.exercises.wording import Harm, Text, harm_of, say
 from zraft.lab.exercises.worker import Outcome, Source
 from zraft.testing.explore.runner import explore
 from zraft.testing.planted_bugs.patches import patched
+from zraft.text import printable
 
 
 class Verdict(StrEnum):

@@ -17,12 +17,12 @@ import psutil
 from zraft import clock
 from zraft.advice import quoted
 from zraft.errors import ControlError
-from zraft.inputs.text import printable
 from zraft.lab.judge.faults import Broken, fault
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 from zraft.system.portable import HIDDEN_ERRORS
 from zraft.system.procfs import waited_for_cpu_ms
 from zraft.system.reaper import reaping
+from zraft.text import printable
 
 STATE_VARIABLE = "ZRAFT_STATE_DIR"
 MAX_LINE_BYTES = 1 << 20

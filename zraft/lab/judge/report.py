@@ -5,10 +5,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zraft.inputs.text import printable
 from zraft.lab.judge.faults import say
 from zraft.lab.judge.record import Delivered, Event, Message, Sent, Step
 from zraft.lab.judge.verdict import Run
+from zraft.text import printable
 
 SHOWN_STEPS = 6
 SHOWN_CHARACTERS = 240

@@ -7,12 +7,12 @@ value, a password or a hash.
 import re
 from collections.abc import Mapping
 
-from zraft.inputs.text import printable, printable_bytes
 from zraft.machine.kv.commands import prefix_end
 from zraft.machine.rights.messages import User
 from zraft.machine.rights.needs import OBJECT_PREFIX, KeysOfLease, Needs, permits
 from zraft.machine.rights.ranges import ALL_KEYS, Mode, Right, Rights
 from zraft.protocol.client import ANONYMOUS
+from zraft.text import printable, printable_bytes
 
 ADMIN, NO_ONE, UNKNOWN = "(admin)", "(anonymous)", "(unknown)"
 READER = Rights([Right(*ALL_KEYS, Mode.READ)])

@@ -18,11 +18,11 @@ from dataclasses import dataclass
 import msgspec
 
 from zraft import clock
-from zraft.inputs.text import escape_controls
 from zraft.testing.checker.history import Operation, Value
 from zraft.testing.checker.problem import compile_key, fit_of, happened
 from zraft.testing.checker.search import SearchResult, search
 from zraft.testing.checker.values import OTHER_NUMBER, OTHER_TEXT
+from zraft.text import escape_controls
 
 CORE_CONFIGURATIONS = 20_000
 MAX_CONFIGURATIONS = 1_000_000

@@ -30,7 +30,7 @@ from zraft._pickling import PicklableError
 from zraft.advice import suggest
 from zraft.errors import EXIT_DATA, ControlError, DecodeError, Steps
 from zraft.inputs.files import STDIN, Source, name_of, read_lines, read_pieces
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 Value = str | int | float
 """What a key holds; null in a history means that the key does not exist."""

@@ -12,7 +12,7 @@ from zraft import clock
 from zraft.cluster.checks.gateways import gateway_dir
 from zraft.errors import ControlError
 from zraft.inputs.files import read_text
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 TRACEBACK = b"Traceback (most recent call last)"
 DOCUMENT_BYTES = 16 << 20

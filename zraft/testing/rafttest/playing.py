@@ -7,12 +7,12 @@ from pathlib import Path
 from zraft.core.messages import Message
 from zraft.core.ready import Ready
 from zraft.errors import ConfigError
-from zraft.inputs.text import printable
 from zraft.protocol.results import Result
 from zraft.testing.rafttest.core_cluster import ImpossibleCall, Member, Watcher
 from zraft.testing.rafttest.interaction import SEPARATOR, Interaction
 from zraft.testing.rafttest.notation import ScriptError, message_text, ready_text
 from zraft.testing.rafttest.watchdog import CORE, EndlessLoop, watchdog
+from zraft.text import printable
 
 FAILURES = (AssertionError, ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 """A broken property, or an exception that would stop a node."""

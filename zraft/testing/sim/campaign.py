@@ -22,10 +22,10 @@ import msgspec.json
 
 from zraft import clock
 from zraft.errors import ConfigError, ControlError
-from zraft.inputs.text import install_hint
 from zraft.testing.sim.campaign_results import SEED_TIMEOUT_MS, CampaignProgress, Totals
 from zraft.testing.sim.features import named_features
 from zraft.testing.sim.marks import missing, world_for
+from zraft.text import install_hint
 
 DEFAULT_SEEDS = range(200)
 FURTHER_SEEDS = range(1000, 1600)

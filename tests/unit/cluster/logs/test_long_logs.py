@@ -11,6 +11,7 @@ from tests.unit.cli.commands.test_logs import cluster, record, tail, write
 from tests.unit.cluster.logs.test_remote import Host
 from zraft.cli.commands.logs import verbs as logs
 from zraft.cli.main import main
+from zraft.cli.recordings import building
 from zraft.cluster.logs import blocks as logblocks
 from zraft.cluster.logs import files as logfiles
 from zraft.cluster.logs import streams as logstreams
@@ -19,7 +20,6 @@ from zraft.cluster.logs.heartbeats import HeartbeatClassifier
 from zraft.cluster.logs.merge import Merger
 from zraft.cluster.logs.remote import RemoteLogs
 from zraft.cluster.logs.search import Filters, search
-from zraft.recordings import building
 from zraft.web.export import packed_in
 from zraft.web.feed import is_beat
 

@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from tests.support.kv_store import Store
+from zraft.cli.kv_text.txn_text import parse_txn
 from zraft.client.values.transactions import Conditions
 from zraft.errors import ControlError, InvalidCommand
-from zraft.kv_text.txn_text import parse_txn
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import (
     MAX_COMPARED_KEYS,

@@ -18,8 +18,8 @@ from zraft.cli.output import Cell, Output
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.before import Before, parse_time
 from zraft.errors import ControlError, NotRunning, ZraftError
-from zraft.inputs.text import is_url
 from zraft.inputs.units import format_ms, rounded_size
+from zraft.text import is_url
 lazy from zraft.client.sync.client import Client
 lazy from zraft.cluster.backup.continuous import fetch as fetching
 lazy from zraft.cluster.backup.continuous import follow as following

@@ -13,7 +13,7 @@ from zraft.cli.options import CommandContext
 from zraft.cli.stdout import make_file_private, reserved_stdout
 from zraft.errors import ControlError, StorageError
 from zraft.inputs.files import INPUT_COPY
-from zraft.inputs.text import is_url
+from zraft.text import is_url
 lazy from zraft.cluster.backup.sources import has_known_start, is_sqlite
 
 DASH = "-"

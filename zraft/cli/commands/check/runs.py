@@ -13,7 +13,6 @@ from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.output import Output, document_of, plural
 from zraft.errors import ControlError, did_you_mean
-from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals
 from zraft.testing.broken.runner import BrokenResult, run_broken
 from zraft.testing.broken.schedules import SCHEDULES
@@ -23,6 +22,7 @@ from zraft.testing.live.directory import run_directory
 from zraft.testing.live.loads.load import Counts
 from zraft.testing.live.runner import RunProgress, RunResult, RunSpec, run_check
 from zraft.testing.planted_bugs.catalog import PLANTED_BUGS
+from zraft.text import printable
 
 FIXED_BY_THE_SCHEDULE = ("nemesis", "time", "clients", "seed", "keys", "nodes", "workload", "etcd")
 TEXT_COLUMNS = 96

@@ -19,7 +19,7 @@ from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import name_of
-from zraft.inputs.text import printable
+from zraft.text import printable
 lazy from zraft.cli.commands.check.runs import check_broken, check_live
 lazy from zraft.cli.commands.check.verdict import EXIT_OF, verdict_document, write_verdict
 lazy from zraft.testing.checker.edn import read_forms

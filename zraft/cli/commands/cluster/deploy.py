@@ -12,8 +12,8 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import switch
 from zraft.errors import ConfigError, ControlError
-from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals
+from zraft.text import printable
 from zraft.transport.deadlines import IdleTimeout
 lazy from zraft.cluster.code.image_deploy import StepResult
 lazy from zraft.cluster.control import Cluster, DeployEvent, DeployResult, RestartEvent

@@ -20,8 +20,8 @@ from zraft.cli.stdout import make_file_private
 from zraft.cluster.health.voters import may_fail
 from zraft.errors import ControlError
 from zraft.inputs.files import STDIN, name_of, read_text
-from zraft.inputs.text import printable
 from zraft.protocol.results import Result
+from zraft.text import printable
 from zraft.topology.addresses import NodeAddress
 from zraft.transport.deadlines import IdleTimeout
 lazy from zraft.cluster.checks.gateways import insecure_warnings

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Annotated, NamedTuple
 
 from zraft.advice import suggest
-from zraft.call_faults.kinds import LATE_MS, OUTAGE_MS, describe
 from zraft.cli.commands.fault.group import (
     For,
     app,
@@ -19,6 +18,7 @@ from zraft.cli.parameters import option
 from zraft.cluster.faults.faults import CLI, Faults
 from zraft.cluster.faults.views import FaultView
 from zraft.errors import ControlError
+from zraft.faults.calls.kinds import LATE_MS, OUTAGE_MS, describe
 
 Call = Annotated[
     str | None, option("CALLS", "Count only these: put, txn, range, keepalive, …", names="--call")

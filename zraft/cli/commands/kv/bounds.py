@@ -5,11 +5,11 @@ from contextlib import contextmanager
 from typing import Annotated, Any, NamedTuple
 
 from zraft.advice import suggest
+from zraft.cli.kv_text.values import excerpt
 from zraft.cli.parameters import option, switch
 from zraft.cli.shared.values import to_bytes
 from zraft.client.values.key_ranges import KeyRange
 from zraft.errors import ControlError, PermissionDenied
-from zraft.kv_text.values import excerpt
 
 Exact = Annotated[bool, switch("Only the key that is equal to PREFIX.")]
 End = Annotated[str | None, option("KEY", "All keys from PREFIX on, before KEY; '' for no end.")]

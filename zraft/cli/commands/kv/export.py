@@ -16,19 +16,19 @@ from zraft.cli.commands.kv.options import (
     verb_group,
 )
 from zraft.cli.errors import SystemFailure
+from zraft.cli.kv_text.exporting import (
+    Expiries,
+    Exporter,
+)
+from zraft.cli.kv_text.listing import Listing
+from zraft.cli.kv_text.values import excerpt
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import document_of, plural
 from zraft.cli.parameters import option
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import explain_no_match, write_bytes
 from zraft.cli.stdout import make_file_private
-from zraft.inputs.text import printable
-from zraft.kv_text.exporting import (
-    Expiries,
-    Exporter,
-)
-from zraft.kv_text.listing import Listing
-from zraft.kv_text.values import excerpt
+from zraft.text import printable
 
 verbs = verb_group()
 

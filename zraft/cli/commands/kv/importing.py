@@ -8,14 +8,8 @@ from typing import IO
 from zraft.advice import Advice, suggest
 from zraft.cli.commands.kv.options import parse_ttl_ms, verb_group
 from zraft.cli.errors import SystemFailure, usage_error
-from zraft.cli.options import CommandContext, command
-from zraft.cli.output import Output, document_of, plural
-from zraft.cli.parameters import argument, option, switch
-from zraft.cli.shared.connect import connected, repeatable
-from zraft.errors import ControlError
-from zraft.inputs.files import STDIN, name_of, read_pieces
-from zraft.kv_text.dumps import FORMATS, Dump
-from zraft.kv_text.importing import (
+from zraft.cli.kv_text.dumps import FORMATS, Dump
+from zraft.cli.kv_text.importing import (
     MAX_FILE_BYTES,
     LeasePolicy,
     Written,
@@ -23,8 +17,14 @@ from zraft.kv_text.importing import (
     refuse_backup,
     write_all,
 )
-from zraft.kv_text.json_stream import JsonStream
-from zraft.kv_text.values import excerpt
+from zraft.cli.kv_text.json_stream import JsonStream
+from zraft.cli.kv_text.values import excerpt
+from zraft.cli.options import CommandContext, command
+from zraft.cli.output import Output, document_of, plural
+from zraft.cli.parameters import argument, option, switch
+from zraft.cli.shared.connect import connected, repeatable
+from zraft.errors import ControlError
+from zraft.inputs.files import STDIN, name_of, read_pieces
 from zraft.machine.kv.commands import (
     MAX_REVISION,
 )

@@ -11,11 +11,11 @@ from typer.main import get_group
 
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
+from zraft.cli.kv_text.values import ReadOptions
 from zraft.cli.options import ZraftGroup
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
 from zraft.inputs import units
-from zraft.kv_text.values import ReadOptions
 lazy from zraft.client.values.arguments import MAX_TTL_S, ReadConsistency
 
 LEVELS = ("linearizable", "lease", "stale")

@@ -19,6 +19,7 @@ from zraft.cli.commands.kv.options import (
 )
 from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
+from zraft.cli.kv_text.listing import Listing
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import Output, document_of, plural
 from zraft.cli.shared.connect import connected, repeatable
@@ -30,7 +31,6 @@ from zraft.cli.shared.values import (
     shown,
     to_bytes,
 )
-from zraft.kv_text.listing import Listing
 from zraft.machine.kv.commands import DeleteRange, Txn, prefix_end
 from zraft.machine.kv.results import KeyValue
 from zraft.protocol.results import to_json

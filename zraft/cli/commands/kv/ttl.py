@@ -1,12 +1,12 @@
 """`zraft kv ttl`: the remaining time to live of a key."""
 
 from zraft.cli.commands.kv.options import At, Key, verb_group
+from zraft.cli.kv_text.values import excerpt, format_lease, key_fields
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import document_of
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import format_left, served_fields, to_bytes
 from zraft.errors import NotFound
-from zraft.kv_text.values import excerpt, format_lease, key_fields
 
 verbs = verb_group()
 

@@ -6,6 +6,8 @@ from typing import Any
 from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Encoding, RequestId, verb_group
 from zraft.cli.errors import EXIT_OK, CasConflict, usage_error
+from zraft.cli.kv_text.txn_text import FORMATS, parse_txn
+from zraft.cli.kv_text.values import excerpt
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import document_of, plural
 from zraft.cli.parameters import argument, option
@@ -13,8 +15,6 @@ from zraft.cli.shared.connect import is_missing_lease, writing
 from zraft.cli.shared.values import check_encoding, item_fields, served_fields, shown
 from zraft.errors import InvalidCommand
 from zraft.inputs.files import STDIN, name_of, read_text
-from zraft.kv_text.txn_text import FORMATS, parse_txn
-from zraft.kv_text.values import excerpt
 from zraft.machine.kv.commands import MAX_DELETED_KEYS, Operation, Range, RangeFlag, Take, Txn
 from zraft.machine.kv.results import KeyValue, RangeResult, Response, TxnResult
 

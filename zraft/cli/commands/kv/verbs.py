@@ -28,6 +28,7 @@ from zraft.cli.commands.kv.options import (
     read_options,
 )
 from zraft.cli.errors import EXIT_OK, CasConflict
+from zraft.cli.kv_text.values import excerpt, key_fields
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
@@ -42,7 +43,6 @@ from zraft.cli.shared.values import (
     write_value,
 )
 from zraft.errors import ControlError, NotFound
-from zraft.kv_text.values import excerpt, key_fields
 lazy from zraft.cli.commands.kv.prefix import delete_prefix, scan
 lazy from zraft.cli.commands.trace import explained, full_tracing
 lazy from zraft.machine.kv.results import CasResult, DeleteResult, KeyValue, PutResult

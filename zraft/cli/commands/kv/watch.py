@@ -14,16 +14,16 @@ from zraft.cli.commands.kv.bounds import Bounds, End, Exact
 from zraft.cli.commands.kv.options import At, Encoding, Prefix, verb_group
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
+from zraft.cli.kv_text.listing import Listing
+from zraft.cli.kv_text.values import ReadOptions, encode_text, excerpt, key_fields
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, option, switch
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import check_encoding, shown
 from zraft.errors import Compacted, ControlError, PermissionDenied, RequestError, TimedOut
-from zraft.inputs.text import printable
-from zraft.kv_text.listing import Listing
-from zraft.kv_text.values import ReadOptions, encode_text, excerpt, key_fields
 from zraft.machine.kv.results import Event
 from zraft.protocol.results import to_json
+from zraft.text import printable
 
 if TYPE_CHECKING:
     from zraft.machine.kv.results import ChangesResult

@@ -13,12 +13,12 @@ from zraft.cli.options import CommandContext
 from zraft.cli.output import document_of
 from zraft.errors import ControlError, did_you_mean
 from zraft.inputs.files import name_of
-from zraft.inputs.text import printable
 from zraft.lab.exercises.answer import read_answer
 from zraft.lab.exercises.catalog import EXERCISES, Exercise
 from zraft.lab.exercises.grader import Grade, Verdict, grade
 from zraft.lab.exercises.wording import say
 from zraft.lab.judge import faults, starter
+from zraft.text import printable
 lazy from zraft.lab.exercises.picture import picture_of
 lazy from zraft.web.export import one_file
 

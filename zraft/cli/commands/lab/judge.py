@@ -12,7 +12,6 @@ from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext
 from zraft.cli.output import document_of
 from zraft.errors import ControlError, did_you_mean
-from zraft.inputs.text import printable
 from zraft.lab.judge import verdict
 from zraft.lab.judge.picture import picture_of
 from zraft.lab.judge.program import supervised
@@ -20,6 +19,7 @@ from zraft.lab.judge.report import transcript
 from zraft.lab.judge.stages import STAGES, Stage
 from zraft.lab.judge.verdict import Judge, Verdict
 from zraft.system.interrupts import interrupt_later
+from zraft.text import printable
 from zraft.web.export import one_file
 
 RUNS = Path("judge-runs")

@@ -13,8 +13,8 @@ from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ControlError
 lazy from zraft.cli.commands.lock.runner import print_holder, report_wait, waiting_client
-lazy from zraft.wrapping.child import find_program
-lazy from zraft.wrapping.locked import run_while_held
+lazy from zraft.cli.wrapping.locked import run_while_held
+lazy from zraft.system.child import find_program
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 

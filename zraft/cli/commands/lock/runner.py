@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, NoReturn
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.output import document_of
 from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, connected
-from zraft.errors import LockBusy, ZraftError
-from zraft.inputs.text import printable
-from zraft.system.interrupts import exit_on_signals
-from zraft.wrapping.locked import (
+from zraft.cli.wrapping.locked import (
     title_of,
 )
+from zraft.errors import LockBusy, ZraftError
+from zraft.system.interrupts import exit_on_signals
+from zraft.text import printable
 
 if TYPE_CHECKING:
     from zraft.cli.options import CommandContext

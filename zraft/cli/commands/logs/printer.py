@@ -14,7 +14,7 @@ from zraft.cluster.logs.heartbeats import HeartbeatClassifier
 from zraft.cluster.logs.merge import Line, Merger
 from zraft.cluster.logs.search import Filters, Matches, search
 from zraft.cluster.logs.story import own_term
-from zraft.inputs.text import escape_controls_in_json
+from zraft.text import escape_controls_in_json
 
 FOLD_EVERY_NS = 5_000_000_000
 EVENT_WIDTH = 20

@@ -32,7 +32,7 @@ from zraft.cluster.logs.story import PIPED_STORY, STORY
 from zraft.cluster.logs.where import LEVELS, LOG_FIELDS, nearest, parse_where
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.events.catalog import EVENTS
-from zraft.inputs.text import printable
+from zraft.text import printable
 lazy from zraft.cluster.connect.targets import needs_roles
 lazy from zraft.cluster.connect.targets import select as select_nodes
 lazy from zraft.cluster.control import Cluster

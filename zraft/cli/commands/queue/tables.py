@@ -14,7 +14,7 @@ from zraft.cli.output import Cell, Output
 from zraft.client.recipes.job_keys import short_id
 from zraft.client.values.job_documents import brief_error
 from zraft.client.values.job_info import QueueCounts
-from zraft.inputs.text import escape_controls
+from zraft.text import escape_controls
 
 Document = dict[str, Any]
 

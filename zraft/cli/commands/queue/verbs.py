@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 from zraft.advice import suggest
 from zraft.cli.commands.queue import tables as render
 from zraft.cli.confirm import confirm
+from zraft.cli.kv_text.values import excerpt
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import document_of, plural, printable
 from zraft.cli.parameters import argument, option, switch
@@ -22,7 +23,6 @@ from zraft.client.sync.queueing.schedules import all_schedules, schedules_of
 from zraft.client.values.job_documents import job_document, schedule_document
 from zraft.client.values.job_info import STATES, JobState, QueueCounts
 from zraft.errors import ControlError, NotFound, PermissionDenied
-from zraft.kv_text.values import excerpt
 
 if TYPE_CHECKING:
     from zraft.client.sync.queues import Queue

@@ -23,14 +23,15 @@ from zraft.cli.output import plural
 from zraft.cli.parameters import argument, option, switch
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.settings import Settings
-from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
+from zraft.text import printable
 lazy from zraft._version import __version__
 lazy from zraft.cli.commands.run.search_summary import write_verdict
 lazy from zraft.cli.commands.run.summary import write_summary
+lazy from zraft.cli.recordings.building import keep_entries
 lazy from zraft.cluster.checks.gateways import INSECURE
 lazy from zraft.local import LocalCluster, up_spec
-lazy from zraft.recordings.building import keep_entries
+lazy from zraft.system.child import find_program
 lazy from zraft.system.reaper import reaping
 lazy from zraft.testing.live.directory import keep_logs, run_directory
 lazy from zraft.testing.live.faults.nemesis import CLIENT_KINDS, PAUSE_HOLDER, parse_nemeses
@@ -42,7 +43,6 @@ lazy from zraft.testing.live.run.searching import Searching
 lazy from zraft.testing.live.run.shrinking import Shrinking
 lazy from zraft.testing.live.run.variables import usable_variables
 lazy from zraft.testing.live.run.waiting import Unattended, run_under_faults
-lazy from zraft.wrapping.child import find_program
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 

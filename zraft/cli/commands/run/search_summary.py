@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from zraft.advice import quoted
-from zraft.call_faults.kinds import key_text
 from zraft.cli.commands.run.summary import FENCING, name_of, replay_words, run_document, shortened
 from zraft.cli.output import Output, plural
+from zraft.faults.calls.kinds import key_text
 from zraft.protocol.results import to_json
 from zraft.testing.live.run.places import describe
 from zraft.testing.live.run.results import Failure, Search, Trial, Verdict

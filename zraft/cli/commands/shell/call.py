@@ -12,15 +12,15 @@ from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Level, RequestId, read_options
 from zraft.cli.commands.shell.remote import TIMEOUT_MS, RemoteClass
 from zraft.cli.errors import MethodRaised
+from zraft.cli.kv_text.values import excerpt
 from zraft.cli.options import CommandContext, command
 from zraft.cli.output import document_of
 from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import to_bytes, write_value
 from zraft.errors import ControlError, OutcomeUnknown, Unsupported, ZraftError
-from zraft.inputs.text import escape_controls_in_json, printable
-from zraft.kv_text.values import excerpt
 from zraft.machine.objects import shell
+from zraft.text import escape_controls_in_json, printable
 lazy from zraft.client.sync.client import Client
 lazy from zraft.machine.objects.calls import RAISED, RETURNED, split_result
 lazy from zraft.machine.objects.exact import ExactCodec

@@ -8,10 +8,10 @@ from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 
+from zraft.cli.kv_text.values import excerpt
 from zraft.cli.shared.values import MAX_VALUE_BYTES
 from zraft.errors import TooLargeError
 from zraft.inputs.units import format_size
-from zraft.kv_text.values import excerpt
 
 HISTORY_LINES = 1000
 

@@ -7,12 +7,12 @@ from zraft.advice import Text
 from zraft.cli.commands.shell.prompt import statements_in, typed_statements
 from zraft.cli.commands.shell.rows import print_csv, print_rows
 from zraft.cli.errors import render_error
+from zraft.cli.kv_text.values import MAX_EXCERPT, excerpt
 from zraft.cli.options import CommandContext
 from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.values import write_value
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import LINE_LIMIT, STDIN, read_lines
-from zraft.kv_text.values import MAX_EXCERPT, excerpt
 from zraft.machine.objects.shell import Selected
 
 Script = Annotated[str | None, argument("[SQL]", "What to run (default: a prompt, or stdin).")]

@@ -6,12 +6,12 @@ from zraft.advice import suggest
 from zraft.cli.commands.kv.options import At, Level, read_options
 from zraft.cli.commands.shell.remote import TIMEOUT_MS, RemoteClass, advice_on_sqlite
 from zraft.cli.commands.shell.session import Csv, Dialect, Script, Session, check_format
+from zraft.cli.kv_text.values import excerpt
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument
 from zraft.cli.shared.connect import connected
 from zraft.cli.shared.values import MAX_VALUE_BYTES
 from zraft.errors import ControlError, InvalidCommand
-from zraft.kv_text.values import excerpt
 from zraft.machine.objects.shell import Selected, Sql
 
 DIALECT = Dialect(

@@ -19,13 +19,13 @@ from zraft.cli.errors import (
 from zraft.cli.options import CommandContext
 from zraft.cli.output import document_of, plural
 from zraft.inputs.files import read_text
-from zraft.inputs.text import printable
 from zraft.inputs.units import format_size
 from zraft.testing.explore.profiles import LONG, STANDARD, Profile, named
 from zraft.testing.explore.runner import Limits, Progress, Report, Verdict, explore
 from zraft.testing.live.directory import run_directory
 from zraft.testing.rafttest.core_cluster import Watcher
 from zraft.testing.rafttest.playing import Played, play
+from zraft.text import printable
 
 SCRIPT_BYTES = 1 << 20
 

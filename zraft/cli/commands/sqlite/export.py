@@ -24,10 +24,10 @@ from zraft.cli.output import document_of
 from zraft.cli.parameters import option, switch
 from zraft.cli.shared.before import Before, parse_time
 from zraft.errors import ControlError, NotFound
-from zraft.inputs.text import is_url
 from zraft.inputs.times import format_time
 from zraft.inputs.units import format_ms, rounded_size
 from zraft.system.interrupts import exit_on_signals
+from zraft.text import is_url
 lazy from zraft.cluster.backup.continuous.destinations import FETCH_TIMEOUT_MS, open_destination
 lazy from zraft.sqlite.admin.catalog import exists
 lazy from zraft.sqlite.admin.exporting import (

@@ -21,10 +21,10 @@ from zraft.cli.output import document_of
 from zraft.cli.parameters import option, switch
 from zraft.cli.shared.before import parse_time
 from zraft.errors import ControlError
-from zraft.inputs.text import escape_controls, plural
 from zraft.inputs.times import format_time
 from zraft.inputs.units import rounded_size
 from zraft.system.interrupts import exit_on_signals
+from zraft.text import escape_controls, plural
 lazy from zraft.sqlite.admin.catalog import exists
 lazy from zraft.sqlite.admin.failures import NoSuchDatabase, explained
 lazy from zraft.sqlite.admin.past import from_a_backup, recent_commits

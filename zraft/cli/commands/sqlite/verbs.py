@@ -18,10 +18,10 @@ from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.connect import connected
 from zraft.errors import ConfigError, ControlError, PermissionDenied
 from zraft.inputs.files import STDIN
-from zraft.inputs.text import install_hint
 from zraft.inputs.times import format_time
 from zraft.inputs.units import rounded_size
 from zraft.system.interrupts import exit_on_signals
+from zraft.text import install_hint
 lazy from zraft.sqlite.admin import catalog
 lazy from zraft.sqlite.admin.catalog import Summary, database_in, exists, summaries, summary
 lazy from zraft.sqlite.admin.failures import NoSuchDatabase

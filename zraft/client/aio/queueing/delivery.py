@@ -11,8 +11,8 @@ from zraft.client.values.job_info import as_datetime
 from zraft.client.values.job_values import decode_job
 from zraft.client.values.transactions import Branch
 from zraft.errors import ControlError, LockLost
-from zraft.inputs.text import printable
 from zraft.machine.kv.results import KeyValue
+from zraft.text import printable
 
 
 class AsyncDelivery[Value = Any]:

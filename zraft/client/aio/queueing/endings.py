@@ -63,9 +63,9 @@ from zraft.errors import (
     TooLargeError,
     ZraftError,
 )
-from zraft.inputs.text import printable
 from zraft.machine.kv.commands import Compare, Delete, Operation, Put, Relation, Target, Txn
 from zraft.machine.kv.results import TxnResult
+from zraft.text import printable
 
 UNBURIED_MS = 3_600_000  # for which a job is hidden that is too large for the dead-letter queue
 

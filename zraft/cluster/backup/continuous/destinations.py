@@ -8,7 +8,7 @@ from typing import Protocol
 
 from zraft.cluster.backup.continuous.folder import Folder
 from zraft.errors import ConfigError, ControlError
-from zraft.inputs.text import install_hint, is_url
+from zraft.text import install_hint, is_url
 
 TIMEOUT_MS, FETCH_TIMEOUT_MS = 60_000, 2 * 3_600_000
 

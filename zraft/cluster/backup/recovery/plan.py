@@ -27,12 +27,12 @@ from zraft.cluster.backup.reporter import Reporter
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import EntryType
 from zraft.errors import Conflict, ControlError, LockedError, NotRunning
-from zraft.inputs.text import join_and
 from zraft.protocol.entries import decode_entry
 from zraft.storage.backups import BackupOrigin
 from zraft.storage.state_directories import STATE_DIRECTORY
 from zraft.storage.survivors import Survivor, SurvivorComparison
 from zraft.system.locks import LOCK_FILE, lock_holder
+from zraft.text import join_and
 from zraft.topology.paths import (
     ClusterFile,
     check_cluster_name,

@@ -8,13 +8,13 @@ from zraft.advice import suggest
 from zraft.cluster.backup.snapshot_files import newest_snapshot
 from zraft.cluster.connect.supervisors.ownership import last_exit_noted
 from zraft.errors import ControlError, DivergedError, ZraftError
-from zraft.inputs.text import join_and
 from zraft.storage.audit import audit_member, newest_whole_snapshot
 from zraft.storage.directory import MEMBER_FILE, has_stale_marks, open_member
 from zraft.storage.files import io_error
 from zraft.storage.survivors import Survivor, SurvivorComparison, compare
 from zraft.storage.watermarks import WatermarkFile
 from zraft.system.locks import LOCK_FILE, lock_holder
+from zraft.text import join_and
 
 
 def compare_directories(directories: Sequence[Path]) -> tuple[SurvivorComparison, list[str]]:

@@ -10,8 +10,8 @@ from zraft.cluster.health.quorum import heard_by
 from zraft.cluster.health.replicas import opinions
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.cluster.health.voters import spare_text, weak_spot
-from zraft.inputs.text import join_and, plural
 from zraft.protocol.node import CALL_FAULTS, DISK_FAULTS, GrownTimeouts, NodeStatus
+from zraft.text import join_and, plural
 
 MAX_ELECTIONS = 3
 UNPLANNED = "leader.unplanned_changes"

@@ -13,7 +13,7 @@ from zraft.cluster.health.problems import consensus, hosts, state
 from zraft.cluster.health.problems.codes import CODES, Problem, Severity, State
 from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.cluster.health.stops import stop_warning
-from zraft.inputs.text import join_and
+from zraft.text import join_and
 
 
 class Unchecked(Struct, frozen=True):

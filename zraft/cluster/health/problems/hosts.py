@@ -27,9 +27,9 @@ from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.cluster.health.quorum import Electorate, can_start_again, has_lost_state
 from zraft.cluster.health.silence import ago_text, how_it_ended, last_error
 from zraft.errors import EXIT_DATA
-from zraft.inputs.text import join_and
 from zraft.inputs.units import format_ms, rounded_size
 from zraft.protocol.supervisor import NodeRow
+from zraft.text import join_and
 
 MANY_CRASHES = 3
 RECOVERY_MS = 10_000  # what is still wrong this long after a crash has a cause of its own

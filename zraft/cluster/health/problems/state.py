@@ -8,9 +8,9 @@ from zraft.cluster.health import copies, objects, replicas
 from zraft.cluster.health.conditions import settled_index
 from zraft.cluster.health.failures import divergence_advice, has_diverged
 from zraft.cluster.health.problems.facts import Facts, Finding
-from zraft.inputs.text import join_and
 from zraft.inputs.units import format_ms
 from zraft.protocol.node import DIVERGENCE_CAUSES
+from zraft.text import join_and
 
 MAX_BACKUP_AGE_MS = 26 * 3_600_000  # for daily backups
 

@@ -11,7 +11,6 @@ from zraft.core.state import RaftState
 from zraft.errors import DecodeError
 from zraft.events.spec import EventReporter
 from zraft.events.throttle import Throttle
-from zraft.inputs.text import printable, printable_bytes
 from zraft.machine.authorized_keys import AddKey, KeyTable, RevokeKey, decode_key_change
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.replica import Replica
@@ -24,6 +23,7 @@ from zraft.node.server.requests.tickets import Ticket
 from zraft.node.server.requests.users import is_watched_query
 from zraft.protocol.client import Consistency, Flag, Request
 from zraft.protocol.watched_queries import decode_watched_query
+from zraft.text import printable, printable_bytes
 from zraft.topology.keys import user_in
 
 LISTED_RIGHTS = 20  # of one grant or revocation

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from zraft.call_faults.records import CallRecord
+from zraft.faults.calls.records import CallRecord
 from zraft.testing.live.directory import read_document
 from zraft.testing.live.faults.target import InjectedFault
 

@@ -10,10 +10,10 @@ from enum import IntEnum
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from zraft.call_faults.call import LeasedKey
-from zraft.call_faults.leases import AT_THE_GRANT
-from zraft.call_faults.records import CallRecord
-from zraft.call_faults.store import queue_prefix
+from zraft.faults.calls.call import LeasedKey
+from zraft.faults.calls.leases import AT_THE_GRANT
+from zraft.faults.calls.records import CallRecord
+from zraft.faults.calls.store import queue_prefix
 from zraft.testing.live.faults.nemesis import PAUSE_PROGRAM
 from zraft.testing.live.run.calls import KeptCalls, Touched
 

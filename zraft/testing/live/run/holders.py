@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Protocol
 
 from zraft import clock
-from zraft.call_faults.call import LeasedKey, ProgramCall
-from zraft.call_faults.injections import Injection, subject_of
-from zraft.call_faults.records import LeasedKeys, RecordWriter
-from zraft.call_faults.store import queue_prefix
 from zraft.errors import InvalidCommand, Unavailable, ZraftError
+from zraft.faults.calls.call import LeasedKey, ProgramCall
+from zraft.faults.calls.injections import Injection, subject_of
+from zraft.faults.calls.records import LeasedKeys, RecordWriter
+from zraft.faults.calls.store import queue_prefix
 from zraft.testing.live.faults.nemesis import PAUSE_HOLDER
 from zraft.testing.live.run.pauses import Pauser
 from zraft.testing.rng import RandomStream

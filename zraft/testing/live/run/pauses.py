@@ -11,7 +11,7 @@ from contextlib import suppress
 import psutil
 
 from zraft import clock
-from zraft.call_faults.injections import Injection
+from zraft.faults.calls.injections import Injection
 from zraft.system.portable import read_name
 from zraft.system.processes import has_sockets
 from zraft.testing.live.faults.nemesis import PAUSE_PROGRAM

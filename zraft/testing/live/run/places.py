@@ -3,10 +3,10 @@
 from collections import Counter
 from collections.abc import Iterable
 
-from zraft.call_faults.injection_points import RECIPES, InjectionPoint
-from zraft.call_faults.injections import without_ids
-from zraft.call_faults.kinds import WATCH_FAULTS, key_text
-from zraft.call_faults.store import lock_prefixes
+from zraft.faults.calls.injection_points import RECIPES, InjectionPoint
+from zraft.faults.calls.injections import without_ids
+from zraft.faults.calls.kinds import WATCH_FAULTS, key_text
+from zraft.faults.calls.store import lock_prefixes
 from zraft.testing.live.run.findings import subject_of_key
 
 KINDS = ("lose-request", "lose-reply", "expire", "cut-watch", "compact-watch")

@@ -9,7 +9,7 @@ import random
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
-from zraft.call_faults.injections import Injection
+from zraft.faults.calls.injections import Injection
 from zraft.testing.live.faults.nemesis import OVERLAPPING
 from zraft.testing.live.faults.schedule import STEP_MS, FaultSchedule
 from zraft.testing.live.faults.target import InjectedFault, TargetCluster

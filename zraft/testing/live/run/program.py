@@ -7,14 +7,14 @@ from functools import partial
 from pathlib import Path
 
 from zraft import clock
-from zraft.call_faults.counters import Counters
-from zraft.call_faults.injection_points import InjectionPoint, count_places, read_places
-from zraft.call_faults.injections import RUN_OWNER, Injection, read_injections, restrict
-from zraft.call_faults.interceptor import is_out
-from zraft.call_faults.records import CallRecord, count_calls, read_calls
 from zraft.cluster.control import Cluster
 from zraft.cluster.faults.expiry import QuickLeases
 from zraft.errors import ZraftError
+from zraft.faults.calls.counters import Counters
+from zraft.faults.calls.injection_points import InjectionPoint, count_places, read_places
+from zraft.faults.calls.injections import RUN_OWNER, Injection, read_injections, restrict
+from zraft.faults.calls.interceptor import is_out
+from zraft.faults.calls.records import CallRecord, count_calls, read_calls
 from zraft.protocol.node import CALL_FAULTS, FaultRule
 from zraft.system.reaper import Reaper
 from zraft.testing.live.faults.nemesis import NEMESES, PAUSE_HOLDER, PAUSE_PROGRAM

@@ -9,10 +9,10 @@ import msgspec
 
 from zraft._version import __version__
 from zraft.advice import suggest
-from zraft.call_faults.injections import Injection
 from zraft.errors import ControlError
-from zraft.inputs.text import printable
+from zraft.faults.calls.injections import Injection
 from zraft.testing.live.directory import read_document
+from zraft.text import printable
 
 REPLAY = "replay.json"
 

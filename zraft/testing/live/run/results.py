@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
-from zraft.call_faults.injection_points import InjectionPoint
+from zraft.faults.calls.injection_points import InjectionPoint
 from zraft.testing.live.run.findings import Narrator, ranked
 
 if TYPE_CHECKING:
-    from zraft.call_faults.injection_points import InjectionPoint
-    from zraft.call_faults.injections import Injection
+    from zraft.faults.calls.injection_points import InjectionPoint
+    from zraft.faults.calls.injections import Injection
+    from zraft.system.child import ExitStatus
     from zraft.testing.live.run.calls import KeptCalls
-    from zraft.wrapping.child import ExitStatus
 
 
 Verdict = Literal["survived", "failed", "unconfirmed", "unreached", "untried"]

@@ -10,16 +10,16 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zraft import clock
-from zraft.call_faults.injections import Injection
 from zraft.errors import ZraftError
-from zraft.inputs.text import plural, printable
+from zraft.faults.calls.injections import Injection
+from zraft.system.child import ExitStatus
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 from zraft.testing.live.run.places import firsts_first, is_under
 from zraft.testing.live.run.progress import Progress
 from zraft.testing.live.run.replay import Replay
 from zraft.testing.live.run.results import Failure, Result, Search, Trial
 from zraft.testing.live.run.waiting import Unattended
-from zraft.wrapping.child import ExitStatus
+from zraft.text import plural, printable
 
 ATTEMPTS = 2  # to reach a place again
 FAILURES_PER_CHECK = 5  # in a row, before the command has to pass without faults again

@@ -11,7 +11,7 @@ import random
 from collections import Counter
 from collections.abc import Collection, Sequence
 
-from zraft.call_faults.injections import Injection
+from zraft.faults.calls.injections import Injection
 
 RECURS = 0.7  # how often a failure is assumed to come, if all that it needs is there
 CERTAIN = 0.95

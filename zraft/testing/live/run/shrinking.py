@@ -5,15 +5,15 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from zraft.call_faults.injections import Injection
 from zraft.errors import ZraftError
-from zraft.inputs.text import plural, printable
+from zraft.faults.calls.injections import Injection
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 from zraft.testing.live.run.findings import Narrator, Weight
 from zraft.testing.live.run.progress import Progress
 from zraft.testing.live.run.replay import Replay
 from zraft.testing.live.run.results import Result, Shrunk
 from zraft.testing.live.run.shrink import Shrinker
+from zraft.text import plural, printable
 
 WITHOUT_FAULTS = 2  # runs at the start
 REPLAYS = 2  # of the result, to see how often it fails

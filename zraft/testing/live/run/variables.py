@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from zraft.config import KEYS
 from zraft.errors import did_you_mean
 from zraft.inputs.settings import TLS_FILES
-from zraft.inputs.text import printable
+from zraft.text import printable
 
 _KNOWN = [f"ZRAFT_{key.replace('.', '_').upper()}" for key in KEYS]
 _PREFIXES = tuple({f"ZRAFT_{key.partition('.')[0].upper()}_": None for key in KEYS})

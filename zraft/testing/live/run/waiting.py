@@ -7,13 +7,13 @@ from typing import IO, NamedTuple
 
 from zraft import clock
 from zraft.errors import ZraftError
-from zraft.inputs.text import printable
 from zraft.inputs.units import format_ms
+from zraft.system.child import Child, ExitStatus
 from zraft.system.commands import Received, receive_signal
 from zraft.system.processes import read_stat
 from zraft.system.reaper import GRACE_S, Reaper
 from zraft.testing.live.run.program import ProgramFaults
-from zraft.wrapping.child import Child, ExitStatus
+from zraft.text import printable
 
 POLL_MS = 50  # for the end of leftover processes
 EXIT_HUNG = 124  # as from timeout(1)

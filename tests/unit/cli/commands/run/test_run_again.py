@@ -8,11 +8,11 @@ import pytest
 
 from zraft.cli.commands.run import run
 from zraft.cli.main import main
+from zraft.system.child import ExitStatus
 from zraft.testing.live.directory import make_directory
 from zraft.testing.live.run.calls import select_calls
 from zraft.testing.live.run.replay import Replay
 from zraft.testing.live.run.results import Result
-from zraft.wrapping.child import ExitStatus
 
 FAILS, INTERRUPTED = 12, 20  # seeds
 

@@ -6,17 +6,17 @@ import json
 import msgspec
 import pytest
 
-from tests.unit.recordings.test_recordings import export, line, write_logs
-from zraft.call_faults.records import CallRecord, EndedLease
+from tests.unit.cli.recordings.test_recordings import export, line, write_logs
 from zraft.cli.commands.run.summary import write_summary
 from zraft.cli.output import Output
+from zraft.faults.calls.records import CallRecord, EndedLease
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.node.call_facts import describe_request, operation_of
 from zraft.protocol.client import Consistency, Request
+from zraft.system.child import ExitStatus
 from zraft.testing.live.faults.nemesis import CLIENT_KINDS, NEMESES, parse_nemeses
 from zraft.testing.live.run.calls import FIRST_CALLS, MAX_CALLS, select_calls
 from zraft.testing.live.run.results import Result, Shrunk
-from zraft.wrapping.child import ExitStatus
 
 LOST = {
     "outcome": "error",

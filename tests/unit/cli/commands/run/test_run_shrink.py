@@ -8,16 +8,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from zraft.call_faults.injections import Injection
 from zraft.cli.commands.run import run
 from zraft.cli.main import main
 from zraft.errors import SupervisorError
+from zraft.faults.calls.injections import Injection
+from zraft.system.child import ExitStatus
 from zraft.testing.live.directory import make_directory
 from zraft.testing.live.run.calls import select_calls
 from zraft.testing.live.run.replay import read_replay
 from zraft.testing.live.run.results import Result
 from zraft.testing.live.run.shrink import Shrinker
-from zraft.wrapping.child import ExitStatus
 
 FAULTS = [Injection("lose-reply" if number % 4 else "expire", number) for number in range(120)]
 WORDS = "run --nemesis client --seed 1 --shrink".split()

@@ -10,9 +10,9 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.conftest import processes_left
-from zraft.call_faults.call import LeasedKey, ProgramCall
-from zraft.call_faults.injections import Injection
-from zraft.call_faults.records import RecordWriter, read_calls
+from zraft.faults.calls.call import LeasedKey, ProgramCall
+from zraft.faults.calls.injections import Injection
+from zraft.faults.calls.records import RecordWriter, read_calls
 from zraft.system.processes import read_stat
 from zraft.testing.live.run import holders, pauses
 from zraft.testing.live.run.pauses import FIRST_CALLS, IDLE_MS, Pauser, ProgramPauses

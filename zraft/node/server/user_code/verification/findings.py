@@ -5,12 +5,12 @@ from collections.abc import Callable
 from zraft.core.model import EntryType, MemberId
 from zraft.core.state import RaftState
 from zraft.events.spec import EventReporter
-from zraft.inputs.text import join_and
 from zraft.machine.objects.addressed import is_addressed
 from zraft.machine.replica import Replica
 from zraft.node.server.user_code.entry_names import describe_entry
 from zraft.node.server.user_code.verification.reports import WINDOW, Reports, compare
 from zraft.protocol.entries import decode_entry
+from zraft.text import join_and
 
 MAX_NAMES = 3  # of commands in one sentence
 
