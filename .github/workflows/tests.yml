@@ -44,11 +44,11 @@ jobs:
       matrix:
         command:
           - .ci/run --all
-          - scripts/stories
-          - scripts/degraded
-          - scripts/degraded --seed $GITHUB_RUN_NUMBER
-          - scripts/campaign
-          - scripts/campaign --world +edits --seeds 0..500
+          - scripts/long stories
+          - scripts/long degraded
+          - scripts/long degraded --seed $GITHUB_RUN_NUMBER
+          - scripts/long campaign
+          - scripts/long campaign --world +edits --seeds 0..500
           - scripts/zraft sim explore --long
     runs-on: ubuntu-24.04
     timeout-minutes: 360

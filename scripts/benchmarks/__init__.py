@@ -1,6 +1,6 @@
 """Benchmarks of real clusters: throughput, latency and failover.
 
-__main__    the entry point of scripts/bench, scripts/bars, scripts/bounded and scripts/compare
+__main__    the entry point of scripts/bench and scripts/compare
 command     argument types, output and error handling of these commands
 place       temporary directories and clusters
 helper      helper processes
@@ -27,6 +27,7 @@ handover    write unavailability during a leadership transfer
 deploy      how long a deploy holds the commands of a class
 snapshots   the effect of a large snapshot on writes
 cpu         processor time, and the speed of the simulator
+check_search   what `zraft run --exhaustive` finds and costs: `scripts/long search`
 sqlite/     reads, commits, whole pages and large databases of zraft.sqlite
 tasks/      cold reads, large writes and long loops, beside another release
 compare/    the generated tables of the manual's benchmarks; comparisons with other commits

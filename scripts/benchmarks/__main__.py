@@ -1,4 +1,4 @@
-"""`python -m scripts.benchmarks VERB`: see scripts/bench, scripts/bars and scripts/compare."""
+"""`python -m scripts.benchmarks VERB`: see scripts/bench and scripts/compare."""
 
 import argparse
 import sys

@@ -1,4 +1,4 @@
-"""`scripts/bars`: parts of `scripts/compare`, checked against fixed thresholds, the *bars*.
+"""`scripts/bench bars`: parts of `scripts/compare`, checked against fixed thresholds, the *bars*.
 
 Times depend on the machine's other load. A bar is *not judged*, which is neither a pass nor a
 failure, if an idle loop woke up more than 20 ms late meanwhile. A write that failed is a miss on

@@ -1,6 +1,7 @@
 """Builds the site with MkDocs. `mkdocs.yml` has its settings.
 
 __main__    `scripts/site`: the pages and the playground in one directory
+playground  `scripts/playground`: the core in a browser; `pyodide/` pins its Python
 hooks       what MkDocs calls
 pages       the Markdown files of the repository, their links and their order
 dialect     their lists and tables, as MkDocs needs them

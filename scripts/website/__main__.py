@@ -8,8 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from scripts import playground_site
-from scripts.website import ROOT
+from scripts.website import ROOT, playground
 
 STAMP = ".zraft-site"
 """Marks a directory that a later build may replace."""
@@ -28,7 +27,7 @@ def main() -> None:
     try:
         build(site)
         if options.serve:
-            playground_site.serve(site, http.server.SimpleHTTPRequestHandler)
+            playground.serve(site, http.server.SimpleHTTPRequestHandler)
     except subprocess.CalledProcessError as error:  # MkDocs has said why
         sys.exit(error.returncode)
     except KeyboardInterrupt:
@@ -44,7 +43,7 @@ def is_replaceable(site: Path) -> bool:
 
 def build(site: Path) -> None:
     """Write the site, in place of an older one."""
-    with playground_site.all_or_nothing(site) as new:
+    with playground.all_or_nothing(site) as new:
         mkdocs = [sys.executable, "-m", "mkdocs", "build", "--site-dir", str(new)]
         environ = {
             **os.environ,
@@ -52,7 +51,7 @@ def build(site: Path) -> None:
         }  # the theme's notice; see ADR 5
         subprocess.run(mkdocs, cwd=ROOT, env=environ, check=True)
         shutil.rmtree(new / "playground")  # the page that keeps its place in the navigation
-        playground_site.build(new / "playground")
+        playground.build(new / "playground")
         (new / STAMP).touch()
     print(f"Built  {site}", flush=True)
 

@@ -1,4 +1,4 @@
-"""`scripts/conformance`: unmodified programs that were written for etcd, on zraft or on etcd.
+"""`scripts/long conformance`: unmodified programs that were written for etcd, on zraft or on etcd.
 
 The checks are pytest tests. pytest does not collect files named `check_*` unless it is given their
 paths, so `scripts/test` leaves them out. Everything listens on the loopback interface.

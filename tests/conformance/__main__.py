@@ -1,4 +1,4 @@
-"""The command line of `scripts/conformance`."""
+"""The command line of `scripts/long conformance`."""
 
 import argparse
 import os
@@ -126,7 +126,7 @@ def _suite(name: str) -> str:
 def main() -> int:
     """Parse the arguments and run the suites."""
     parser = argparse.ArgumentParser(
-        prog="scripts/conformance",
+        prog="scripts/long conformance",
         description="Run programs that were written for etcd on three nodes, while a leader is "
         f"killed and a node is isolated. Exits with {EXIT_CHECK_FAILED} if a check fails.",
     )

@@ -11,5 +11,5 @@ caller      the program of a caller
 tallies     the class and the database
 matrix      plays the pairs of one condition on one cluster
 reach       measures which lines run
-__main__    `scripts/degraded`
+__main__    `scripts/long degraded`
 """

@@ -21,7 +21,7 @@ from tests.releases.programs import RELEASES, ROOT, release, unpack
 
 def parse():
     parser = argparse.ArgumentParser(
-        prog="scripts/degraded",
+        prog="scripts/long degraded",
         description=__doc__,
         epilog=f"Conditions: {', '.join(CONDITIONS)}. Events: {', '.join(EVENTS)}.",
     )

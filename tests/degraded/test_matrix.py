@@ -1,4 +1,4 @@
-"""A sample of the matrix, of which CI runs one row. `scripts/degraded` plays every pair."""
+"""A sample of the matrix, of which CI runs one row. `scripts/long degraded` plays every pair."""
 
 import pytest
 

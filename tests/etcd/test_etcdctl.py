@@ -1,4 +1,4 @@
-"""etcdctl's commands. The same tests pass on real etcd: `scripts/conformance etcdctl --on etcd`."""
+"""etcdctl's commands. They also pass on real etcd: `scripts/long conformance etcdctl --on etcd`."""
 
 import json
 import signal

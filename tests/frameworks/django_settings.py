@@ -1,4 +1,4 @@
-"""The settings with which `scripts/frameworks` runs Django's own tests."""
+"""The settings with which `scripts/long frameworks` runs Django's own tests."""
 
 import django
 

@@ -1,4 +1,4 @@
-"""The plugin of pytest with which `scripts/frameworks` runs SQLAlchemy's suite for dialects."""
+"""The pytest plugin with which `scripts/long frameworks` runs SQLAlchemy's suite for dialects."""
 
 from contextlib import closing
 

@@ -12,7 +12,7 @@ from tests.hosts.network import Host, hosts
 from zraft import clock
 
 AT_LENGTH = os.environ.get("ZRAFT_TEST_AT_LENGTH") == "1"
-"""Whether to test for minutes, on a machine that does nothing else: see `scripts/acceptance`."""
+"""Whether to test for minutes, on an idle machine: see `scripts/long acceptance`."""
 
 ELECTED_MS = 20_000
 PATIENT = {"ZRAFT_SUPERVISOR_CRASH_LIMIT": "1000", "ZRAFT_SUPERVISOR_BACKOFF_MAX_MS": "100"}

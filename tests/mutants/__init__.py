@@ -1,4 +1,4 @@
-"""Mutation testing, for `scripts/mutants`.
+"""Mutation testing, for `scripts/long mutants`.
 
 __main__    the command line, and the report
 mutations   the mutants of a source file, and a seeded draw among them

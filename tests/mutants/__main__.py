@@ -1,4 +1,4 @@
-"""The command line of `scripts/mutants`, and its report."""
+"""The command line of `scripts/long mutants`, and its report."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def _test(text: str) -> str:
 def main(arguments: list[str], root: Path = ROOT) -> int:
     """Parse the arguments, and try mutants on a copy of `root`."""
     parser = argparse.ArgumentParser(
-        prog="scripts/mutants",
+        prog="scripts/long mutants",
         description=f"Make small changes to {' and '.join(SOURCES)}, one at a time and in a "
         "temporary copy, and run the tests that reach each. Prints the changes that no test "
         f"notices as diffs, and exits with {EXIT_CHECK_FAILED} if there are any.",

@@ -1,4 +1,4 @@
-"""The part of `scripts/mutants` that runs inside pytest. It talks through files in its directory.
+"""The part of `scripts/long mutants` inside pytest. It talks through files in its directory.
 
 Without a plan, it records which statements each test reaches. With one, it runs the planned tests
 in their order. Limits count CPU time, so a busy machine kills no mutant: SIGPROF ends the process.

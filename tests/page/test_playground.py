@@ -20,8 +20,8 @@ from zraft.lab.exercises.catalog import EXERCISES
 from zraft.lab.exercises.grader import grade
 from zraft.lab.lesson import names
 
-SCRIPTS = Path(__file__).parents[2] / "scripts"
-SERVE = "import pathlib, sys, playground_site as it; it.serve(pathlib.Path(sys.argv[1]))"
+ROOT = Path(__file__).parents[2]
+SERVE = "import sys, scripts.website.playground as it; it.serve(it.Path(sys.argv[1]))"
 STORY = """[...document.querySelectorAll("#text li")].map(row =>
     [parseFloat(row.firstChild.textContent), row.lastChild.textContent])"""
 READER = Path(__file__).with_name("reader.js").read_text()
@@ -43,9 +43,9 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Build the playground and serve it, not at the root of its host."""
     root = tmp_path_factory.mktemp("root")
     site = root / "below" / "playground"
-    subprocess.run([sys.executable, SCRIPTS / "playground_site.py", site], check=True)
+    subprocess.run([sys.executable, "-m", "scripts.website.playground", site], cwd=ROOT, check=True)
     words = [sys.executable, "-c", SERVE, str(root)]
-    with subprocess.Popen(words, cwd=SCRIPTS, stdout=subprocess.PIPE, text=True) as server:
+    with subprocess.Popen(words, cwd=ROOT, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         address = server.stdout.readline().split()[1]
         yield f"{address}below/playground/"

@@ -11,7 +11,7 @@ LETTERS = {"C": "changed a result", "w": "waited", "u": "needed one code", "S": 
 
 
 def main(arguments=None):
-    parser = argparse.ArgumentParser(prog="scripts/stories", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/long stories", description=__doc__)
     parser.add_argument("words", nargs="*", help="only the series whose names have all of these")
     parser.add_argument("--rewrite", action="store_true", help="pin the verdicts")
     given = parser.parse_args(arguments)

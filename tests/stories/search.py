@@ -20,7 +20,7 @@ from tests.stories.stage import Loss, Stage
 
 KINDS = "class", "database"
 PINNED = Path(__file__).with_name("pinned.txt")
-HEAD = "# Written by `scripts/stories --rewrite`. search.py explains the letters.\n"
+HEAD = "# Written by `scripts/long stories --rewrite`. search.py explains the letters.\n"
 
 
 class Series(NamedTuple):

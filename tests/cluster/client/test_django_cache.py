@@ -1,4 +1,4 @@
-"""`zraft.django.Cache` on a real node. `scripts/frameworks` runs Django's own tests of it."""
+"""`zraft.django.Cache` on a real node. `scripts/long frameworks` runs Django's own tests of it."""
 
 import asyncio
 import itertools

@@ -153,7 +153,7 @@ def check_one_at_a_time(history: list[Operation]) -> None:
 
 @pytest.mark.thorough
 def test_a_short_soak_holds(place: Path) -> None:
-    """Half a minute of what `scripts/soak` does for ten: all kinds at once, everything holds.
+    """Half a minute of what `scripts/long soak` does for ten: all kinds at once, everything holds.
 
     Linearizable, equal states, no process that ended by itself, nothing that grew.
     """

@@ -1,4 +1,4 @@
-"""`zraft run --exhaustive` with real processes. scripts/check_search.py does this at full size."""
+"""`zraft run --exhaustive` with real processes. scripts/long search does this at full size."""
 
 import json
 import shlex

@@ -182,7 +182,7 @@ def test_put_measures_the_load_that_its_flags_name(tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 def test_many_writes_over_few_keys_keep_a_small_log(tmp_path: Path) -> None:
-    """The short form of scripts/bounded: eight times what makes a snapshot goes through the log."""
+    """A short `scripts/bench bounded`: eight times what makes a snapshot goes through the log."""
     spec = bounded.Spec(
         writes=12_000,
         min_log_bytes=256 << 10,

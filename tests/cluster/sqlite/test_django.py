@@ -1,4 +1,4 @@
-"""Django's backend on a real node. `scripts/frameworks` runs Django's own tests.
+"""Django's backend on a real node. `scripts/long frameworks` runs Django's own tests.
 
 A process can set Django up only once, so each test runs `manage.py` of a small project.
 """

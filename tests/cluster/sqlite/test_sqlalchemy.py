@@ -1,4 +1,4 @@
-"""SQLAlchemy's dialects on a real node. `scripts/frameworks` runs SQLAlchemy's own suite."""
+"""SQLAlchemy's dialects on a real node. `scripts/long frameworks` runs SQLAlchemy's own suite."""
 
 import asyncio
 import sqlite3

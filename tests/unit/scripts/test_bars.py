@@ -1,4 +1,4 @@
-"""`scripts/bars` and `scripts/bench put` keep the exit codes, flags and JSON keys of releases."""
+"""The exit codes, flags and JSON keys of `scripts/bench bars` and `scripts/bench put`."""
 
 import argparse
 import json

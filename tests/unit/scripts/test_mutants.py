@@ -1,4 +1,4 @@
-"""`scripts/mutants`: what it changes, how it draws, and a whole run on a tiny project."""
+"""`scripts/long mutants`: what it changes, how it draws, and a whole run on a tiny project."""
 
 import pytest
 

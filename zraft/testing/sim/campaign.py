@@ -1,4 +1,4 @@
-"""Run many seeds in parallel, resumably: `scripts/campaign --seeds 0..3000 --time 30`.
+"""Run many seeds in parallel, resumably: `scripts/long campaign --seeds 0..3000 --time 30`.
 
 The progress file has a header line, then one line per finished seed. A campaign that is restarted
 with the same file continues where it stopped. The file is refused if the zraft version, Python
@@ -160,7 +160,7 @@ def _on_dask(scheduler: str, seeds: range, *, time_s: float, progress: CampaignP
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a campaign from the command line; return 0 if it passes."""
-    parser = argparse.ArgumentParser(prog="scripts/campaign", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/long campaign", description=__doc__)
     parser.add_argument("--seeds", type=parse_seeds, help="A..B (0..200, and more if needed)")
     parser.add_argument("--time", type=float, default=15.0, help="simulated seconds per seed (15)")
     parser.add_argument("--world", default="", help="only these features: A,B; at least: +A,B")

@@ -1,4 +1,4 @@
-"""Run the seeds of a campaign on a Dask cluster: `scripts/campaign --dask tcp://scheduler:8786`.
+"""Run the seeds of a campaign on a Dask cluster: `scripts/long campaign --dask tcp://scheduler:8786`.
 
 Dask schedules the seeds, and reassigns those of a lost worker. For each seed, the Dask worker
 starts the same subprocess as a local campaign does. So seeds do not share a process with the

@@ -1,13 +1,11 @@
-#!/bin/sh
+# Sourced by scripts/long.
 # Runs the tests of Django and SQLAlchemy themselves on zraft.sqlite, each on a temporary cluster:
-#   scripts/frameworks django [ARGUMENT...]       all of Django's; its runtests.py gets the arguments
-#   scripts/frameworks django zraft_cache         its tests of caches and sessions, on zraft.django
-#   scripts/frameworks sqlalchemy [ARGUMENT...]   the suite for dialects, on both; pytest gets them
+#   scripts/long frameworks django [ARGUMENT...]       all of Django's; its runtests.py gets the arguments
+#   scripts/long frameworks django zraft_cache         its tests of caches and sessions, on zraft.django
+#   scripts/long frameworks sqlalchemy [ARGUMENT...]   the suite for dialects, on both; pytest gets them
 # With --ci as the only argument, each runs the part that CI runs. DJANGO=6.0 or SQLALCHEMY=2.0.59
 # takes another release. tests/frameworks/ has the settings and the expected failures, and fails a
 # run that did not use the cluster.
-wanted=dev
-. "$(dirname -- "$(readlink -f -- "$0")")/bootstrap"
 unset PYTHONDONTWRITEBYTECODE
 python=$root/.venv/bin/python3
 
@@ -61,5 +59,5 @@ sqlalchemy | "sqlalchemy "*)
     sqlalchemy zraft "$@"
     sqlalchemy zraft_aio "$@"
     ;;
-*) echo "usage: scripts/frameworks django|sqlalchemy [--ci | ARGUMENT...]" >&2 && exit 2 ;;
+*) echo "usage: scripts/long frameworks django|sqlalchemy [--ci | ARGUMENT...]" >&2 && exit 2 ;;
 esac

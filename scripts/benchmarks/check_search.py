@@ -1,8 +1,8 @@
 """Check that `zraft run --exhaustive` finds a bug at every position, and measure its cost.
 
-    .venv/bin/python scripts/check_search.py bugs      # each position has a bug: all must be found
-    .venv/bin/python scripts/check_search.py sound     # none has: every fault must strike
-    .venv/bin/python scripts/check_search.py cost      # a run of a search, against a plain run
+    scripts/long search bugs      # each position has a bug: all must be found
+    scripts/long search sound     # none has: every fault must strike
+    scripts/long search cost      # a run of a search, against a plain run
 
 The program is tests/support/planted_bugs.py, or with --etcdctl its twin for the shell. A bug shows
 only under a fault at its own step, and exits with its position. So one search of the program with
@@ -22,7 +22,7 @@ from typing import Any
 
 from tests.support.costs import Costs
 
-PROGRAM = Path(__file__).parents[1] / "tests" / "support" / "planted_bugs"
+PROGRAM = Path(__file__).parents[2] / "tests" / "support" / "planted_bugs"
 LATER_POSITIONS = [91, 92, 101, 102, 111, 112]
 MOST_COST = 1.2
 

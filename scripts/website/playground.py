@@ -3,7 +3,7 @@
     scripts/playground [DIR]       into DIR (build/playground), for any static host, at any path
     scripts/playground --serve     and show it on this machine
 
-Python comes with Pyodide, from npm. `scripts/pyodide` pins what is fetched, by checksums; it is
+Python comes with Pyodide, from npm. The folder `pyodide` pins it by checksums, and it is
 fetched once, into build/pyodide. The core is the checkout's: every module that it imports,
 unchanged. Pyodide has no release with Python 3.15 yet, so those modules must also run on 3.14.
 """
@@ -27,18 +27,18 @@ from typing import NoReturn
 import msgspec
 from markdown_it import MarkdownIt
 
+from scripts.website import ROOT
 from zraft.lab.exercises.browser import exercises
 from zraft.lab.exercises.wording import TEXTS
 from zraft.lab.playground import Playground
 from zraft.lab.steps import course
 from zraft.web.export import one_script
 
-ROOT = Path(__file__).resolve().parents[1]
 PAGE = ROOT / "zraft" / "web" / "page"
 LESSONS = ROOT / "zraft" / "lab" / "lessons"
 CONCEPTS = ROOT / "docs/learn/concepts"
 LINK = re.compile(r'<a href="[^"]*">(.*?)</a>')
-PINS = ROOT / "scripts" / "pyodide"
+PINS = Path(__file__).with_name("pyodide")
 FETCHED = ROOT / "build" / "pyodide"
 PYODIDE = "pyodide.mjs pyodide.asm.mjs pyodide.asm.wasm python_stdlib.zip pyodide-lock.json".split()
 PLATFORM = "--python-version=3.14 --platform=pyemscripten_2026_0_wasm32 --only-binary=:all:".split()
