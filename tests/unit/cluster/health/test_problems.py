@@ -374,22 +374,25 @@ def test_the_general_alerts_skip_the_codes_that_have_their_own():
         assert {*kind.explains.split()} <= CODES.keys()
 
 
-def runbook_entry(code):
+def runbook_entry(code, page):
+    """Return the start of a code's entry. A link to a recipe may stand in place of its advice."""
     kind = CODES[code]
-    alerts = kind.alert.split() or [f"ZraftProblem{kind.severity.title()}"]
-    fires = "" if kind.severity == "note" else f" Alert: `{'` or `'.join(alerts)}`."
+    alerts = "` or `".join(kind.alert.split())
+    fires = f" Alert: `{alerts}`." if alerts else ""
+    head = f"### {code}\n\n{kind.meaning}\n\n- Severity: {kind.severity}.{fires}\n"
+    if f"{head}- See [" in page:
+        return head
     advice = Advisor().render(kind.advice_for())
     for _, command in commands_in(advice):
         advice = advice.replace(f"zraft {command}", f"`zraft {command}`")
-    return (
-        f"### {code}\n\n{kind.meaning}\n\n- Severity: {kind.severity}.{fires}\n- Try: {advice}.\n"
-    )
+    return f"{head}- Try: {advice}.\n"
 
 
 def test_the_runbook_and_explain_have_every_code():
     page = (ROOT / "docs/operate/problems.md").read_text()
     assert re.findall(r"(?m)^### (.*)", page) == [*CODES]
-    assert [entry for entry in map(runbook_entry, CODES) if entry not in page] == []
+    entries = [runbook_entry(code, page) for code in CODES]
+    assert [entry for entry in entries if entry not in page] == []
     kinds = {topic.name: topic.kind for topic in all_topics()}
     assert {kinds[code] for code in CODES} == {"problem"}
 
