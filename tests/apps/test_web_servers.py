@@ -73,8 +73,8 @@ def test_shops_outlive_a_leader_a_rolling_restart_and_an_outage(shop, cluster, f
 def stall(shop, request):
     """Send a request that stays in its transaction; return its socket and its worker's pid."""
     connection = shop.send(f"POST /stall/{request}")
-    [turn] = shop.wait_until("it has the turn", shop.turns)
-    return connection, int(turn.value.split()[1])
+    holder = shop.wait_until("it has the turn", lambda: shop.turn().holder)
+    return connection, int(holder.split()[1])
 
 
 @pytest.mark.parametrize("framework", ["django", "flask"])
@@ -82,7 +82,7 @@ def test_a_worker_that_is_killed_in_a_transaction_fails_no_other_request(shop, f
     shop.serve(f"gunicorn {framework}_shop:wsgi -w 3 --preload")
     _, pid = stall(shop, "sleep/100")
     shop.start_customers()
-    shop.wait_until("others wait for the turn", lambda: len(shop.turns()) == 3)
+    shop.wait_until("others wait for the turn", lambda: shop.turn().waiting == 2)
     os.kill(pid, signal.SIGKILL)
     shop.sell()
     assert "sleep" not in shop.check()
@@ -107,9 +107,8 @@ def test_workers_that_are_reloaded_or_recycled_leave_no_turn_behind(shop, option
     shop.let_customers_in()
 
     def is_recycled(enough):
-        for turn in shop.turns():
-            if not psutil.pid_exists(int(turn.value.split()[1])):
-                assert turn not in shop.turns(), "a worker has ended, and its turn is left"
+        if (holder := shop.turn().holder) and not psutil.pid_exists(int(holder.split()[1])):
+            assert holder != shop.turn().holder, "a worker has ended, and its turn is left"
         return shop.output_of("server0").count("Autorestarting worker") >= enough
 
     for enough in 2, 4:

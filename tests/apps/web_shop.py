@@ -12,9 +12,10 @@ from pathlib import Path
 import psutil
 
 from tests.cluster.harness import wait_until
+from zraft.sqlite.admin.catalog import turn_of
 from zraft.sqlite.connecting import open_in
 from zraft.sqlite.store.cluster import SharedCluster
-from zraft.sqlite.store.layout import Keys, queue_of
+from zraft.sqlite.store.database import StoredDatabase
 
 SOURCE = Path(__file__).with_name("web")
 PATIENCE_S = 200
@@ -51,10 +52,9 @@ class WebShop:
         with closing(open_in(self._shared, self.name, isolation_level=None)) as db:
             return db.execute(sql).fetchall()
 
-    def turns(self):
-        """Return the writer that has the turn, and those that wait."""
-        keys = Keys(self.name)
-        return queue_of(keys, self.client.kv.scan(keys.turns))
+    def turn(self):
+        """Return which writer has the turn, and how many wait."""
+        return turn_of(StoredDatabase(self._shared, self.name))
 
     # Processes
 
@@ -158,7 +158,7 @@ class WebShop:
             process.terminate()
         for process in self._processes.values():
             process.wait(PATIENCE_S)
-        assert self.turns() == []
+        assert (self.turn().holder, self.turn().waiting) == (b"", 0)
         assert all(answer.get("found", True) for answer in self.answers()), "a read was stale"
         orders = dict(self.query("SELECT token, number FROM orders"))
         assert self.sold() <= orders.keys()

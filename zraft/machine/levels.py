@@ -23,7 +23,8 @@ level N: a command of level N+1 is refused exactly as an older version would ref
                             a hold names the code that it waits for; a class may change its commands
                             without a hold
     10      0.16.0          a write that its client has given up cannot follow a later one;
-                            a field takes no collection or time zone that it would forget
+                            a field takes no collection or time zone that it would forget;
+                            the leader keeps the queue of a SQLite database's writers
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
 LEVEL entry (`zraft.node.server.members.levels`), and from the entry after it the new level is in
@@ -180,6 +181,9 @@ WITH_GIVEN_UP = 10
 
 WITH_PLAIN_DICTS = 10
 """The level from which a command is refused if a field would forget a collection's class."""
+
+WITH_TURNS = 10
+"""The level from which every leader lends its key to writers, and knows its predecessor's."""
 
 REVISION_NS = 10_000
 """A restore skips one revision for each such time: no cluster sustains 100,000 a second."""

@@ -62,6 +62,7 @@ from zraft.node.discovery.access import NodeAccess
 from zraft.node.server.ports import ForwardBatch, KeyedClient, RequestBatch
 from zraft.node.server.requests.admission import is_sql
 from zraft.protocol.client import FLAG_BITS, USER_SHIFT, Code, Consistency, Flag, Reply, Request
+from zraft.protocol.turns import ASK_HEAD
 from zraft.protocol.wire import (
     MAX_CLIENT_FRAME_BYTES,
     MAX_LARGE_FRAME_BYTES,
@@ -101,7 +102,7 @@ _FRAME_HEAD_BYTES = 64
 _MORE_FOLLOWS = int(zmq.NOBLOCK | zmq.SNDMORE)  # `send_multipart` would compute it each time
 
 _NOBLOCK = int(zmq.NOBLOCK)
-_USERS, _FORBIDDEN = int(Flag.USERS), int(Flag.FORBIDDEN)
+_USERS, _FORBIDDEN, _TURN = int(Flag.USERS), int(Flag.FORBIDDEN), int(Flag.TURN)
 _NEEDS_KEY = int(Flag.WAIT | Flag.FORBIDDEN)  # see `KeyedClient`
 _HOST, _READER, _USER = Role.HOST, Role.READER, Role.USER  # looking up a member of an enum is slow
 _body_of, _flags_of = attrgetter("body"), attrgetter("flags")
@@ -588,7 +589,8 @@ class ClientSockets:
 def _within_role(request: Request, role: Role | None) -> Request:
     """Return a request without a user, flagged for refusal if a fixed role does not cover it."""
     flags = request.flags & FLAG_BITS
-    if role is _READER and request.consistency == Consistency.WRITE:
+    takes_turn = flags & _TURN and not request.body.startswith(ASK_HEAD)
+    if role is _READER and (request.consistency == Consistency.WRITE or takes_turn):
         flags |= _FORBIDDEN
     if role is not Role.ADMIN and (flags & _USERS or is_sql(request)):
         flags |= _FORBIDDEN

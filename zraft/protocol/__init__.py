@@ -5,6 +5,7 @@ request_ids  formatting and parsing of request ids
 watched_queries  the bodies of a watched query and of its reply
 voters       the voters, as a leader tells them to clients
 follow_ups   a client's question about its late requests, and the answer
+turns        the requests of writers that wait for their turn, and the answer
 node         requests and replies of a node's control socket
 supervisor   requests and replies of the supervisor's control socket
 results      the base of the JSON documents of the command line

@@ -53,6 +53,7 @@ class Flag(IntFlag):
     KEEP_ALIVE = 128  # with WAIT: the body is a `KeepAlive`, and that of the reply a `KeptAlive`
     QUERY = 256  # with WAIT: the body is a `WatchedQuery`, and that of the reply a `QueryNews`
     USERS = 512  # a change or query of the table of users (zraft.machine.rights.messages)
+    TURN = 1024  # of a linearizable read: the body is a request of `zraft.protocol.turns`
 
 
 QUERIES_WAIT = b"too many queries wait"

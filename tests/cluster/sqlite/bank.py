@@ -53,11 +53,11 @@ class Bank:
             sys.stderr.write(f"=== the last notes, with ZRAFT_TEST_SEED={SEED}\n")
             sys.stderr.writelines(self.notes.path.read_text().splitlines(keepends=True)[-30:])
 
-    def start(self, role, *, on=None):
+    def start(self, role, *, on=None, python=(sys.executable, "-P")):
         """Start a program, such as "reader" or "victim SIGKILL 3"; return its name and process."""
         self._started += 1
         name = f"{SEED}.{self._started}"
-        line = f"{sys.executable} -P {transfers.__file__} {self.notes.path} {name} {role}"
+        line = f"{shlex.join(python)} {transfers.__file__} {self.notes.path} {name} {role}"
         running = (on or self._host).running(line, stdin=subprocess.PIPE)
         self._working[name] = self._stack.enter_context(running)
         return name, self._working[name]

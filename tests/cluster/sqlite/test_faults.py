@@ -3,10 +3,12 @@
 Each test ends with `Bank.check`. `ZRAFT_TEST_SEED` changes the programs' choices.
 """
 
+import random
 import signal
 import sqlite3
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
+from itertools import product
 
 import psutil
 import pytest
@@ -15,12 +17,13 @@ import zraft
 from tests.cluster.harness import STEADY
 from tests.cluster.in_process import run_in_process
 from tests.cluster.sqlite.bank import PATIENCE_S, SEED, Bank, ThisHost
-from tests.cluster.sqlite.transfers import turns_of
+from tests.cluster.sqlite.transfers import key_of_turn
 from tests.cluster.supervised import NAME, home
 from zraft import clock
 from zraft.sqlite.connecting import open_in
-from zraft.sqlite.store.cluster import LEASE_S, SharedCluster
+from zraft.sqlite.store.cluster import SharedCluster
 from zraft.sqlite.store.layout import Keys, State, decode_head
+from zraft.sqlite.store.turn import LEASE_S
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -87,10 +90,9 @@ STEPS = range(9)
 
 
 def take_turn_away(client, pid):
-    """End a process's lease, as ten seconds would. Return how far its commit had come."""
+    """Free a process's turn, as the manual says. Return how far its commit had come."""
     state = decode_head(client.kv.entry(KEYS.head).item).state
-    [turn] = turns_of(client, pid)
-    client.kv.revoke(turn.lease)
+    assert client.kv.delete(key_of_turn(client, pid))
     return state
 
 
@@ -119,7 +121,7 @@ def test_the_turn_of_a_killed_writer_ends_by_itself_and_delays_no_reader():
         bank.open(tellers=1)
         pid = kill_a_writer(bank, STEPS[-2])
         reads, killed_ms = len(bank.notes.of("read")), clock.now_ms()
-        bank.wait_until("the turn has ended", lambda: not turns_of(client, pid))
+        bank.wait_until("the turn has ended", lambda: not key_of_turn(client, pid))
         assert clock.now_ms() - killed_ms < 2000 * LEASE_S
         assert len(bank.notes.of("read")) > reads + 1
         bank.work()
@@ -161,6 +163,52 @@ def test_an_interrupt_leaves_a_whole_transfer_or_none_and_no_turn():
 
         bank.wait_until("interrupts have struck before and after commits", is_enough)
         bank.check()
+
+
+def test_no_blow_at_nodes_and_writers_loses_a_commit_or_gives_a_stale_row():
+    draws = random.Random(SEED)
+    with bank_on(3) as (cluster, _, bank), ExitStack() as undo:
+        bank.start("reader")
+        tellers = [bank.start("teller") for _ in range(4)]
+
+        def kill_a_node():
+            undo.callback(cluster.restart, *cluster.kill(draws.choice(["leader", "follower"])))
+
+        def pause_the_leader():
+            undo.callback(cluster.resume, *cluster.pause("leader"))
+
+        def cut_the_leader_off():
+            cluster.partition(cluster.leader())
+            undo.callback(cluster.heal)
+
+        def pause_a_teller():
+            _, process = draws.choice(tellers)
+            process.send_signal(signal.SIGSTOP)
+            undo.callback(process.send_signal, signal.SIGCONT)
+
+        def kill_a_teller():
+            name, process = tellers.pop(draws.randrange(len(tellers)))
+            process.kill()
+            bank.write_off(name)
+            tellers.append(bank.start("teller"))
+
+        def cut_tellers_off():
+            cluster.faults.late_reply(prefix=KEYS.blocks, delay_ms=60_000, times=4)
+            cluster.faults.lose_request(seed=draws.getrandbits(32), times=4)
+            undo.callback(cluster.heal)
+
+        at_nodes = kill_a_node, pause_the_leader, cut_the_leader_off
+        blows = [*product(at_nodes, (pause_a_teller, kill_a_teller, cut_tellers_off))]
+        for pair in draws.sample(blows, len(blows)):
+            bank.work()
+            for blow in draws.sample(pair, 2):
+                blow()
+            bank.wait_for_commits(draws.choice([1, 10]))
+            undo.close()
+            cluster.wait("up=3")
+        bank.work()
+        bank.check()
+        assert bank.error_codes() <= {"SQLITE_IOERR", UNKNOWN}
 
 
 # Lost messages

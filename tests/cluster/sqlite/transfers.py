@@ -109,6 +109,10 @@ class Program:
     def note(self, kind, **details):
         self.notes.add(kind, by=self.name, restores=self.restores, **details)
 
+    def last_stored(self):
+        """Return the notes of the last commits that any program was told of."""
+        return [one for one in self.notes.of("stored") if one["restores"] == self.restores][-3:]
+
     def run(self):
         while not is_told_to_end():
             try:
@@ -132,9 +136,9 @@ class Reader(Program):
     def step(self):
         """Check one snapshot, while the tellers go on."""
         db, half = self.db, ACCOUNTS // 2
-        earlier = [one for one in self.notes.of("stored") if one["restores"] == self.restores]
+        earlier = self.last_stored()
         db.execute("BEGIN")
-        for note in earlier[-3:]:
+        for note in earlier:
             assert is_stored(db, note["token"]), f"a read has missed the commit of {note}"
         money = value(db, "SELECT sum(balance) FROM accounts WHERE id < ?", half)
         edition = value(db, "SELECT total(is_large) FROM transfers")
@@ -200,9 +204,11 @@ class Teller(Program):
 
     def read_and_write(self, order):
         """This loses money if it reads a balance that is out of date."""
-        db = self.db
+        db, earlier = self.db, self.last_stored()
         with self.exposed(order, "read_and_write"):
             db.execute("BEGIN IMMEDIATE")
+            for note in earlier:
+                assert is_stored(db, note["token"]), f"a turn has missed the commit of {note}"
             balance = value(db, "SELECT balance FROM accounts WHERE id = ?", order["source"])
             db.execute(ORDER, order)
             rest = balance - order["amount"]
@@ -320,15 +326,17 @@ class Interrupted(Teller):
     def check_that_no_turn_is_left(self):
         """A process that is idle from now on must not block the others."""
         deadline_ms = clock.now_ms() + 1000 * PATIENCE_S
-        while turns_of(self.client, os.getpid()):
+        while key_of_turn(self.client, os.getpid()):
             assert clock.now_ms() < deadline_ms, "an interrupt has left a turn behind"
             clock.pause(20)
 
 
-def turns_of(client, pid):
-    """Return the keys with which a process has or awaits the turn."""
-    turns = client.kv.scan("sqlite/bank/l/")
-    return [turn for turn in turns if turn.value.startswith(f"pid {pid} ".encode())]
+def key_of_turn(client, pid):
+    """Return the key with which a process has the turn, if it has."""
+    from zraft.sqlite.admin.catalog import database_in, turn_of  # 0.15.0 runs this program too
+
+    turn = turn_of(database_in(client, "bank"))
+    return turn.key if turn.holder.startswith(f"pid {pid} ".encode()) else None
 
 
 def audit(notes):

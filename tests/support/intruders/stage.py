@@ -11,9 +11,10 @@ from pathlib import Path
 
 import zraft.sqlite
 from tests.support.intruders.positions import at_lines, at_signals
+from zraft.sqlite.admin.catalog import turn_of
 from zraft.sqlite.connecting import open_in
 from zraft.sqlite.store import writer
-from zraft.sqlite.store.layout import Keys
+from zraft.sqlite.store.database import StoredDatabase
 
 SQLITE = str(Path(zraft.sqlite.__file__).parent)
 CLIENT = str(Path(zraft.__file__).parent / "client")
@@ -48,8 +49,8 @@ class Stage:
         self.observer.close()
 
     def turns(self):
-        kv = self.elsewhere.client.kv
-        return [item.key for name in ("main", "side") for item in kv.scan(Keys(name).turns)]
+        found = (turn_of(StoredDatabase(self.elsewhere, name)) for name in ("main", "side"))
+        return [turn for turn in found if turn.key or turn.waiting]
 
     def faults(self, operation, intruders, runs):
         """Run a seeded sample of the pairs of intruder and position; return those that fail."""

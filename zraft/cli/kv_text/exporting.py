@@ -26,6 +26,7 @@ from zraft.errors import Unsupported
 from zraft.machine.kv.commands import encode_get, encode_lease_query
 from zraft.machine.kv.results import KeyValue, decode_get_result, decode_lease_facts
 from zraft.protocol.results import to_json
+from zraft.protocol.turns import LEADERS_LEASE
 from zraft.system.filesystem import replacing
 from zraft.system.interrupts import exit_on_signals
 
@@ -67,13 +68,15 @@ class Exporter:
         first = next(pages, [])  # it determines the revision
         listing, count = self._listing, 0
         write(_lines([{"schema": SCHEMA, "revision": listing.revision, "prefix": self._prefix}]))
-        for page in chain([first], pages):
+        for whole in chain([first], pages):
             if listing.is_mixed:
                 raise Unsupported(
                     "the export is incomplete: the store changed while it was read",
                     why="reading an earlier revision needs zraft 0.4.0 on all members",
                     try_="upgrade all members, or stop the writers and export again",
                 )
+            # Under a new lease, the leader's key would block the writers of its database.
+            page = [item for item in whole if item.lease != LEADERS_LEASE]
             expiries = self._expiries.of(page)
             write(_lines(_record(item, expiries.get(item.key)) for item in page))
             count += len(page)

@@ -39,6 +39,7 @@ from zraft.machine.kv.commands import (
 )
 from zraft.machine.kv.results import decode_lease_facts, decode_lease_result
 from zraft.protocol.client import Consistency
+from zraft.protocol.turns import LEADERS_LEASE
 
 if TYPE_CHECKING:
     from zraft.client.sync.client import Client
@@ -61,6 +62,8 @@ class LeasePolicy:
     def apply(self, records: Iterable[Record]) -> Iterator[Record]:
         """Yield the records to import. Each one that has a lease has a time to live."""
         for record in records:
+            if record.lease == LEADERS_LEASE:  # as in an export; 0.15.0 or etcdctl has written it
+                continue
             if not record.lease:
                 yield record
             elif self._choice == "permanent":

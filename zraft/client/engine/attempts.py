@@ -10,7 +10,7 @@ from operator import attrgetter
 from zraft.client.engine.pending import Inquiry, Node, Pending
 from zraft.client.engine.read_confirmation import ReadConfirmation
 from zraft.core.records import new_record
-from zraft.protocol.client import FLAG_BITS, Consistency, Request
+from zraft.protocol.client import FLAG_BITS, Consistency, Flag, Request
 from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES
 from zraft.transport.pacing import LARGE_BYTES, transfer_ms
 
@@ -19,6 +19,7 @@ MARGIN_MAX_MS = 100  # a node's timeout is shorter by this, or by a tenth if tha
 REQUEST_OVERHEAD_BYTES = 80  # at most, around a body in a frame
 
 _LINEARIZABLE = int(Consistency.LINEARIZABLE)
+_SPECIAL = FLAG_BITS & ~int(Flag.TURN)  # a read with one of these uses ReadIndex
 _body_of = attrgetter("body")
 _consistency_of = attrgetter("consistency")
 
@@ -45,7 +46,7 @@ def inquire(
     for pending in requests:
         if pending.consistency != _LINEARIZABLE:
             continue
-        if pending.attempts or pending.flags & FLAG_BITS or pending.target is not None:
+        if pending.attempts or pending.flags & _SPECIAL or pending.target is not None:
             pending.inquiry = None
         else:
             pending.inquiry = inquiry = inquiry or confirmation.begin(node, now_ms)

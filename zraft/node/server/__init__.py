@@ -28,6 +28,7 @@ The jobs:
     requests/    what all requests share: tickets, limits, rights, replies
     writes/      brings writes into the leader's log, and answers them; leases
     reads/       answers reads and watches
+    turns/       the leader's queues of the writers of SQLite databases
     snapshots/   takes, sends and restores snapshots, and compacts the log
     members/     what members tell each other beside Raft: digests, lost data, delays, levels
     user_code/   optional: settling, deploys, versions of classes, queries, databases

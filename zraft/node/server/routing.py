@@ -5,6 +5,7 @@
                or at once, if its client confirms the leader        `reads/client_confirmed`
     watch      on this node, once something changes                 `reads/watch_answers`
                A watched query is a read first
+    turn       on the leader, once it is the writer's; a read too   `turns/queues`
 
 Each step handles a batch of writes as one (`requests/tickets`), and gives each of them the reply
 that it would get alone. `requests/outcomes` ends the requests, and replies.
@@ -34,6 +35,7 @@ from zraft.node.server.requests.tickets import (
     tickets_of,
 )
 from zraft.node.server.requests.users import UserChecks, is_watched_query
+from zraft.node.server.turns.queues import Queues
 from zraft.node.server.writes.dispatch import Dispatcher
 from zraft.protocol.client import Code, Consistency, Flag, Request
 
@@ -41,7 +43,7 @@ MIN_READ_MS = 2000
 """How long a watched query may wait for its read index, however short its wait for a change."""
 
 _WAIT = int(Flag.WAIT)  # plain numbers: every operation on a flag creates an object
-_USERS = int(Flag.USERS)  # the highest flag: below it, a request has nothing to do with users
+_USERS = int(Flag.USERS)  # below this flag, a request has nothing to do with users
 _WRITE, _STALE = int(Consistency.WRITE), int(Consistency.STALE)
 _SESSION_OF = attrgetter("session")
 
@@ -103,6 +105,7 @@ class RequestRouter:
             watching=pending.watching,
             queries=pending.queries,
         )
+        self.turns = Queues(raft, replica, pending.outcomes)
         self.reads = ReadAnswers(
             raft=raft,
             replica=replica,
@@ -114,6 +117,7 @@ class RequestRouter:
             reading=pending.reading,
             client_confirmed=self.client_confirmed,
             watches=self.watches,
+            turns=self.turns,
             hooks=hooks,
         )
         self.follow_ups = FollowUps(
@@ -150,6 +154,7 @@ class RequestRouter:
             self._deadlines.next_ms,
             self.dispatcher.retry_ms,
             self.client_confirmed.due_ms,
+            self.turns.due_ms,
             self.watching.next_deadline_ms(),
             self._renewals.next_deadline_ms(),
         )
@@ -274,6 +279,11 @@ class RequestRouter:
             self.reading.confirm(now_ms)
         self.follow_ups.on_timer(now_ms)
         self.dispatcher.on_timer(now_ms)
+
+    def serve_turns(self, now_ms: int) -> None:
+        """Pass turns on, after entries were applied and reads have become due."""
+        if for_others := self.turns.step(now_ms):
+            self.dispatcher.park(for_others, now_ms)
 
     # Shutdown
 

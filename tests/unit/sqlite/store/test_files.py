@@ -164,7 +164,7 @@ def test_rule_13_a_transaction_cannot_write_to_two_databases(site):
     assert "several databases" in error_of(db.commit)[1]
     db.rollback()
     assert one(db, "SELECT v + w FROM t, u") == 0
-    assert site.kv.count("sqlite/other/l/") == len(site.turns()) == 0
+    assert (site.items("sqlite/other/l/"), site.turns()) == ({}, [])
 
 
 @pytest.mark.parametrize("option", ["nolock", "immutable"])

@@ -21,10 +21,12 @@ from zraft.node.server.requests.admission import MAX_DELAY_MS, Admission
 from zraft.node.server.requests.outcomes import Outcomes
 from zraft.node.server.requests.tickets import Deadlines, Ticket
 from zraft.node.server.requests.users import UserChecks
+from zraft.node.server.turns.queues import Queues
 from zraft.protocol.client import Code, Consistency, Flag
 
 _WAIT = int(Flag.WAIT)  # plain numbers: every operation on a flag creates an object
-_USERS = int(Flag.USERS)  # the highest flag: below it, a request has nothing to do with users
+_USERS = int(Flag.USERS)  # below this flag, a request has nothing to do with users
+_TURN = int(Flag.TURN)
 _STALE = int(Consistency.STALE)
 _DENIED = DENIED.encode()
 
@@ -45,6 +47,7 @@ class ReadAnswers:
         reading: ReadQueue,
         client_confirmed: ClientConfirmedReads,
         watches: WatchAnswers,
+        turns: Queues,
         hooks: RequestHooks | None,
     ) -> None:
         self._raft = raft
@@ -57,6 +60,7 @@ class ReadAnswers:
         self._reading = reading
         self._client_confirmed = client_confirmed
         self._watches = watches
+        self._turns = turns
         self._hooks = hooks
 
     def answer_stale(self, ticket: Ticket, now_ms: int) -> bool:
@@ -96,6 +100,9 @@ class ReadAnswers:
             self._client_confirmed.resume(self._outcomes.trace)
         if self._reading.has_due:
             for ticket in (*self._reading.release(), *self._reading.due(applied_index)):
+                if ticket.request.flags & _TURN and ticket.request.consistency != _STALE:
+                    self._turns.received.append(ticket)
+                    continue
                 if queue is not None and queue.must_wait(ticket.request):
                     queue.add(ticket)
                     continue

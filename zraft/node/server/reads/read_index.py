@@ -25,13 +25,15 @@ from zraft.core.quorum import reached_by_quorum
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import Leadership
+from zraft.node.server.reads.client_confirmed import stable_configuration
 from zraft.node.server.requests.tickets import Ticket, TicketState
-from zraft.protocol.client import STALENESS_UNKNOWN_MS, Consistency, Request
+from zraft.protocol.client import FLAG_BITS, STALENESS_UNKNOWN_MS, Consistency, Flag, Request
 
 MIN_PRUNED = 64  # confirmed batches that wait, before those without a reader are dropped
 
 _LINEARIZABLE = int(Consistency.LINEARIZABLE)  # plain numbers: enum members are slower
 _WRITE, _LEASE, _STALE = int(Consistency.WRITE), int(Consistency.LEASE), int(Consistency.STALE)
+_TURN, _CONFIRMED_TURN = int(Flag.TURN), int(Flag.TURN | Flag.CLIENT_CONFIRMED)
 
 
 @dataclass(slots=True)
@@ -70,14 +72,25 @@ class ReadQueue:
         leads = self._raft.leader_id == self._raft.state.me
         for ticket in tickets:
             consistency = ticket.request.consistency
-            if consistency == _WRITE or (consistency == _LEASE and not leads):
+            is_about_turn = ticket.request.flags & _TURN
+            if consistency == _WRITE or (not leads and (consistency == _LEASE or is_about_turn)):
                 others.append(ticket)
+            elif is_about_turn and self._is_confirmed_by_client(ticket):
+                self.defer(ticket)
             else:
                 reads.append(ticket)
                 ticket.state = TicketState.READING
         if reads:
             self._begin(reads, now_ms)
         return others
+
+    def _is_confirmed_by_client(self, ticket: Ticket) -> bool:
+        """If so, give a request about a turn its read index. Its answer may come much later."""
+        stable, request = stable_configuration(self._raft.state), ticket.request
+        is_asked = request.flags & FLAG_BITS == _CONFIRMED_TURN
+        is_confirmed = is_asked and stable is not None and request.sequence == stable.index
+        ticket.index = self._raft.commit_index if is_confirmed else 0
+        return is_confirmed
 
     def _begin(self, tickets: list[Ticket], now_ms: int) -> None:
         """Serve reads under the lease where possible; request one read index for the rest."""
@@ -92,7 +105,7 @@ class ReadQueue:
             self._unconfirmed.setdefault(read_id, ReadBatch(now_ms, [])).tickets.extend(tickets)
 
     def defer(self, ticket: Ticket) -> None:
-        """Delay a stale read until the entry that is partly applied is complete."""
+        """Delay a read that needs no read index until the entry that is applied is complete."""
         ticket.state = TicketState.READING
         self._deferred.append(ticket)
 

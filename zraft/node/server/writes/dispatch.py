@@ -40,7 +40,7 @@ ROUTE_RETRY_MS = 5
 
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
-_USERS = int(Flag.USERS)  # the highest flag: below it, a request has nothing to do with users
+_USERS = int(Flag.USERS)  # below this flag, a request has nothing to do with users
 _CONSISTENCY_OF = attrgetter("request.consistency")
 _INDEX_OF = attrgetter("index")
 
