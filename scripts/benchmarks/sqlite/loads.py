@@ -6,9 +6,11 @@ import random
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from importlib import import_module
 
-from zraft import clock
+from scripts.benchmarks.sqlite.timing import median_ms
+from zraft import Client, clock
 
 ROWS = 1000
 
@@ -109,6 +111,26 @@ def repeat_in_threads(system, address, load, threads, seconds, seed):
         return sum(pool.map(repeat, range(threads)))
 
 
+def time_each_call(system, address, load, _threads, seconds, seed):
+    with closing(Session(system, address, seed)) as session:
+        session.warm_up()
+        return median_ms(getattr(session, load), seconds)
+
+
+def delay_requests(delay_ms):
+    """Let each request of zraft's client take a round trip longer."""
+    call = Client.call
+
+    def call_later(*arguments, **options):
+        clock.pause(delay_ms)
+        return call(*arguments, **options)
+
+    Client.call = call_later
+
+
 if __name__ == "__main__":
+    if round_trip_ms := int(sys.argv[1]):
+        delay_requests(round_trip_ms)
     while line := sys.stdin.readline():
-        answer(repeat_in_threads(*json.loads(line)))
+        task, *order = json.loads(line)
+        answer(globals()[task](*order))

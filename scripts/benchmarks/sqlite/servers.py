@@ -1,4 +1,4 @@
-"""Three servers of dqlite and of PostgreSQL, on loopback. Each function yields an address."""
+"""Three servers of dqlite, PostgreSQL or another zraft. Each function yields an address."""
 
 import os
 import shutil
@@ -6,6 +6,7 @@ import socket
 import subprocess
 import tempfile
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 from tests.cluster.harness import wait_until
@@ -14,6 +15,17 @@ from tests.cluster.harness import wait_until
 def free_port():
     with socket.create_server(("127.0.0.1", 0)) as probe:
         return probe.getsockname()[1]
+
+
+@contextmanager
+def release(python):
+    run = partial(subprocess.run, check=True, stdout=subprocess.DEVNULL)
+    cluster = python, "-P", "-m", "zraft", "-C", "other", "cluster"
+    try:
+        run([*cluster, "up", "-n", "3", "--transport", "tcp", "--http", "off"])
+        yield "other"
+    finally:
+        run([*cluster, "down", "--purge", "--yes"])
 
 
 @contextmanager

@@ -8,7 +8,7 @@ import json
 import os
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import count
 from statistics import median
@@ -16,18 +16,25 @@ from typing import NamedTuple
 
 import zraft
 from scripts.benchmarks.command import natural, positive, tell, write
-from scripts.benchmarks.place import NAME, open_cluster, open_place
+from scripts.benchmarks.place import BUILD, NAME, open_cluster, open_place
 from scripts.benchmarks.sqlite import loads, servers
 from scripts.benchmarks.sqlite.timing import median_ms, ratio_of
 from zraft import clock
+from zraft.cluster.control import Cluster
 
+OTHER = "the other release"
+# At the end of the path, so that another release gets these scripts, but keeps its own zraft.
+WORKER = (
+    f"import runpy, sys; sys.path.append({str(BUILD.parent)!r});"
+    f" runpy.run_module({loads.__name__!r}, run_name='__main__')"
+)
 PEERS = {"dqlite": servers.dqlite, "PostgreSQL": servers.postgres}
 
 
 class Row(NamedTuple):
     title: str
     load: str
-    processes: int = 0  # none: this process measures each call
+    processes: int = 0  # none: one process measures each call
     threads: int = 1
 
 
@@ -50,6 +57,9 @@ def parser(words):
     words.add_argument("--seconds", type=positive, default=1.0, help="of each measurement")
     words.add_argument("--peers", nargs="*", choices=PEERS, default=[*PEERS])
     words.add_argument("--only", default="", help="the rows with this text")
+    words.add_argument("--against", metavar="PYTHON", help="another release, with its own nodes")
+    words.add_argument("--round-trip-ms", type=int, default=0, help="added for zraft alone")
+    words.add_argument("--sync-ms", type=int, default=0, help="added for zraft alone")
     words.add_argument("--dir", help="a directory on the disk to measure")
 
 
@@ -60,24 +70,31 @@ def main(options):
         stack.enter_context(open_cluster(place, 3, transport="tcp", http="off"))
         os.environ.update(place.environ())
         addresses = {"zraft": NAME}
+        if options.against:
+            addresses[OTHER] = stack.enter_context(servers.release(options.against))
+        for name in addresses.values():
+            slow_down(name, options)
         addresses |= {peer: stack.enter_context(PEERS[peer](place)) for peer in options.peers}
-        sessions = {system: loads.Session(system, where) for system, where in addresses.items()}
-        for session in sessions.values():
-            stack.callback(session.close)
-            session.create()
-        workers = [start_worker(stack) for _ in range(max(row.processes for row in rows))]
-        kv, seeds = stack.enter_context(zraft.Client(NAME, timeout=30)).kv, count()
+        for system, where in addresses.items():
+            with closing(loads.Session(system, where)) as session:
+                session.create()
+        most, seeds = max(1, *(row.processes for row in rows)), count()
+        workers = dict.fromkeys(addresses, start_workers(stack, sys.executable, most, options))
+        if options.against:
+            workers[OTHER] = start_workers(stack, options.against, most, options)
+        kv = stack.enter_context(zraft.Client(NAME, timeout=30)).kv
 
         def measure(row, system):
-            if not row.processes:
-                return median_ms(getattr(sessions[system], row.load), options.seconds)
             order = [system, addresses[system], row.load, row.threads, options.seconds]
-            return ms_for_each(workers[: row.processes], order, seeds)
+            if row.processes:
+                return ms_for_each(workers[system][: row.processes], order, seeds)
+            return ask(workers[system][:1], [json.dumps(["time_each_call", *order, next(seeds)])])
 
-        if workers:  # or their imports would compete with the first rows
-            measure(Row("", "read", len(workers)), "zraft")
-        write("| ms | zraft |" + "".join(f" {peer} | ratio |" for peer in options.peers))
-        write("|---" * (2 + 2 * len(options.peers)) + "|")
+        for system in addresses:  # or the workers' imports would compete with the first rows
+            measure(Row("", "read", most), system)
+        peers = [*addresses][1:]
+        write("| ms | zraft |" + "".join(f" {peer} | ratio |" for peer in peers))
+        write("|---" * (2 + 2 * len(peers)) + "|")
         plain = {"get": partial(kv.get, "plain"), "put": partial(kv.put, "plain", "1")}
         units = {name: [] for name in plain}
         for row in rows:
@@ -89,8 +106,18 @@ def main(options):
                     units[name].append(median_ms(call, options.seconds / 10))
             write(line_of(row.title, rounds))
         for name, times in units.items():
-            write(f"| a plain `kv.{name}` | {median(times):.2f} |" + " | |" * len(options.peers))
+            write(f"| a plain `kv.{name}` | {median(times):.2f} |" + " | |" * len(peers))
     return 0
+
+
+def slow_down(name, options):
+    with closing(Cluster.open(name, os.environ)) as cluster:
+        faults = cluster.faults
+        if options.round_trip_ms:  # in one direction of each pair
+            links = [link for link in faults.all_links() if link[0] < link[1]]
+            faults.delay(links, options.round_trip_ms)
+        if options.sync_ms:
+            faults.disk_slow("all", options.sync_ms)
 
 
 def line_of(title, rounds):
@@ -101,26 +128,24 @@ def line_of(title, rounds):
     return line
 
 
-def start_worker(stack):
-    command = [sys.executable, "-m", loads.__name__]
-    worker = stack.enter_context(
-        subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1
-        )
-    )
-    stack.callback(worker.kill)
-    return worker
+def start_workers(stack, python, number, options):
+    command = [python, "-P", "-c", WORKER, str(options.round_trip_ms)]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
+    workers = [stack.enter_context(subprocess.Popen(command, **pipes)) for _ in range(number)]
+    for worker in workers:
+        stack.callback(worker.kill)
+    return workers
+
+
+def ask(workers, lines):
+    for worker, line in zip(workers, lines, strict=True):
+        worker.stdin.write(line + "\n")
+    return sum(float(worker.stdout.readline()) for worker in workers)
 
 
 def ms_for_each(workers, order, seeds):
     """Return the elapsed time, divided by all that the workers have done in it."""
-
-    def ask(lines):
-        for worker, line in zip(workers, lines, strict=True):
-            worker.stdin.write(line + "\n")
-        return sum(int(worker.stdout.readline()) for worker in workers)
-
-    ask([json.dumps([*order, next(seeds)]) for _ in workers])
+    ask(workers, [json.dumps(["repeat_in_threads", *order, next(seeds)]) for _ in workers])
     began_ns = clock.now_ns()
-    done = ask(["start"] * len(workers))
+    done = ask(workers, ["start"] * len(workers))
     return (clock.now_ns() - began_ns) / 1e6 / done
