@@ -44,7 +44,7 @@ def patient(warnings):
 
 
 def in_pieces(content):
-    return (content[at : at + MIB] for at in range(0, len(content), MIB))
+    return lambda: (content[at : at + MIB] for at in range(0, len(content), MIB))
 
 
 @pytest.mark.slow
@@ -127,7 +127,7 @@ CALLS = {
     "exists": lambda bucket: bucket.exists("file"),
     "get": lambda bucket: list(bucket.get("file")),
     "put": lambda bucket: bucket.put("file", bytes(MIB)),
-    "put in parts": lambda bucket: bucket.put("file", [b"content"]),
+    "put in parts": lambda bucket: bucket.put("file", in_pieces(b"content")),
     "delete": lambda bucket: bucket.delete(["file"]),
 }
 
@@ -164,7 +164,7 @@ def test_a_part_may_outlast_the_timeout_while_s3_answers_but_not_forever(
         monkeypatch.setattr(s3, "SLOWEST_BYTES_PER_MS", s3.IN_FLIGHT_BYTES // 800)
     server.fault = slow
     with contextlib.nullcontext() if arrives else pytest.raises(StorageError, match="cannot write"):
-        open_destination(URL, timeout_ms=1_200).put("file", [b"content"])
+        open_destination(URL, timeout_ms=1_200).put("file", in_pieces(b"content"))
     assert bool(server.objects) == arrives
 
 
@@ -184,14 +184,11 @@ def test_a_bucket_with_object_lock_gets_checksums(server, size, form):
 
 
 @pytest.mark.slow
-def test_an_upload_whose_beginning_is_gone_is_not_repeated_without_it(server):
+def test_an_upload_that_is_refused_late_is_repeated_from_its_beginning(server):
     content, bucket = random.Random(1).randbytes(32 * MIB), open_destination(URL)
     server.fault = lambda request: (
         request.query.get("partNumber") == "6" and refuses_without_checksum(request)
     )
-    with pytest.raises(StorageError, match="cannot write"):
-        bucket.put("file", in_pieces(content))
-    assert not server.objects
     bucket.put("file", in_pieces(content))
     assert server.objects["prod/file"] == content
 
@@ -207,7 +204,7 @@ def test_an_error_of_the_content_ends_an_upload(server):
         raise StorageError("cannot read the backup")
 
     with pytest.raises(StorageError, match="cannot read the backup"):
-        open_destination(URL).put("file", unreadable())
+        open_destination(URL).put("file", unreadable)
     assert not server.objects
 
 

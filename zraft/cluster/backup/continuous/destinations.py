@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from zraft.cluster.backup.continuous.folder import Folder
+from zraft.cluster.backup.continuous.folder import Content, Folder
 from zraft.errors import ConfigError, ControlError
 from zraft.text import install_hint, is_url
 
@@ -29,7 +29,7 @@ class Destination(Protocol):
 
     name: str
 
-    def put(self, path: str, content: bytes | Iterable[bytes]) -> None:
+    def put(self, path: str, content: Content) -> None:
         """Store a file durably. It appears whole, or not at all."""
 
     def get(self, path: str) -> Iterator[bytes]:

@@ -1,7 +1,7 @@
 """A destination in the file system, such as a mounted share."""
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,6 +12,9 @@ from zraft.system.filesystem import replacing
 
 PIECE_BYTES = 1 << 20
 
+type Content = bytes | Callable[[], Iterable[bytes]]
+"""A small file, or a call that yields a large one in pieces, anew for each attempt."""
+
 
 class Folder:
     """A `Destination`. It never creates the folder: that may be on a share that is not mounted."""
@@ -21,12 +24,13 @@ class Folder:
         self._root = root
         self._is_mount = os.path.ismount(root)
 
-    def put(self, path: str, content: bytes | Iterable[bytes]) -> None:
+    def put(self, path: str, content: Content) -> None:
         """See `Destination`, and rule 15. The next put removes what a killed one has left."""
         self._require_root()
         target = self._root / path
+        pieces = [content] if isinstance(content, bytes) else content()
         with Scratch.within(self._root) as scratch, DiskStep("write", target):
-            write_file(scratch / target.name, [content] if isinstance(content, bytes) else content)
+            write_file(scratch / target.name, pieces)
             target.parent.mkdir(PRIVATE_DIRECTORY, exist_ok=True)
             (scratch / target.name).rename(target)
             sync_directory(OS_FILES, target.parent)

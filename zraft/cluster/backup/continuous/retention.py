@@ -2,11 +2,12 @@
 
 import errno
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import NamedTuple
 
 from zraft.cluster.backup.continuous.chains import Chain, ChainFile, chains_in
 from zraft.cluster.backup.continuous.destinations import Destination
+from zraft.cluster.backup.continuous.folder import Content
 from zraft.errors import StorageError
 
 # S3 has no standard error for it.
@@ -28,10 +29,10 @@ class Retention(NamedTuple):
     keep_ms: int  # 0: delete nothing
     on_event: Callable[[ChainDeleted | StorageError], None]
 
-    def put(self, file: ChainFile, content: Callable[[], bytes | Iterable[bytes]]) -> None:
+    def put(self, file: ChainFile, content: Content) -> None:
         """Store a file. If there is no room for it, delete expired chains and try once more."""
         try:
-            self.destination.put(file.path, content())
+            self.destination.put(file.path, content)
         except StorageError as error:
             if not (self.keep_ms and _lacks_room(error)):
                 raise
@@ -41,7 +42,7 @@ class Retention(NamedTuple):
                 raise error from error.__cause__
             if not self.prune(chains, file):
                 raise
-            self.destination.put(file.path, content())
+            self.destination.put(file.path, content)
 
     def prune(self, chains: list[Chain], new: ChainFile) -> bool:
         """Rule 13: delete up to two of these chains, and return whether that has made room."""

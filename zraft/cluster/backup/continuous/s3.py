@@ -18,7 +18,7 @@ from obstore.store import S3Store
 
 from zraft import clock
 from zraft.cluster.backup.continuous.background import Work, results_of
-from zraft.cluster.backup.continuous.folder import PIECE_BYTES
+from zraft.cluster.backup.continuous.folder import PIECE_BYTES, Content
 from zraft.cluster.backup.continuous.s3_errors import failure_of
 from zraft.errors import StorageError
 from zraft.inputs.units import format_ms
@@ -56,30 +56,29 @@ class Bucket:
         with self._errors("open"):
             self._store()
 
-    def put(self, path: str, content: bytes | Iterable[bytes]) -> None:
+    def put(self, path: str, content: Content) -> None:
         """See `Destination`. Pieces become a multipart upload, whose last call makes it appear."""
-        source = content if isinstance(content, bytes) else _Pieces(content)
         with self._errors("write", path):
             if not self._needs_checksums:
                 try:
-                    return self._upload(path, source)
+                    return self._upload(path, content)
                 except BaseError as error:
                     # Object Lock needs them. They are no default, as some providers refuse them.
                     self._needs_checksums = bool(re.search("(?i)content-md5", str(error)))
-                    if not self._needs_checksums or (isinstance(source, _Pieces) and source.spent):
+                    if not self._needs_checksums:
                         raise
-            return self._upload(path, source, checksum_algorithm="SHA256")
+            return self._upload(path, content, checksum_algorithm="SHA256")
 
-    def _upload(self, path: str, source: bytes | _Pieces, **config: str) -> None:
+    def _upload(self, path: str, content: Content, **config: str) -> None:
         """obstore shows nothing of a part's way. So it may be slow, while S3 answers a `HEAD`."""
         in_parts, in_flight, answered_ms = True, IN_FLIGHT_BYTES, 0
-        if isinstance(source, bytes):
-            in_parts, in_flight = False, min(len(source), IN_FLIGHT_BYTES)
+        if isinstance(content, bytes):
+            in_parts, in_flight = False, min(len(content), IN_FLIGHT_BYTES)
         store = self._store(IN_FLIGHT_BYTES // SLOWEST_BYTES_PER_MS, in_parts, **config)
 
         def send(deliver: Callable[[None], None]) -> None:
-            content = source if isinstance(source, bytes) else source.read(partial(deliver, None))
-            store.put(path, content, max_concurrency=PARTS_AT_ONCE)
+            body = content if isinstance(content, bytes) else _announced(content(), deliver)
+            store.put(path, body, max_concurrency=PARTS_AT_ONCE)
 
         def check(since_ms: int) -> None:
             nonlocal answered_ms
@@ -203,26 +202,11 @@ class Bucket:
             raise StorageError(what, why=why, try_=advice) from error
 
 
-class _Pieces:
-    """The content of an upload. It can be read again, unless S3 has already taken some parts."""
-
-    def __init__(self, pieces: Iterable[bytes]) -> None:
-        self._rest = iter(pieces)
-        self._first: list[bytes] = []
-        self.spent = False
-
-    def read(self, on_piece: Callable[[], None]) -> Iterator[bytes]:
-        yield from self._first
-        size_bytes = sum(map(len, self._first))
-        for piece in self._rest:
-            self.spent = size_bytes > 2 * IN_FLIGHT_BYTES
-            if self.spent:
-                self._first.clear()
-            else:
-                self._first.append(piece)
-            size_bytes += len(piece)
-            on_piece()
-            yield piece
+def _announced(pieces: Iterable[bytes], deliver: Callable[[None], None]) -> Iterator[bytes]:
+    """obstore takes the next piece once it has room for it, so each one means progress."""
+    for piece in pieces:
+        deliver(None)
+        yield piece
 
 
 def _new_store(

@@ -15,7 +15,7 @@ from zraft.cluster.backup.continuous.changes import (
     Round,
     Tip,
 )
-from zraft.cluster.backup.continuous.folder import PIECE_BYTES
+from zraft.cluster.backup.continuous.folder import PIECE_BYTES, Content
 from zraft.cluster.backup.continuous.records import encode_record
 from zraft.cluster.backup.continuous.retention import Retention
 from zraft.storage.files import DiskStep
@@ -66,14 +66,14 @@ class ChainWriter:
     def _store(self) -> None:
         if self._upload is not None:
             spool, tip = self._upload
-            self._retention.put(tip.file, lambda: _content(spool))
+            self._retention.put(tip.file, _content(spool))
             self.tip = tip
             self.close()
 
 
-def _content(spool: IO[bytes]) -> bytes | Iterator[bytes]:
+def _content(spool: IO[bytes]) -> Content:
     if spool.seek(0, os.SEEK_END) > SMALL_BYTES:
-        return pieces_of(spool)
+        return lambda: pieces_of(spool)
     spool.seek(0)
     return spool.read()
 
