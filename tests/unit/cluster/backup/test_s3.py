@@ -53,9 +53,10 @@ def in_pieces(content):
     [
         lambda request: request.refuse(503, "SlowDown"),
         lambda request: request.refuse(429, "TooManyRequests"),
+        lambda request: request.refuse(400, "RequestTimeout"),
         lambda request: True,
     ],
-    ids=["503", "429", "hangs up"],
+    ids=["503", "429", "400", "hangs up"],
 )
 def test_a_read_outlasts_a_bad_hour_and_warns_once_a_minute(server, time, fault):
     server.objects["prod/file"], warnings = b"content", []
@@ -144,6 +145,7 @@ def test_silence_ends_each_call_at_the_timeout_or_soon_after_a_stop(
     with pytest.raises(StorageError) as failure:
         CALLS[call](bucket)
     assert failure.value.why == "no progress for 150ms"
+    assert ("--timeout" in str(failure.value.try_)) != stops
 
 
 @pytest.mark.slow
@@ -166,6 +168,21 @@ def test_a_part_may_outlast_the_timeout_while_s3_answers_but_not_forever(
     with contextlib.nullcontext() if arrives else pytest.raises(StorageError, match="cannot write"):
         open_destination(URL, timeout_ms=1_200).put("file", in_pieces(b"content"))
     assert bool(server.objects) == arrives
+
+
+@pytest.mark.slow
+def test_a_part_that_fails_after_a_slow_way_is_sent_again(server):
+    def fails_late(request):
+        if [one for one in server.requests if one.command == "PUT"] != [request]:
+            return False
+        while sum(one.command == "HEAD" for one in server.requests) < 3:  # each half a timeout
+            if server.is_over.wait(0.01):
+                break
+        return request.refuse(500, "InternalError")
+
+    server.fault = fails_late
+    open_destination(URL, timeout_ms=1_200).put("file", in_pieces(b"content"))
+    assert server.objects == {"prod/file": b"content"}
 
 
 def refuses_without_checksum(request):

@@ -197,7 +197,9 @@ class Bucket:
         try:
             yield
         except (BaseError, OSError, ValueError) as error:
-            why, advice, _ = failure_of(error)
+            why, advice, kind = failure_of(error)
+            if kind == "passing" and self._should_stop():  # no timeout would have helped
+                advice = "the same command once S3 answers; until then, the copy gets no changes"
             what = f"cannot {action} {self.name}/{path}".rstrip("/")
             raise StorageError(what, why=why, try_=advice) from error
 
@@ -219,6 +221,7 @@ def _new_store(
     **config: Any,
 ) -> S3Store:
     retries = RETRIES_OF_A_PART if in_parts else RETRIES
+    longest = timedelta(milliseconds=silence_ms + sending_ms)  # obstore counts sending as waiting
     return S3Store(
         bucket,
         prefix=prefix or None,
@@ -227,10 +230,9 @@ def _new_store(
         client_options={
             "allow_http": True,  # only an endpoint that the user has named can have it
             "timeout": timedelta(days=1),  # it covers a whole download
-            # This only ends a request that was given up. It also covers the time of sending.
-            "read_timeout": timedelta(seconds=1, milliseconds=silence_ms + sending_ms),
+            "read_timeout": longest + timedelta(seconds=1),  # ends a request that was given up
         },
-        retry_config={"max_retries": retries, "retry_timeout": timedelta(milliseconds=silence_ms)},
+        retry_config={"max_retries": retries, "retry_timeout": longest},
         **config,
     )
 

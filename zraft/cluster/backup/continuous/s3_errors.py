@@ -38,6 +38,7 @@ def failure_of(error: Exception) -> Failure:
     else:
         why = words if status is None else f"{server} answered {status[1]}"
     is_busy = status is not None and re.fullmatch(r"408|429|5(?!01)\d\d", status[2])
-    if is_busy or "HTTP error: " in words or isinstance(error, TimeoutError):
+    is_late = isinstance(error, TimeoutError) or why.startswith("RequestTimeout:")  # AWS's is a 400
+    if is_busy or is_late or "HTTP error: " in words:
         return Failure(why, "the same command later, or with a longer --timeout", "passing")
     return Failure(why, "check the bucket, the key and its rights, AWS_REGION and AWS_ENDPOINT_URL")
