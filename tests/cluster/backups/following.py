@@ -56,7 +56,8 @@ class Driven:
 
     def __init__(self, spec, time):
         self.destination, self.events, self._time = spec.destination, [], time
-        self.follower = follow.Follower(spec, RecordingReporter(), self.events.append)
+        self.report = RecordingReporter()
+        self.follower = follow.Follower(spec, self.report, self.events.append)
 
     def round(self, after_ms=10_000):
         """Run a round. If it begins a full backup, also run the one that takes that over."""

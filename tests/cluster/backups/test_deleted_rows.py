@@ -50,3 +50,16 @@ def test_saved_followed_and_fetched_backups_lack_deleted_rows(tmp_path, monkeypa
             follower.round()
             assert follower.endings == []  # although the backup's blocks differ from the cluster's
         assert words_in(fetched(dest, tmp_path / "fetched").items) == {"kept", "late"}
+
+
+def test_each_way_warns_of_a_database_that_it_cannot_scrub(tmp_path, monkeypatch):
+    (dest := tmp_path / "copy").mkdir()
+    with live_cluster(1, settings=STEADY) as live, client_of(live) as client:
+        client.kv.put("sqlite/shop/b/00000000", "a block without a head")
+        zraft = InProcessShell(live)
+        with driven(live, dest, Clock(monkeypatch)) as follower:
+            (warning,) = follower.report.warnings
+        assert warning.startswith('the database "shop" is damaged, so the backup keeps')
+        for words in (["save"], ["fetch", str(dest)]):
+            done = zraft.run("backup", *words, str(tmp_path / words[0]))
+            assert warning in done.stderr.decode()

@@ -8,6 +8,7 @@
 
 `copy` and `save` leave out deleted values: the store's history, the sessions, and the remains in
 SQLite's pages (`fold`). `is_final` tells them that no records will follow, so they can erase more.
+They `warn` of each database whose damage prevents that.
 
 The node writes its log while this module reads it; `storage.inspection` explains why that is safe.
 If the log was compacted between the two reads, a newer snapshot has the entries: both are read
@@ -98,6 +99,7 @@ def copy_snapshot(
     index: int,
     is_final: bool = False,
     progress: Progress = _silent,
+    warn: Progress = _silent,
 ) -> Backup | None:
     """Write a member's newest snapshot as a backup; return None if it lacks the entry `index`.
 
@@ -121,7 +123,7 @@ def copy_snapshot(
             with kept_whole(source):  # a stream may be slow, and cannot begin again
                 read = partial(_checked_chunks, source, meta, progress)
                 meta, sections = _without_deleted(
-                    source, meta, origin, sections, read, is_final=is_final
+                    source, meta, origin, sections, read, is_final=is_final, warn=warn
                 )
                 recorded = _for_level(origin, level)
                 return write_backup(path, member.cluster_id, meta, recorded, sections)
@@ -145,6 +147,7 @@ def save_backup(
     skip: Collection[int] = (),
     is_final: bool = False,
     progress: Progress = _silent,
+    warn: Progress = _silent,
 ) -> Backup:
     """Write a backup of the state after entry `index`, from the member's disk in `directory`.
 
@@ -187,6 +190,7 @@ def save_backup(
             counted_sections(replica.snapshot(), "written", progress),
             lambda: zip(repeat(MACHINE), replica.machine.snapshot()),
             is_final=is_final,
+            warn=warn,
         )
         return write_backup(path, member.cluster_id, meta, origin, sections)
 
@@ -198,6 +202,7 @@ def rewrite_backup(
     *,
     snapshot: tuple[SnapshotMeta, Iterator[Section]] | None = None,
     is_final: bool = True,
+    warn: Progress = _silent,
 ) -> Backup:
     """Write a backup again, with later changes and without deleted values.
 
@@ -209,7 +214,14 @@ def rewrite_backup(
     read = partial(read_sections, backup)
     meta, sections = snapshot or (backup.meta, read())
     meta, sections = _without_deleted(
-        backup.path, meta, backup.origin, sections, read, changes=changes, is_final=is_final
+        backup.path,
+        meta,
+        backup.origin,
+        sections,
+        read,
+        changes=changes,
+        is_final=is_final,
+        warn=warn,
     )
     return write_backup(path, backup.cluster_id, meta, backup.origin, sections)
 
@@ -223,6 +235,7 @@ def _without_deleted(
     *,
     changes: Changes | None = None,
     is_final: bool,
+    warn: Progress,
 ) -> tuple[SnapshotMeta, Iterator[Section]]:
     """Return a snapshot as a backup has it. Raises CorruptLogError if it is damaged."""
     head = next(sections)
@@ -230,6 +243,8 @@ def _without_deleted(
     try:
         if _has_history(origin, level):
             fold = Fold(meta, read_store, changes, is_final=is_final)
+            for warning in fold.warnings:
+                warn(warning)
             meta, sections = fold.meta, fold.sections(sections)
         elif changes is not None:
             raise DecodeError("it has no store that records could change")

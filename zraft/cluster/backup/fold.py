@@ -58,6 +58,7 @@ class Fold:
         """
         self._changes = changes
         self._scrubber = Scrubber(lambda: self._new_rows(store_reader(read())), is_final=is_final)
+        self.warnings = self._scrubber.warnings
         self._log_time_ms = meta.log_time_ms
         self._store = store = StreamedStore()
         self._used_leases: set[int] = set()

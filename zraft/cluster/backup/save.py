@@ -114,7 +114,13 @@ def _write(view: ClusterView, spec: SaveSpec, report: Reporter) -> Backup:
         failure = error
     with disk_of(view, node, "everything" if failure else "snapshots") as directory:
         if backup := copy_snapshot(
-            directory, path, origin, index=index, is_final=spec.is_final, progress=progress
+            directory,
+            path,
+            origin,
+            index=index,
+            is_final=spec.is_final,
+            progress=progress,
+            warn=report.warning,
         ):
             return backup
         is_remote = view.file.member(node) is None
@@ -136,4 +142,5 @@ def _write(view: ClusterView, spec: SaveSpec, report: Reporter) -> Backup:
             writing=True,
             is_final=spec.is_final,
             progress=progress,
+            warn=report.warning,
         )

@@ -16,7 +16,6 @@ import re
 import struct
 import zlib
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from heapq import merge
 from itertools import dropwhile, groupby, takewhile
 from operator import itemgetter
@@ -41,9 +40,16 @@ class Scrubber:
     def __init__(self, rows: Callable[[], Iterable[Row]], *, is_final: bool) -> None:
         """Read the rows, which are in order. `is_final` means that no records follow."""
         self._databases: dict[bytes, _Database] = {}
+        self.warnings: list[str] = []
+        """One for each database that stays as it is."""
         for prefix, items in groupby(_items(rows()), itemgetter(0)):
-            with suppress(Damaged):
+            try:
                 self._databases[prefix] = _Database(prefix, items, rows, is_final)
+            except Damaged as error:
+                name = prefix[len(_ROOT) : -1].decode(errors="replace")
+                self.warnings.append(
+                    f'the database "{name}" is damaged, so the backup keeps deleted rows: {error}'
+                )
 
     def scrubbed(self, row: Row) -> Row:
         """Return a row as a backup has it: the same object if it has nothing to erase."""
@@ -87,7 +93,7 @@ class _Database:
             raise Damaged("the head does not fit the blocks")
         version, self._state, self._size = _HEAD.unpack(head[1])
         if version != _FORMAT or self._state > _OVERLAY:
-            raise Damaged("the format is unknown")
+            raise Damaged("its head has an unknown format, perhaps of a newer zraft")
         if self._state == _OVERLAY:
             old = (one for one in _blocks(rows(), prefix, b"b") if one[0] not in self._staged)
             self._unused = UnusedBytes(_file(merge(old, _blocks(rows(), prefix, b"bn"))))

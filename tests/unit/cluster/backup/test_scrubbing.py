@@ -38,7 +38,9 @@ def rows_in(sections):
 
 
 def folded(sections, changes=None, *, is_final):
-    return [*Fold(META, lambda: sections, changes, is_final=is_final).sections(sections)]
+    fold = Fold(META, lambda: sections, changes, is_final=is_final)
+    assert fold.warnings == []
+    return [*fold.sections(sections)]
 
 
 def changes_between(earlier, later):
@@ -230,3 +232,6 @@ def test_a_damaged_database_stays_as_it_is_and_others_are_scrubbed(site, damage)
     rows = sorted(filter(None, (by_key | DAMAGE[damage](by_key)).values()))
     scrubber = Scrubber(lambda: rows, is_final=True)
     assert {row[0].split(b"/")[1] for row in rows if scrubber.scrubbed(row) != row} == {b"other"}
+    assert [warning.split(",")[0] for warning in scrubber.warnings] == [
+        'the database "db" is damaged'
+    ]

@@ -133,6 +133,7 @@ class Assembly:
             None if self._last == self._files[0] else self._changes,
             snapshot=None if self._rights is None else with_rights(backup, self._rights),
             is_final=is_final,
+            warn=self._report.warning,
         ).path
 
     def _keep(self, backup: Backup) -> None:

@@ -39,6 +39,7 @@ def recover(
             skip=plan.spec.skip,
             is_final=True,
             progress=report.progress,
+            warn=report.warning,
         )
     try:
         # Only now: the settings may import a namesake of the module that had to replay the log.
