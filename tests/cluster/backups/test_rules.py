@@ -677,7 +677,9 @@ def test_rule_12_a_cluster_that_replaced_the_lost_one_is_not_fetched_unasked(des
         Cluster.up(UpSpec(name=live.cluster.name, nodes=1, settings=STEADY), live.environ)
         live.disconnect()
         live.cluster = Cluster.open(live.cluster.name, live.environ)
+        assert copy.report.warnings == []
         assert copy.round().cluster_id != copy.first.cluster_id
+        assert "also has backups of another cluster" in copy.report.warnings[0]
         live.cluster.close()
     with pytest.raises(Conflict, match=f"--chain {copy.first.chain}"):
         fetch(dest)

@@ -103,6 +103,11 @@ class FullBackup:
             backup, _ = write_cluster_backup(reader.view, on_follower(reader.view, save), self)
             store, self.size_bytes = saved_store(backup), backup.meta.size_bytes
             file = first_file(backup.cluster_id, as_of_ms, 0 if store is None else store.revision)
+            if any(one.last.cluster_id != file.cluster_id for one in self._earlier):  # rule 12
+                self.warning(
+                    f"{self._retention.destination.name} also has backups of another cluster;"
+                    " if that one is lost, fetch it with --chain; give each cluster its own folder"
+                )
             tip = Tip(file, backup.meta.index, begun_ms, check)
             if not self._full_only:
                 tip = followed(tip, backup)
