@@ -43,7 +43,7 @@ which stop the node with exit code 70.
 import contextlib
 import os
 from collections.abc import Iterable, Sequence
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from zraft._pickling import PicklableError
 from zraft.advice import Advisor, Text, suggest
@@ -112,11 +112,6 @@ class ZraftError(PicklableError):
         error = ZraftError(what, why=why, try_=try_)
         error.render_advice(self.__advisor__)
         return error
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # A process with the last release may unpickle it, and lacks the classes of advice.
-        *made, state = super().__reduce__()
-        return *made, {key: one for key, one in state.items() if not key.startswith("__advi")}
 
     def __str__(self) -> str:
         parts = [self.what]

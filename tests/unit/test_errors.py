@@ -63,7 +63,4 @@ def test_every_error_survives_pickle_and_copy():
         error.add_note("a note")
         for again in (pickle.loads(pickle.dumps(error)), copy.copy(error)):  # noqa: S301
             assert (type(again), again.args, str(again)) == (kind, error.args, str(error))
-            # A copy has its advice as the text in `try_`.
-            assert vars(again) == {
-                key: one for key, one in vars(error).items() if key != "__advice__"
-            }
+            assert vars(again) == vars(error)

@@ -20,8 +20,7 @@ from zraft.errors import ControlError, DecodeError, VersionError
 from zraft.faults.links import Delivery, LinkFault
 from zraft.protocol.node import FaultKind, FaultRule, FaultSpec
 
-# The numbers of `zraft.protocol.wire`. A running supervisor of the last release imports this module
-# after an upgrade, and its own messages do not fit the new `wire`.
+# The numbers of `zraft.protocol.wire`, which the supervisor does not import.
 MESSAGE_KINDS: Final = {
     "append": 3,
     "append-reply": 4,

@@ -466,7 +466,7 @@ class LoggedClass(msgspec.Struct, frozen=True):
     commands: dict[str, int]
     schema: bytes
     name: str
-    layouts: dict[str, bool] = {}  # see `ObjectMachine.layouts`; 0.14.0 sends none
+    layouts: dict[str, bool] = {}  # see `ObjectMachine.layouts`
     methods: list[str] = []  # that the node has loaded; 0.15.0 sends none
 
 

@@ -610,9 +610,19 @@ class JoinOffer(msgspec.Struct, tag="join-offer", frozen=True, kw_only=True):
     base: list[tuple[str, int]]
     settings: dict[str, dict[str, int | bool | str]]
     known: KnownMembers
-    etcd: dict[str, int | bool | str] = {}  # the last release sends these three apart
+    etcd: dict[str, int | bool | str] = {}  # 0.15.0 reads these three only apart from `settings`
     replication: dict[str, int | bool | str] = {}  # its keys above format 1
     newest: dict[str, dict[str, int | bool | str]] = {}  # those of other sections
+
+    def all_settings(self) -> dict[str, dict[str, int | bool | str]]:
+        """Return the settings, in whichever of the four fields they came."""
+        merged: dict[str, dict[str, int | bool | str]] = {}
+        apart = {"etcd": self.etcd, "replication": self.replication}
+        for sections in (self.settings, self.newest, apart):
+            for name, values in sections.items():
+                if values:
+                    merged.setdefault(name, {}).update(values)
+        return merged
 
 
 class FileEntry(msgspec.Struct, frozen=True, array_like=True):

@@ -3,6 +3,7 @@
 import os
 import sys
 
+import msgspec
 import pytest
 
 import zraft
@@ -62,18 +63,30 @@ def test_a_mistake_is_explained_before_anything_starts(elsewhere, arguments, sai
         zraft.start(**arguments)
 
 
-def test_a_host_finds_the_classes_in_its_own_directory_or_does_not_join(elsewhere):
+@pytest.mark.parametrize("field", ["newest", "settings"])
+def test_a_host_finds_the_classes_in_its_own_directory_or_does_not_join(elsewhere, field):
     def offer(names):
-        settings = {"machine": {"directory": "/of/the/inviter"}}
-        newest = {"machine": {"objects": names}}
-        return JoinOffer(
-            name="c", cluster_id="", base=[], settings=settings, known=None, newest=newest
-        )
+        fields = {"settings": {"machine": {"directory": "/of/the/inviter"}}, "newest": {}}
+        fields[field].setdefault("machine", {})["objects"] = names
+        return JoinOffer(name="c", cluster_id="", base=[], known=None, **fields)
 
-    own = _with_own_objects(offer("moved_shop:Shop")).newest["machine"]
+    own = _with_own_objects(offer("moved_shop:Shop")).settings["machine"]
     assert own == {"objects": "moved_shop:Shop", "directory": elsewhere}
     with pytest.raises(ConfigError, match="there is no module no_shop"):
         _with_own_objects(offer("no_shop:Shop"))
+
+
+def test_an_offer_means_the_same_with_its_settings_in_one_field_or_in_four():
+    one = {"etcd": {"listen": "a:1"}, "replication": {"x": 1, "thrifty": True}, "metrics": {"y": 2}}
+    whole = JoinOffer(name="c", cluster_id="", base=[], known=None, settings=one)
+    split = msgspec.structs.replace(
+        whole,
+        settings={"replication": {"x": 1}},
+        etcd={"listen": "a:1"},
+        replication={"thrifty": True},
+        newest={"metrics": {"y": 2}},
+    )
+    assert _with_own_objects(split) == _with_own_objects(whole) == whole
 
 
 class Order:

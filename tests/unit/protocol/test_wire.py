@@ -200,13 +200,12 @@ def test_term_starts_follow_the_fields_of_0_6_0():
             decode(pack([*unpack(encode(old)), wrong]))
 
 
-def test_a_digest_report_of_0_14_0_has_no_vote_and_is_settled_alone():
+def test_a_digest_report_may_carry_a_vote_and_a_commit():
     (old,) = (message for message in EXAMPLES if type(message) is DigestReport)
     old = old._replace(needed_versions=(("Till", 2),))
     new = old._replace(vote_index=9, vote_digest=6, promise_index=9, settles_alone=False)
     new = new._replace(commit=(9, old.term, 9, 2))
     assert decode(encode(new)) == new
-    assert decode(pack(unpack(encode(new))[:-5])) == old
     for commit in [9, old.term + 1, 9, 2], [9]:
         with pytest.raises(DecodeError):
             decode(encode(new._replace(commit=commit)))

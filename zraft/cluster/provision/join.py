@@ -509,12 +509,8 @@ class JoinOperation:
             key=keys.public.hex(),
             birth=[(one, f"{number:016x}") for one, number in offer.base],
         )
-        if offer.replication:
-            file.settings.setdefault("replication", {}).update(offer.replication)
-        for section, values in offer.newest.items():
-            file.settings.setdefault(section, {}).update(values)
-        if offer.etcd:
-            file.settings["etcd"] = settings_for_host(offer.etcd, file)
+        if "etcd" in file.settings:
+            file.settings["etcd"] = settings_for_host(file.settings["etcd"], file)
         with DiskStep("write", directory):
             replace_file(OS_FILES, directory / KNOWN_FILE, msgspec.json.encode(offer.known))
             update_cached_ips(directory, {n: [at] for n, at in self._ips.items() if is_hostname(n)})
@@ -597,12 +593,15 @@ class JoinOperation:
 
 
 def _with_own_objects(offer: JoinOffer) -> JoinOffer:
-    """Find the cluster's classes on this host, before it becomes a member. Raises ConfigError."""
-    if not (names := offer.newest.get("machine", {}).get("objects")):
-        return offer
-    from zraft.machine.object_settings import found_here
+    """Return an offer with all settings in one field, and the classes as this host finds them.
 
-    directory = offer.settings["machine"]["directory"]
-    found = found_here(Machine(directory=str(directory), objects=str(names)))
-    own = {**offer.newest["machine"], "directory": found.directory}
-    return msgspec.structs.replace(offer, newest={**offer.newest, "machine": own})
+    Raises ConfigError, before the host becomes a member.
+    """
+    settings = offer.all_settings()
+    machine = settings.get("machine", {})
+    if names := machine.get("objects"):
+        from zraft.machine.object_settings import found_here
+
+        found = found_here(Machine(directory=str(machine["directory"]), objects=str(names)))
+        machine["directory"] = found.directory
+    return msgspec.structs.replace(offer, settings=settings, etcd={}, replication={}, newest={})

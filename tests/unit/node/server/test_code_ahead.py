@@ -18,7 +18,6 @@ from zraft.machine.objects.classes import newest_methods
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.node.server.user_code.forced_compaction import ForcedCompaction
 from zraft.node.server.user_code.gate import START_MS
-from zraft.node.server.user_code.verification.reports import Reports
 from zraft.protocol.client import Code, Consistency, Flag
 from zraft.protocol.entries import pack
 from zraft.protocol.watched_queries import QueryNews, WatchedQuery, decode_query_news
@@ -154,25 +153,6 @@ def test_an_acknowledged_command_that_is_older_than_the_records_is_not_refused(n
     assert (nodes.totals(), nodes.exits) == ({1: 7, 2: 7, 3: 7}, {})
 
 
-def test_nor_is_one_that_a_leader_of_0_14_0_has_acknowledged_without_votes(nodes, monkeypatch):
-    def as_in_0_14_0(*arguments):
-        made = report(*arguments)
-        return made._replace(settles_alone=made.src == 1)
-
-    report = Reports._report
-    with monkeypatch.context() as patch:
-        patch.setattr(Reports, "_report", as_in_0_14_0)
-        assert nodes.pay_unannounced() == 7
-    nodes.down.add(1)
-    nodes.lose_records(2, 3)
-    nodes.install(migration("DELETE FROM paid WHERE amount < 0"))
-    nodes.start(2, 3)
-    nodes.run_for(START_MS + 2000)
-    nodes.start(1)
-    nodes.run_for(START_MS + 2000)
-    assert (nodes.totals(), nodes.exits) == ({1: 7, 2: 7, 3: 7}, {})
-
-
 @pytest.mark.parametrize("hosts", [(1, 2, 3), (1,)], ids=["all", "leader"])
 def test_after_a_power_cut_an_acknowledged_command_waits_for_the_old_code(nodes, hosts):
     assert nodes.pay_unannounced() == 7
@@ -211,23 +191,6 @@ def test_a_reboot_after_a_clean_stop_is_no_power_cut(nodes):
     nodes.start(1, 2)
     nodes.run_for(8000)
     assert (nodes.exits, bool(nodes._record_file(1).refused)) == ({}, True)
-
-
-def test_commands_are_refused_again_once_the_last_node_is_upgraded(nodes):
-    last = nodes.verifier(1).reports.by_member[3].report
-    old = last._replace(number=last.number + 1, settles_alone=True)
-    nodes.first.on_message(old, now_ms=nodes.now_ms)
-    nodes.kill_and_start(3)
-    nodes.down |= {2, 3}
-    nodes.send("pay", 4)
-    nodes.run_for(10)
-    nodes.install(*CENTS)
-    nodes.start(1, 2)
-    nodes.run_for(3000)
-    nodes.start(3)
-    nodes.run_for(START_MS + 2000)
-    assert (nodes.totals(), nodes.exits) == ({1: 5, 2: 5, 3: 5}, {})
-    assert nodes._record_file(1).refused
 
 
 def test_a_refusal_of_a_command_in_the_log_survives_a_kill(nodes, monkeypatch):

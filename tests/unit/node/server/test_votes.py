@@ -405,23 +405,6 @@ def test_a_majority_that_is_bound_to_the_result_of_a_minority_lets_it_lead():
         assert {*nodes.totals().values()} == {13}
 
 
-@pytest.mark.parametrize("has_diverged", [False, True])
-def test_a_leader_gives_way_to_a_follower_of_0_14_0_only_if_their_past_is_equal(
-    nodes, has_diverged
-):
-    nodes.passes = lambda report: report.settles_alone
-    nodes.send("pay", 1)
-    nodes.run_for(200)
-    index, history = nodes.first.applied_index, nodes.first.replica.history
-    last = next(report for report in reversed(nodes.lost) if (report.src, report.dst) == (3, 1))
-    digests = [history.at(index - 1) ^ has_diverged, 7]
-    old = last._replace(claim_index=index, claim_digest=7, settled_index=index, settles_alone=True)
-    old = old._replace(first_index=index - 1, digests=digests, vote_index=0, vote_digest=0)
-    nodes.first.on_message(old, now_ms=nodes.now_ms)
-    nodes.run_for(2000)
-    assert (1 in nodes.gave_way) != has_diverged
-
-
 # Changes of members
 
 
@@ -460,19 +443,19 @@ def test_a_leader_does_not_wait_to_hand_over_to_a_voter_that_leaves(events):
         assert nodes.totals() == {1: 17, 2: 17}
 
 
-def test_the_proposal_of_a_short_command_carries_the_commit_unless_its_receiver_is_old(nodes):
+def test_the_proposal_of_a_short_command_carries_the_commit(nodes):
     def lose_nothing(report):
         reports.append(report)
         return True
 
     nodes.call("pay", 1)
-    old, reports = nodes.verifier(1).reports.by_member[3], []
-    old.report = old.report._replace(settles_alone=True, number=2**40)
+    reports = []
     nodes.passes = lose_nothing
     nodes.servers[1]._wants_followers_to_apply = lambda: False  # as in a burst
     request = nodes.send("pay", 1)
     nodes.settle()  # no time passes, so no heartbeat announces the commit
-    assert {report.dst for report in reports if report.commit} == {2}
+    assert {report.dst for report in reports if report.commit} == {2, 3}
+    assert not any(report.settles_alone for report in reports)  # 0.15.0 reads that
     assert (nodes.result("pay", request), nodes.totals()) == (15, {1: 15, 2: 15, 3: 15})
 
 

@@ -2,7 +2,7 @@
 
 An entry has only one claim, so a node whose digest differs has to give way. It first waits a moment
 for the digests before that claim, which show the command. It waits a second if the claim may be
-wrong itself: a follower of 0.14.0 settles alone, and so does any member for the store's entries.
+wrong itself: a follower settles the store's entries without a quorum.
 """
 
 from typing import NamedTuple
@@ -67,10 +67,7 @@ class Claims:
             report = peer.report
             if report.claim_index <= settled_index:
                 continue
-            is_certain = member == st.leader_id or not report.settles_alone
-            if not is_certain and 0 < compare(report, self._history)[1] <= settled_index:
-                continue  # its state would also replace results that are settled here
-            found = [(Claim(report.claim_index, report.claim_digest), is_certain)]
+            found = [(Claim(report.claim_index, report.claim_digest), True)]
             if report.first_index <= report.settled_index:  # it has answered a question
                 last = report.first_index + len(report.digests) - 1
                 index = min(last, report.settled_index, self._history.last_index)

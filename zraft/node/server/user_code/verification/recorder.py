@@ -54,8 +54,6 @@ class Recorder:
             file.lost_index = st.log.last_index
         self.lost_index, file.boot_id = file.lost_index, boot_id
         """Up to this entry, a power cut may have taken the record of such a result."""
-        self.is_beside_old = False
-        """Whether a peer runs a release that acknowledges results without votes."""
         self._replace()
 
     @property
@@ -82,13 +80,6 @@ class Recorder:
         """Call this before they are applied, so that a replay refuses them too."""
         self._file.refused = indices
         self._replace()
-
-    def note_peers(self, *, is_beside_old: bool, last_index: int) -> None:
-        """Let the next process trust this record only for entries that no such peer has led."""
-        if is_beside_old != self.is_beside_old:
-            self.is_beside_old = is_beside_old
-            self._file.unrecorded_index = None if is_beside_old else last_index
-            self._replace()
 
     def write(self, verified: VerifiedDigest) -> None:
         """Record a later entry, which a quorum has recorded already."""

@@ -237,7 +237,6 @@ class Reports:
         offset = history.first_index
         first = max(first, last - 2 * WINDOW, offset)
         knows_me = peer is not None and peer.report.dst_incarnation == self._incarnation
-        reads_commit = peer is not None and not peer.report.settles_alone  # 0.14.0 does not
         self._number += 1
         fields = (
             st.me,
@@ -265,7 +264,7 @@ class Reports:
             vote.digest,
             last if member in promisers and last == position.last_index else 0,
             False,
-            _take_commit(notifications, member, st.durable.term) if reads_commit else (),
+            _take_commit(notifications, member, st.durable.term) if peer is not None else (),
         )
         return new_record(DigestReport, fields)
 

@@ -238,9 +238,6 @@ class ResultVerifier:
         if self.is_starting and self.reports.current(report.src) is None:
             self._start_index = max(self._start_index, report.claim_index)
         self.reports.take(report, now_ms)
-        if report.settles_alone or self._recorder.is_beside_old:
-            is_old = any(peer.report.settles_alone for peer in self.reports.by_member.values())
-            self._recorder.note_peers(is_beside_old=is_old, last_index=self._st.log.last_index)
         if report.promise_index > self.settled_index:
             self._votes.promise(report)
         if self._call_index or self._promised_index:
