@@ -10,6 +10,7 @@ from zraft.faults.calls.call import LeasedKey, ProgramCall
 from zraft.faults.calls.store import is_timer
 from zraft.machine.base import CommandError
 from zraft.machine.kv import commands, results
+from zraft.machine.kv.describe import OPERATIONS
 from zraft.machine.objects.addressed import Addressed, decode_addressed, is_addressed
 from zraft.machine.objects.calls import decode_call
 from zraft.protocol.client import Code, Consistency, Reply, Request
@@ -19,23 +20,6 @@ from zraft.protocol.wire import decode_part
 Operation = commands.Command | commands.Query | Addressed | None
 """What a request asks of the store or of a class beside it; None for another state machine."""
 
-_NAMES: dict[type, str] = {
-    commands.Put: "put",
-    commands.Set: "put",
-    commands.Delete: "delete",
-    commands.Cas: "cas",
-    commands.Incr: "incr",
-    commands.Txn: "txn",
-    commands.Compact: "compact",
-    commands.Grant: "grant",
-    commands.Revoke: "revoke",
-    commands.Renew: "keepalive",
-    commands.Get: "get",
-    commands.Range: "range",
-    commands.LeaseQuery: "timetolive",
-    commands.ListLeases: "leases",
-    commands.Watch: "watch",
-}
 _ERRORS = {int(code): code.name.lower().replace("_", " ") for code in Code}
 
 
@@ -58,7 +42,10 @@ def operation_of(request: Request) -> Operation:
 def describe_request(request: Request, operation: Operation) -> ProgramCall:
     """Return the call that a request begins."""
     is_write = request.consistency == Consistency.WRITE
-    name = _NAMES.get(type(operation), "command" if is_write else "query")
+    if operation is None or isinstance(operation, Addressed):
+        name = "command" if is_write else "query"
+    else:
+        name = OPERATIONS[type(operation)].call
     call = ProgramCall(
         api="zraft", client=client_of(request.request_id), name=name, is_write=is_write
     )

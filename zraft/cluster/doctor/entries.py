@@ -5,7 +5,7 @@ length and first bytes. An entry that does not decode is shown as such, because 
 log when something is wrong.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -16,37 +16,14 @@ from zraft.inputs.units import format_ms
 from zraft.machine.authorized_keys import AddKey, RevokeKey, UseInvitation, decode_key_change
 from zraft.machine.base import CommandError
 from zraft.machine.holds import decode_hold_change
-from zraft.machine.kv.commands import (
-    Advance,
-    Cas,
-    Compact,
-    Delete,
-    DeleteAll,
-    DeleteRange,
-    Expire,
-    Get,
-    Grant,
-    Incr,
-    Operation,
-    Put,
-    Raise,
-    Range,
-    Renew,
-    Revoke,
-    Set,
-    SetBounds,
-    Take,
-    Txn,
-    decode_command,
-)
+from zraft.machine.kv.commands import decode_command
+from zraft.machine.kv.describe import show, show_bytes, text_of
 from zraft.machine.levels import decode_class_version, decode_level
 from zraft.machine.objects.calls import describe_call
 from zraft.machine.rights.messages import decode_change
 from zraft.machine.session_ops import SessionOp, decode_op
 from zraft.protocol.entries import Entry, decode_configuration, decode_entry
-from zraft.text import escape_controls
 
-VALUE_CHARACTERS = 32
 KEY_DIGITS = 8
 Names = Mapping[int, str]
 """Member id → name."""
@@ -195,95 +172,5 @@ def describe_command(body: bytes) -> str:
     try:
         command = decode_command(body)
     except CommandError:
-        return describe_call(body) or _bytes(body)
-    match command:
-        case Put() | Set() | Delete():
-            return _operation(command)
-        case Cas():
-            expect = "absent" if command.expect is None else show(command.expect)
-            return f"cas {show(command.key)} {expect} → {show(command.value)}"
-        case Incr():
-            return f"incr {show(command.key)} by {command.by}"
-        case Txn():
-            return _transaction(command)
-        case Grant():
-            return f"grant a lease for {format_ms(command.ttl_ms)}"
-        case Revoke():
-            return f"revoke lease {command.lease:x}"
-        case Renew() | Expire():
-            leases = " ".join(f"{lease:x}" for lease in command.leases[:3])
-            more = "…" if len(command.leases) > 3 else ""
-            return f"{type(command).__name__.lower()} {leases}{more}"
-        case Compact():
-            return f"compact to revision {command.revision}"
-        case Advance(by):
-            return f"skip {by} revisions after a restore"
-        case Raise():
-            return f"raise the revision to {command.revision}"
-        case SetBounds(bounds):
-            return (
-                f"keep {bounds.revisions} revisions, {format_ms(bounds.age_ms)}, "
-                f"{bounds.history_bytes} bytes of history; {bounds.max_bytes} bytes in all"
-                + "".join(f"; {most} operations in a branch" for most in bounds.recorded[4:])
-            )
-
-
-def _transaction(command: Txn) -> str:
-    parts = [f"txn if {len(command.compares)} hold" if command.compares else "txn"]
-    parts.append("then " + (_operations(command.then) or "nothing"))
-    if command.otherwise:
-        parts.append("else " + _operations(command.otherwise))
-    return " ".join(parts)
-
-
-def _operations(operations: Sequence[Operation]) -> str:
-    text = "; ".join(_operation(operation) for operation in operations[:3])
-    more = len(operations) - 3
-    return f"{text}; and {more} more" if more > 0 else text
-
-
-def _operation(operation: Operation) -> str:
-    match operation:
-        case Put():
-            return f"put {show(operation.key)}={show(operation.value)}"
-        case Set():
-            value = "(kept)" if operation.value is None else show(operation.value)
-            lease = f" with lease {operation.lease:x}" if operation.lease else ""
-            return f"put {show(operation.key)}={value}{lease}"
-        case Take():
-            return f"take {_range(operation.start, operation.end)}"
-        case Txn():
-            return f"({_transaction(operation)})"
-        case Delete():
-            return f"delete {show(operation.key)}"
-        case Get():
-            return f"get {show(operation.key)}"
-        case DeleteRange() | DeleteAll():
-            return f"delete {_range(operation.start, operation.end)}"
-        case Range():
-            return f"range {_range(operation.start, operation.end)}"
-
-
-def _range(start: bytes, end: bytes | None) -> str:
-    if end is None:
-        return show(start)
-    return f"[{show(start)}, {show(end) if end else 'end'})"
-
-
-def show(data: bytes) -> str:
-    """Return bytes as text if possible, cut to fit into a line."""
-    try:
-        text = data.decode()
-    except UnicodeDecodeError:
-        return _bytes(data)
-    if escape_controls(text) != text:
-        return _bytes(data)
-    if len(text) > VALUE_CHARACTERS:
-        return f"{text[:VALUE_CHARACTERS]}… ({len(data)} bytes)"
-    return text or '""'
-
-
-def _bytes(data: bytes) -> str:
-    shown = data[: VALUE_CHARACTERS // 2].hex()
-    more = "…" if len(data) > VALUE_CHARACTERS // 2 else ""
-    return f"0x{shown}{more} ({len(data)} bytes)"
+        return describe_call(body) or show_bytes(body)
+    return text_of(command)

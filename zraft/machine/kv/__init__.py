@@ -19,7 +19,7 @@ quota       the size limit, `store.max_bytes`
 snapshot    the snapshot format, and copy-on-write views
 sharing     what a restore reuses of the state that it replaces
 streamed    a snapshot of items that come from elsewhere
-describe    short labels for log entries
+describe    the name, label and text of each operation
 """
 
 from typing import TYPE_CHECKING

@@ -10,10 +10,11 @@ from tests.support.data_directories import DiskCluster, append, make_cluster, no
 from tests.support.snapshot_files import take
 from zraft.cli.commands.node.inspect import parse_range
 from zraft.cli.main import main
-from zraft.cluster.doctor.entries import describe_command, describe_entry, show
+from zraft.cluster.doctor.entries import describe_command, describe_entry
 from zraft.core.model import Configuration, EntryType, MemberInfo, SnapshotMeta
 from zraft.errors import ControlError
 from zraft.machine.kv.commands import Compare, Delete, Put, Relation, Target, Txn, encode_txn
+from zraft.machine.kv.describe import show
 from zraft.protocol.entries import encode_configuration, pack
 from zraft.storage.directory import SNAPSHOT_DIRECTORY
 from zraft.storage.snapshots.store import SnapshotStore
