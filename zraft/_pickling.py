@@ -1,5 +1,7 @@
 """The base class of exceptions with constructors of their own."""
 
+__lazy_modules__ = ["typing"]  # only annotations need it, and it would slow `import zraft`
+
 import copyreg
 from typing import Any
 

@@ -40,6 +40,8 @@ command line can print them separately. Broken invariants are not in this tree: 
 which stop the node with exit code 70.
 """
 
+__lazy_modules__ = ["typing"]  # only annotations need it, and it would slow `import zraft`
+
 import contextlib
 import os
 from collections.abc import Iterable, Sequence

@@ -8,7 +8,8 @@
         zraft_cluster.assert_linearizable()
 
 pytest imports this module in every run of every project that has zraft installed. So it imports
-nothing of zraft before a test uses the fixture.
+nothing of zraft before a test uses the fixture. `lazy import` would not do, because pytest reads
+every attribute of a plugin.
 """
 
 from __future__ import annotations

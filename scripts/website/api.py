@@ -119,12 +119,13 @@ CONSTRUCTED = {"zraft.Client", "zraft.AsyncClient", "zraft.CommandError"}
 SQLITE_ABOUT = (
     "The interface of `sqlite3`, for a database in the cluster ([guide](../build/sqlite.md))."
 )
+PUBLIC_NAMES: list[str] = vars(zraft)["__all__"]
 
 
 def public_paths() -> list[str]:
     """Return the import path of each class and function of the reference."""
-    paths = [f"zraft.{name}" for name in zraft.__all__]
-    paths += [f"{control.__name__}.{name}" for name in control.__all__ if name not in zraft.__all__]
+    paths = [f"zraft.{name}" for name in PUBLIC_NAMES]
+    paths += [f"{control.__name__}.{name}" for name in control.__all__ if name not in PUBLIC_NAMES]
     paths.append("zraft.checked.CheckedCluster")
     return [
         path
@@ -185,8 +186,8 @@ def _sqlite_page() -> str:
 
 
 def _module_of(path: str) -> str:
-    """Return the module that defines a name. A type alias does not know its own."""
-    return zraft._LAZY.get(path.removeprefix("zraft.")) or pkgutil.resolve_name(path).__module__
+    """Return the module that defines a name."""
+    return str(pkgutil.resolve_name(path).__module__)
 
 
 def _name_of(path: str) -> str:

@@ -6,6 +6,7 @@
 Python comes with Pyodide, from npm. The folder `pyodide` pins it by checksums, and it is
 fetched once, into build/pyodide. The core is the checkout's: every module that it imports,
 unchanged. Pyodide has no release with Python 3.15 yet, so those modules must also run on 3.14.
+Only `zraft/__init__.py` is changed: it loses its lazy imports, which the core does not use.
 """
 
 import argparse
@@ -19,7 +20,7 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NoReturn
@@ -38,6 +39,7 @@ PAGE = ROOT / "zraft" / "web" / "page"
 LESSONS = ROOT / "zraft" / "lab" / "lessons"
 CONCEPTS = ROOT / "docs/learn/concepts"
 LINK = re.compile(r'<a href="[^"]*">(.*?)</a>')
+LAZY_IMPORT = re.compile(rb"(?m)^lazy (import|from) .*\n")
 PINS = Path(__file__).with_name("pyodide")
 FETCHED = ROOT / "build" / "pyodide"
 PYODIDE = "pyodide.mjs pyodide.asm.mjs pyodide.asm.wasm python_stdlib.zip pyodide-lock.json".split()
@@ -100,8 +102,8 @@ def build(site: Path) -> None:
         for page in sorted({lesson["page"] for lesson in course()}):
             (new / "concepts" / f"{page}.html").write_text(concept(page))
         with zipfile.ZipFile(new / "core.zip", "w", zipfile.ZIP_DEFLATED) as archive:
-            for path in core():
-                archive.write(path, path.relative_to(ROOT))
+            for name, content in core().items():
+                archive.writestr(name, content)
             for wheel in sorted((FETCHED / "wheels").iterdir()):
                 add_wheel(archive, wheel)
 
@@ -224,15 +226,19 @@ def record() -> dict[str, object]:
     }
 
 
-def core() -> Iterable[Path]:
-    """Return the files of zraft that are imported when the core runs, and their texts."""
+def core() -> dict[str, bytes]:
+    """Return the files of zraft that are imported when the core runs, and their texts, by path."""
     files = json.loads(run(sys.executable, "-c", USE_IT))
     paths = sorted({Path(file) for file in files if file})
     imported = [path for path in paths if path.is_relative_to(ROOT / "zraft")]
-    for path in imported:
-        if re.search(r"(?m)^lazy (import|from) ", path.read_text()):
-            fail(f"{path} has a lazy import", "Pyodide has Python 3.14", "import in the function")
-    return [*imported, *sorted(LESSONS.iterdir()), *sorted(TEXTS.iterdir())]
+    paths = [*imported, *sorted(LESSONS.iterdir()), *sorted(TEXTS.iterdir())]
+    contents = {str(path.relative_to(ROOT)): path.read_bytes() for path in paths}
+    contents["zraft/__init__.py"] = LAZY_IMPORT.sub(b"", contents["zraft/__init__.py"])
+    for name, content in contents.items():
+        if name.endswith(".py") and LAZY_IMPORT.search(content):
+            why = "Pyodide has Python 3.14"
+            fail(f"{name} has a lazy import", why, "import in the function, or `__lazy_modules__`")
+    return contents
 
 
 def add_wheel(archive: zipfile.ZipFile, wheel: Path) -> None:

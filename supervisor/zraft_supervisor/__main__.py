@@ -6,8 +6,6 @@ it cannot start. Once it holds the lock, it writes stdout and stderr to `supervi
 `--stay`, the original stderr gets the host's main events.
 """
 
-from __future__ import annotations
-
 import gc
 
 from zraft.protocol.node import ControlFailure
@@ -23,7 +21,7 @@ import sys
 import traceback
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import socket
 
 import msgspec
 
@@ -52,9 +50,7 @@ from zraft_supervisor.children import DEFAULT_PROGRAM, ERR_ROTATE_BYTES, NodePro
 from zraft_supervisor.layout import ClusterDirs, make_cluster_dirs, remove_data
 from zraft_supervisor.lock import take_lock
 from zraft_supervisor.supervisor import Supervisor, no_step
-
-if TYPE_CHECKING:
-    from zraft.cluster.logs.service import ServiceLog
+lazy from zraft.cluster.logs.service import ServiceLog
 
 
 def parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
@@ -154,8 +150,6 @@ def main(
 
 
 def _service_log(arguments: argparse.Namespace) -> ServiceLog:
-    from zraft.cluster.logs.service import ServiceLog  # other supervisors start without it
-
     return ServiceLog(arguments.dir, quiet=arguments.quiet)
 
 
@@ -163,8 +157,6 @@ def become_main_process() -> None:
     """Tell systemd to follow this process, and not the supervisor that it replaces (sd_notify)."""
     address = os.environ.pop("NOTIFY_SOCKET", "")  # a library in a node must not speak for us
     if address:
-        import socket
-
         # Without it, systemd starts a supervisor of its own, which replaces this one in turn.
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as one:
             target = f"\0{address[1:]}" if address.startswith("@") else address

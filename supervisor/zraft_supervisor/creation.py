@@ -52,6 +52,7 @@ from zraft.topology.paths import (
 )
 from zraft_supervisor.layout import ClusterDirs
 from zraft_supervisor.listener import note_move
+lazy from zraft_supervisor.seeding import Seeder
 
 Settings = dict[str, dict[str, Any]]
 FREE_PORTS = range(11_000, FIRST_PORT, 20)
@@ -212,8 +213,6 @@ def make_members(
     fresh = any(member.new for member in cluster.members)
     seed = None
     if fresh and cluster.restored_from:
-        from zraft_supervisor.seeding import Seeder  # slow, and rarely needed
-
         converted = None  # an interrupted restore goes on with its own secret
         if up and up.restore_converted and up.restore_secret == cluster.restored_secret:
             converted = Path(up.restore_converted)

@@ -8,8 +8,6 @@ unless the lock proves that the process is a node of this cluster.
 It exits when there is nothing to supervise, so a stopped cluster leaves no process behind.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets
@@ -20,7 +18,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 import zmq
@@ -119,9 +116,7 @@ from zraft_supervisor.members import MemberRequests, archive_former
 from zraft_supervisor.monitor import Monitor
 from zraft_supervisor.requests import Pending, PendingAct, PendingDown, PendingUp
 from zraft_supervisor.state import StateStore
-
-if TYPE_CHECKING:
-    from zraft.cluster.logs.service import ServiceLog
+lazy from zraft.cluster.logs.service import ServiceLog
 
 IDLE_EXIT_MS = 10_000
 KNOWN_POLL_MS = 2_000

@@ -1,11 +1,15 @@
 """What `import zraft` gives, and what it costs."""
 
+import inspect
 import subprocess
 import sys
+import typing
 
 import pytest
 
 import zraft
+import zraft.checked
+import zraft.sqlite
 
 HEAVY = ("zmq", "msgpack", "msgspec", "structlog", "typer", "rich", "psutil")
 
@@ -26,6 +30,38 @@ def test_every_public_name_is_there(name: str) -> None:
     value = getattr(zraft, name)
     assert name in dir(zraft)
     assert isinstance(value, str) or value.__doc__
+
+
+def methods_of(kind):
+    """Yield the functions of a class that a program calls: also properties and special methods."""
+    for name in dir(kind):
+        if not name.startswith("_") or (name.endswith("__") and name != "__init__"):
+            member = inspect.getattr_static(kind, name, None)
+            yield getattr(member, "fget", None) or getattr(member, "__func__", member)
+    if kind in (zraft.Client, zraft.AsyncClient):  # zraft itself makes most other objects
+        yield kind.__init__
+
+
+@pytest.mark.slow
+def test_the_annotations_of_every_public_method_can_be_read() -> None:
+    """Runtime type checkers and injectors do that."""
+    values = [getattr(module, name) for module in (zraft, zraft.sqlite) for name in module.__all__]
+    classes = [zraft.checked.CheckedCluster, *filter(inspect.isclass, values)]
+    members = [*values, *(member for kind in classes for member in methods_of(kind))]
+    functions = {*filter(inspect.isfunction, members)}
+    assert {zraft.Client.lock, zraft.Repeat.client.fget, zraft.start} < functions
+    failures = []
+    for function in functions:
+        try:
+            typing.get_type_hints(function)
+        except NameError as error:
+            failures.append(f"{function.__qualname__}: {error}")
+    assert failures == []
+
+
+@pytest.mark.slow
+def test_no_module_is_a_public_name() -> None:
+    assert not any(inspect.ismodule(getattr(zraft, name)) for name in zraft.__all__)
 
 
 def test_an_unknown_name_is_an_attribute_error() -> None:

@@ -1,7 +1,5 @@
 """What a wrong command probably means. This only advises: nothing here is an alias."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 lazy from difflib import SequenceMatcher
 

@@ -4,8 +4,6 @@
 defines no commands.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import io

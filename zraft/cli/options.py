@@ -6,8 +6,6 @@ noun and the program itself accept the global flags, so `zraft -C exp1 cluster s
 cluster status -C exp1` mean the same. The last one given wins.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -9,8 +9,6 @@ All text is escaped here, by `displayed`, so commands pass users' text on as it 
 `Output.value` writes exact text, and only into a pipe.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re

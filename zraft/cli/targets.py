@@ -3,8 +3,6 @@
 Every command reports which nodes it chose, because "leader" may mean another node a moment later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated
 

@@ -24,6 +24,9 @@ from zraft.client.values.freshness import note_answer
 from zraft.client.values.key_ranges import KeyRange
 from zraft.errors import Busy, Compacted, ControlError, RequestError, Unavailable
 from zraft.machine.kv.results import ChangesResult, KeyValue
+lazy from zraft.client.sync.background import Background
+lazy from zraft.client.sync.client import Client
+lazy from zraft.client.sync.prefixes import read_all as read_blocking
 
 if TYPE_CHECKING:
     from zraft.client.aio.kv import AsyncKvClient
@@ -174,10 +177,6 @@ class Cache(Mapping[str, bytes]):
 
     def _resume(self) -> None:
         """Catch up, and follow in a new thread: this is a fork, or the event loop has ended."""
-        from zraft.client.sync.background import Background
-        from zraft.client.sync.client import Client
-        from zraft.client.sync.prefixes import read_all as read_blocking
-
         copy, found, timeout = self._follower.copy, self._client._found, self._client.timeout
         may_follow = not is_uwsgi_master()
         if not may_follow and clock.now_ms() - copy.replied_ms < WATCH_MS:
@@ -217,8 +216,6 @@ class LazyCache(Cache):
         return super()._copy()
 
     def _load(self) -> None:
-        from zraft.client.sync.prefixes import read_all as read_blocking
-
         if self.closed:
             raise ControlError("this cache was closed before its first read", try_="make a new one")
         copy = _copy_of(self._prefix, clock.now_ms(), *read_blocking(self._client.kv, self._prefix))

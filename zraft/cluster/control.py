@@ -94,6 +94,10 @@ from zraft.topology.holders import NODE_PROGRAM
 from zraft.topology.paths import advisor_for, read_cluster, state_root
 from zraft.transport.control import SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, with_margin
+lazy from zraft.cluster.code.trial import try_migrations
+lazy from zraft.cluster.connect.supervisors.leftovers import end_leftovers
+lazy from zraft.storage.files import DiskStep
+lazy from zraft.storage.scratch import remove_abandoned_near
 
 __all__ = [
     "DEFAULT_NODES",
@@ -157,9 +161,6 @@ def clean_up(link: Path, *, purge: bool) -> DownResult | None:
     Raises:
         SupervisorError: it is not certain that they are left over (exit 75).
     """
-    from zraft.cluster.connect.supervisors.leftovers import end_leftovers  # only `down` needs these
-    from zraft.storage.scratch import remove_abandoned_near
-
     began_ms, directory = clock.now_ms(), os.path.realpath(link)
     if purge:
         remove_abandoned_near(link, Path(directory))
@@ -182,8 +183,6 @@ def clean_up(link: Path, *, purge: bool) -> DownResult | None:
 
 def forget_missing(link: Path) -> DownResult:
     """Take a cluster whose directory is gone off the list; StorageError."""
-    from zraft.storage.files import DiskStep
-
     directory = os.path.realpath(link)
     with DiskStep("delete", link):
         link.unlink(missing_ok=True)
@@ -392,7 +391,6 @@ class Cluster(ClusterView):
             Unavailable: no leader, no quorum during a restart, or not in time (exit 6).
             ZraftError: a node did not start again, with that node's exit code.
         """
-        from zraft.cluster.code.trial import try_migrations  # few commands need it
 
         def replace(name: str, is_learner: bool, timeout_ms: int) -> MemberResult:
             return self._members(timeout_ms).replace(

@@ -25,6 +25,8 @@ from zraft.config import (
 from zraft.errors import ControlError
 from zraft.inputs.settings import Settings, with_absolute_paths
 from zraft.protocol.wire import MAX_BATCH_BYTES
+lazy from zraft.machine.load import directory_of, load_machine
+lazy from zraft.machine.object_settings import check_new_classes, split_names, with_objects
 
 
 class Given(NamedTuple):
@@ -98,8 +100,6 @@ def check_new_code(machine: Machine, recorded: Config | None) -> None:
     """Raise ConfigError for a new class that would be tolerated only if it were in a log."""
     known = Machine() if recorded is None else recorded.machine
     if machine != known:
-        from zraft.machine.object_settings import check_new_classes
-
         check_new_classes(machine, known)
 
 
@@ -118,8 +118,6 @@ def find_machine(machine: Machine) -> Machine:
     """Load the state machine, and return it with the directory that nodes must import it from."""
     if machine.name == BUILT_IN_MACHINE:
         return machine
-    from zraft.machine.load import directory_of, load_machine
-
     with _keeping_directory():
         made = load_machine(machine.name, machine.directory or str(Path.cwd()))
         return Machine(machine.name, directory_of(made))
@@ -136,8 +134,6 @@ def _with_classes(machine: Machine, listed: Machine, objects: Sequence[type | st
     """Add the classes that a file or a variable has `listed`, and then `objects`."""
     if not listed.objects and not objects:
         return machine
-    from zraft.machine.object_settings import split_names, with_objects
-
     with _keeping_directory():
         return with_objects(machine, [*split_names(listed.objects), *objects], listed.directory)
 

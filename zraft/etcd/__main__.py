@@ -25,6 +25,7 @@ from zraft.system.signals import reset_inherited
 from zraft.topology.addresses import host_and_port
 from zraft.topology.paths import ClusterFile, read_cluster
 from zraft.transport.listeners import raise_limit
+lazy from zraft.etcd.process import serving  # needs the extra, which is checked first
 
 YOUNG_OBJECTS = 20_000  # before a collection: more than the calls in flight usually hold
 
@@ -83,8 +84,6 @@ def _listen(host: str, port: int) -> socket.socket:
 async def _serve(
     directory: Path, file: ClusterFile, listener: socket.socket, arguments: argparse.Namespace
 ) -> None:
-    from zraft.etcd.process import serving  # needs the extra, which was checked by now
-
     # Exit at once, as the node did: the clients of unanswered calls see the connection close.
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(arguments.node_fd, os._exit, 0)

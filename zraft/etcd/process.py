@@ -1,14 +1,11 @@
 """One gateway from start to end: it builds the parts, and serves until its node ends."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zraft.client.engine.nodes import Member
 from zraft.client.net.discovery import DiscoveredCluster
@@ -36,9 +33,7 @@ from zraft.etcd.store.monitor import NodeMonitor
 from zraft.events.spec import EventReporter
 from zraft.storage.directory import SNAPSHOT_DIRECTORY
 from zraft.topology.paths import ClusterFile, read_cluster, read_keys
-
-if TYPE_CHECKING:
-    from zraft.events.writer import Telemetry
+lazy from zraft.events.writer import Telemetry
 
 
 @asynccontextmanager
@@ -137,8 +132,6 @@ def _reporter(
 
     @cache
     def open_log() -> Telemetry:
-        from zraft.events.writer import Telemetry  # slow to import, and most gateways need no log
-
         logging = recorded_config(file).logging
         telemetry = Telemetry(
             gateway_dir(directory, node),

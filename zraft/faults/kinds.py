@@ -19,6 +19,7 @@ from zraft.core.model import MemberId, Random
 from zraft.errors import ControlError, DecodeError, VersionError
 from zraft.faults.links import Delivery, LinkFault
 from zraft.protocol.node import FaultKind, FaultRule, FaultSpec
+lazy from zraft.protocol.wire import KIND_HEARD, decode_header, decode_message
 
 # The numbers of `zraft.protocol.wire`, which the supervisor does not import.
 MESSAGE_KINDS: Final = {
@@ -245,8 +246,6 @@ def damage(frame: bytes, random: Random) -> bytes:
 
 def could_be_read(damaged: bytes, frame: bytes) -> bool:
     """Return whether a receiver might accept a corrupted frame as valid."""
-    from zraft.protocol.wire import KIND_HEARD, decode_header, decode_message  # see `MESSAGE_KINDS`
-
     try:
         header, fields = decode_header(damaged)
         original, _ = decode_header(frame)

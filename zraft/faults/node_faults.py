@@ -4,19 +4,15 @@ A node fault acts on the disk or the clocks of some nodes, and a link fault betw
 supervisor holds both in one registry.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zraft.advice import suggest
 from zraft.errors import ControlError, StorageError
 from zraft.protocol.node import MAX_CLOCK_RATE, FaultKind, FaultRule, FaultSpec
-
-if TYPE_CHECKING:
-    from zraft.protocol.supervisor import LastExit
+lazy from zraft.protocol.supervisor import LastExit
 
 MAX_DISK_DELAY_MS: Final = 60_000
 MAX_JUMP_MS: Final = 100 * 86_400_000

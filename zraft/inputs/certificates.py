@@ -11,13 +11,14 @@ import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives.serialization import Encoding
+lazy from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from zraft.errors import ConfigError
 from zraft.text import install_hint
-
-if TYPE_CHECKING:
-    from cryptography import x509
 
 
 class Certificate(NamedTuple):
@@ -101,10 +102,6 @@ def _parsing() -> Iterator[None]:
 
 
 def _summary(certificate: x509.Certificate) -> Certificate:
-    from cryptography import x509
-    from cryptography.hazmat.primitives.serialization import Encoding
-    from cryptography.x509.oid import ExtendedKeyUsageOID
-
     key_id = issuer_key_id = b""
     hosts: list[object] = []
     is_for_clients, is_authority = True, False

@@ -13,17 +13,14 @@ the same recursion limit. `MemoryError` in a command depends on this process, no
 it stops the node. An exception in `query` never stops it.
 """
 
-from __future__ import annotations
+__lazy_modules__ = ["uuid"]  # the playground's Python lacks `lazy import`
 
 from collections.abc import Generator, Iterable
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from random import Random
-from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
-
-if TYPE_CHECKING:
-    from uuid import UUID
-
+from typing import NamedTuple, Protocol, runtime_checkable
+from uuid import UUID
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -101,8 +98,6 @@ class Ctx(_Position):
 
         The UUID is drawn from `random`, so it is predictable and must not serve as a secret.
         """
-        from uuid import UUID
-
         return UUID(int=self.random.getrandbits(128), version=4)
 
 

@@ -20,11 +20,8 @@ The loop owns no Raft state. It ends by returning the reason, or with an excepti
 turns into an exit code.
 """
 
-from __future__ import annotations
-
 import signal
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import zmq
 
@@ -44,9 +41,7 @@ from zraft.transport.gate import ZapHandler
 from zraft.transport.listeners import Listeners
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Pollable, Polled, Poller
-
-if TYPE_CHECKING:
-    from zraft.node.intercepting import InterceptedClients
+lazy from zraft.node.intercepting import InterceptedClients
 
 GATHER_MS = 4
 LINES_SLACK_MS = 100  # diagnostics wait this long for an iteration that runs anyway

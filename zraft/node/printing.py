@@ -5,19 +5,16 @@ text: the events are written between two iterations. stderr is left alone. It go
 at once, which `zraft logs` shows too.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
-if TYPE_CHECKING:
-    from _typeshed import ReadableBuffer
+lazy from _typeshed import ReadableBuffer
 
-    from zraft.node.replays import Replays
+lazy from zraft.node.replays import Replays
 
 LINES_PER_S = 100
 """More would soon push the node's own events out of the log, so they go to `err`."""

@@ -32,6 +32,7 @@ from zraft.system import IS_LINUX
 from zraft.topology.addresses import ENDPOINT_KINDS
 from zraft.topology.keys import KeyPair
 from zraft.topology.paths import ClusterFile, read_cluster_file, read_keys
+lazy from zraft.machine.object_settings import load_with_build
 
 if TYPE_CHECKING:
     from zraft.machine.build import Build
@@ -143,8 +144,6 @@ def load_classes(settings: Machine) -> tuple[StateMachine, list[type], Build | N
     """Return the state machine, the classes beside the store, and the build of the user's code."""
     if settings == Machine():  # the store alone starts faster without the code for users' classes
         return KV(), [], None
-    from zraft.machine.object_settings import load_with_build
-
     machine, objects, build = load_with_build(settings)
     return machine, objects, None if type(machine) is KV and not objects else build
 

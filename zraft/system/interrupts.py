@@ -7,6 +7,9 @@ from collections.abc import Iterator
 from types import FrameType
 from typing import NoReturn
 
+if sys.platform == "win32":  # all that needs a POSIX system imports this module first
+    raise ImportError("on Windows, this part of zraft works only in WSL")
+
 TERMINATING_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 _OWN_PACKAGES = ("zraft", "zmq")
 

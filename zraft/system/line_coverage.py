@@ -15,6 +15,9 @@ from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 from typing import Any
+lazy import tempfile
+
+lazy from zraft.system.filesystem import replacing
 
 _VARIABLE = "_ZRAFT_COVERAGE"  # names the temporary directory
 _OPTIONS_FILE = "options.json"
@@ -26,8 +29,6 @@ class ProgramCoverage:
     """The side of the program, which collects what its nodes have measured."""
 
     def __init__(self, coverage: Any) -> None:
-        import tempfile  # every node imports this module, and has no use for that one
-
         self._coverage = coverage
         self._has_branches = bool(coverage.get_option("run:branch"))
         # The program's data may have relative paths.
@@ -88,8 +89,6 @@ class NodeCoverage:
 
     def save(self) -> None:
         """Replace this node's file in one step, because the node may be killed at any moment."""
-        from zraft.system.filesystem import replacing  # Windows cannot import it
-
         data = self._coverage.get_data().dumps()
         if data != self._saved:
             with suppress(OSError):  # the next call tries again

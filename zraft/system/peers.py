@@ -10,6 +10,8 @@ from functools import partial
 from itertools import chain
 from typing import NamedTuple
 
+lazy import psutil
+
 from zraft.system import IS_LINUX, processes
 
 _AF_NETLINK = 16
@@ -58,8 +60,6 @@ class PeerProcesses:
             with suppress(OSError):
                 return _socket(peer, local).uid
         elif (pid := self.pid_of(peer, local)) is not None:
-            import psutil
-
             with suppress(psutil.Error):
                 return psutil.Process(pid).uids().effective
         return None
@@ -81,8 +81,6 @@ def pid_over_ipc(peer_address: str, descriptor: int) -> int | None:
 
 def _has_connection(pid: int, ends: list[Address]) -> bool:
     """Ask one process: macOS shows the sockets of all at once only to root."""
-    import psutil
-
     with suppress(psutil.Error, OSError):
         for one in psutil.Process(pid).net_connections("tcp"):
             if _unmapped(*filter(None, [one.laddr, one.raddr])) == ends:  # a listener has one

@@ -7,8 +7,6 @@ process. Before a signal, psutil checks that the pid still belongs to the same p
 psutil is imported on first use, because many commands import this module and never call it.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import signal
@@ -16,13 +14,12 @@ import socket
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
+lazy import ctypes
+
+lazy import psutil
 
 from zraft import clock
 from zraft.system.procfs import ProcessStat
-
-if TYPE_CHECKING:
-    import psutil
 
 FIRST_POLL_MS = 1  # after a signal; the interval then doubles
 POLL_MS = 100
@@ -35,29 +32,21 @@ _watched: dict[int, psutil.Process] = {}  # by descriptor; an entry stays until 
 @functools.cache
 def boot_id() -> str:
     """Return the id of this boot; failing that, its time, which moves when the clock is set."""
-    import ctypes
-
     sysctl = getattr(ctypes.CDLL(None), "sysctlbyname", None)
     value = ctypes.create_string_buffer(64)
     size = ctypes.pointer(ctypes.c_size_t(len(value)))
     if sysctl and sysctl(b"kern.bootsessionuuid", value, size, None, ctypes.c_size_t(0)) == 0:
         return value.value.decode()
-    import psutil
-
     return f"{psutil.boot_time():.0f}"
 
 
 def all_pids() -> list[int]:
     """Return the ids of all processes."""
-    import psutil
-
     return psutil.pids()
 
 
 def parents_and_groups() -> Iterator[tuple[int, int, int]]:
     """Yield the id, the parent and the group of each process."""
-    import psutil
-
     for pid in filter(None, psutil.pids()):  # macOS lists its kernel as 0, which to POSIX means us
         with suppress(psutil.Error, OSError):
             yield pid, psutil.Process(pid).ppid(), os.getpgid(pid)
@@ -68,8 +57,6 @@ def read_stat(pid: int) -> ProcessStat | None:
 
     The start can only be compared. It is a hash of the pid and the start time.
     """
-    import psutil
-
     try:
         process = psutil.Process(pid)
         # Only this private pair has the time as the kernel recorded it. `create_time` moves when
@@ -82,15 +69,11 @@ def read_stat(pid: int) -> ProcessStat | None:
 
 def own_age_ms() -> int:
     """Return how long this process has existed."""
-    import psutil
-
     return max(0, round(clock.host_wall_time_ns() / 1e6 - psutil.Process().create_time() * 1000))
 
 
 def cpu_ticks(pid: int) -> int:
     """Return the CPU time of a process with all its threads; 0 if it does not exist."""
-    import psutil
-
     try:
         times = psutil.Process(pid).cpu_times()
     except psutil.Error:
@@ -100,8 +83,6 @@ def cpu_ticks(pid: int) -> int:
 
 def read_command(pid: int) -> list[str]:
     """Return the command line of a process; empty if there is none, or it is hidden from us."""
-    import psutil
-
     try:
         return psutil.Process(pid).cmdline()
     except (psutil.Error, *HIDDEN_ERRORS):
@@ -110,8 +91,6 @@ def read_command(pid: int) -> list[str]:
 
 def read_name(pid: int) -> str:
     """Return the name of a process, for a message."""
-    import psutil
-
     try:
         return psutil.Process(pid).name()  # it completes a long one from the command line
     except (psutil.Error, *HIDDEN_ERRORS):
@@ -120,8 +99,6 @@ def read_name(pid: int) -> str:
 
 def has_open(pid: int, file: os.stat_result) -> bool:
     """Return whether a process has this file open."""
-    import psutil
-
     with suppress(psutil.Error):
         for opened in psutil.Process(pid).open_files():
             with suppress(OSError):  # deleted in the meantime
@@ -132,8 +109,6 @@ def has_open(pid: int, file: os.stat_result) -> bool:
 
 def has_sockets(pid: int, count: int) -> bool:
     """Return whether a process has at least this many sockets beside its standard streams."""
-    import psutil
-
     try:
         return sum(one.fd > 2 for one in psutil.Process(pid).net_connections("all")) >= count
     except psutil.Error, OSError:
@@ -147,8 +122,6 @@ def open_pidfd(pid: int) -> int:
         ProcessLookupError: there is no such process.
         OSError: no descriptor or thread is left.
     """
-    import psutil
-
     try:
         process = psutil.Process(pid)
     except psutil.NoSuchProcess, ValueError:
@@ -171,8 +144,6 @@ def signal_pidfd(pidfd: int, number: int) -> None:
         ProcessLookupError: the process has ended.
         PermissionError: it is another user's.
     """
-    import psutil
-
     try:
         _watched[pidfd].send_signal(number)
     except psutil.NoSuchProcess as error:
@@ -201,8 +172,6 @@ def _watch(process: psutil.Process, ours: socket.socket) -> None:
 
 
 def _is_alive(process: psutil.Process) -> bool:
-    import psutil
-
     try:
         return process.is_running() and process.status() not in {"zombie", "dead"}
     except psutil.NoSuchProcess:

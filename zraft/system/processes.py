@@ -6,6 +6,8 @@
 import sys
 from contextlib import suppress
 
+lazy import psutil
+
 if sys.platform == "linux":
     from zraft.system import procfs as _system
 else:
@@ -26,8 +28,6 @@ signal_pidfd = _system.signal_pidfd
 
 def total_cpu_ticks(pid: int) -> int:
     """Return the CPU time of all threads of a process and of its descendants, in 1/100 s."""
-    import psutil
-
     seconds = 0.0
     with suppress(psutil.Error, OSError):
         process = psutil.Process(pid)

@@ -18,6 +18,7 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
+lazy import ctypes
 
 from zraft import clock
 from zraft.system import IS_LINUX
@@ -205,8 +206,6 @@ def signal_pidfd(pidfd: int, number: int) -> None:
 
 
 def _system_call(*words: int) -> int:
-    import ctypes  # only the builds without the calls pay for this import
-
     syscall = ctypes.CDLL(None, use_errno=True).syscall
     syscall.restype = ctypes.c_long
     result: int = syscall(*map(ctypes.c_long, words))

@@ -14,8 +14,10 @@ import os
 import signal
 from collections.abc import Iterator
 from types import FrameType
+lazy import ctypes
 
 from zraft.system import IS_LINUX
+lazy from zraft.system.portable import terminate_after
 
 STOP_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT})
 POWER_SIGNAL: signal.Signals = getattr(signal, "SIGPWR", signal.SIGPROF)
@@ -49,12 +51,8 @@ def end_with_parent(parent: int) -> bool:
     The kernel does not report a parent that died before this call, so check afterwards.
     """
     if IS_LINUX:
-        import ctypes
-
         ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, int(signal.SIGTERM), 0, 0, 0)
     elif os.getppid() == parent:
-        from zraft.system.portable import terminate_after
-
         terminate_after(parent)
     return os.getppid() == parent
 

@@ -32,6 +32,7 @@ from pathlib import Path
 from typing import Annotated, Literal
 
 import msgspec
+lazy import tomli_w
 
 from zraft.advice import Advisor, Text, quoted, suggest
 from zraft.errors import ConfigError, ControlError, ForeignDataError, NotRunning, StorageError
@@ -49,6 +50,7 @@ from zraft.topology.addresses import (
 )
 from zraft.topology.hostnames import is_hostname, read_cached_ips
 from zraft.topology.keys import KEY_FILE, KeyPair, read_key_pair
+lazy from zraft.topology.resolver import begin_lookup, fresh_ips
 
 FORMAT = 1
 """The format of `cluster.toml`: the fields and settings of 0.4.3.
@@ -539,8 +541,6 @@ def render_cluster_file(cluster: ClusterFile) -> str:
 
 def render_toml(fields: Mapping[str, object], **arrays: Iterable[Mapping[str, object]]) -> str:
     """Return TOML with these fields, and then a table `[[name]]` for each element of an array."""
-    import tomli_w  # most commands write no file
-
     # tomli_w would write short elements inline, which `pasted.py` cannot repair.
     tables = (f"[[{name}]]\n{tomli_w.dumps(one)}" for name in arrays for one in arrays[name])
     return "\n".join([tomli_w.dumps(fields), *tables])
@@ -562,8 +562,6 @@ def read_cluster(directory: Path, *, look_up: bool = False) -> ClusterFile:
     names = _names_in(elsewhere)
     numbers: dict[str, str] = {}
     if names and look_up:
-        from zraft.topology.resolver import fresh_ips  # few commands need it
-
         numbers = fresh_ips(directory, names)
     elif names:
         numbers = read_cached_ips(directory)
@@ -576,8 +574,6 @@ def refresh_cached_ips(
     """Resolve the host names in threads that `start` begins, unless the cache is fresh."""
     names = _names_in(cluster.elsewhere)
     if names:
-        from zraft.topology.resolver import begin_lookup  # few programs need it
-
         begin_lookup(directory, names, start)
 
 

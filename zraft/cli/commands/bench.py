@@ -1,7 +1,5 @@
 """`zraft bench`: measure the throughput, latency and failover time of a cluster."""
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections.abc import Iterable, Iterator, Sequence

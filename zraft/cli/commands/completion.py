@@ -10,8 +10,6 @@ typer can complete commands and flags, too. We do not use that, because in zsh a
 rich at every Tab, which takes two thirds longer (547 against 322 ms of processor time).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ The host's web process serves the page (`zraft.web.page`). This module finds it,
 start one if there is none, and prints a link that contains an access token.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from importlib.util import find_spec

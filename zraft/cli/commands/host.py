@@ -1,7 +1,5 @@
 """`zraft host`: run this machine's nodes as a service, and manage its address and key."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`zraft key`: add, list and revoke the keys that give remote access to a cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 lazy from msgspec.structs import replace

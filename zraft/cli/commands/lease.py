@@ -3,11 +3,9 @@
 Lease ids are hexadecimal everywhere, also in JSON. Exit 4: no such lease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated, Any, NoReturn
+from typing import Annotated, Any, NoReturn
 
 from zraft import clock
 from zraft.advice import suggest
@@ -20,10 +18,8 @@ from zraft.cli.parameters import argument, switch
 from zraft.cli.shared.connect import connected, needing_lease, no_such_lease, repeatable, writing
 from zraft.cli.shared.values import format_left, parse_lease, served_fields, shown
 from zraft.errors import Busy, ControlError, NotFound, OutcomeUnknown, Unavailable
-
-if TYPE_CHECKING:
-    from zraft.client.sync.kv import KvClient
-    from zraft.machine.kv.results import LeaseFacts, LeaseSummary
+lazy from zraft.client.sync.kv import KvClient
+lazy from zraft.machine.kv.results import LeaseFacts, LeaseSummary
 
 RENEWALS_PER_TTL = 3
 

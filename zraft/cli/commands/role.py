@@ -1,7 +1,5 @@
 """`zraft role`: manage roles, and their rights on keys. Exit 4: no such role or right."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from zraft.cli.errors import usage_error

@@ -1,7 +1,5 @@
 """`zraft user`: manage users, their passwords and their roles. Exit 4: no such user or role."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Any

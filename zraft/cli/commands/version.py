@@ -1,7 +1,5 @@
 """`zraft version`: what is installed, for bug reports."""
 
-from __future__ import annotations
-
 import platform
 from typing import Any
 

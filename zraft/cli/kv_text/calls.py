@@ -1,15 +1,12 @@
 """Many requests at once, for the leases of an export or an import."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from zraft.client.sync.client import Client
-    from zraft.client.values.arguments import ReadLevel
-    from zraft.client.values.results import CallResult
+lazy from zraft.client.sync.client import Client
+lazy from zraft.client.values.arguments import ReadLevel
+lazy from zraft.client.values.results import CallResult, call_result
+lazy from zraft.protocol.client import Consistency
 
 MAX_IN_FLIGHT = 128
 
@@ -18,9 +15,6 @@ def call_each(
     client: Client, bodies: Sequence[bytes], level: ReadLevel, at: str | None = None
 ) -> list[CallResult]:
     """Send requests together, and return their answers in order. A write may be applied twice."""
-    from zraft.client.values.results import call_result
-    from zraft.protocol.client import Consistency
-
     submit = partial(
         client.submit,
         consistency=level.consistency,

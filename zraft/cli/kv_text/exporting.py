@@ -9,13 +9,11 @@
 The last line is written only after every key, so `kv import` recognises a file that was cut off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from zraft.cli.kv_text.calls import call_each
 from zraft.cli.kv_text.dumps import SCHEMA
@@ -29,9 +27,7 @@ from zraft.protocol.results import to_json
 from zraft.protocol.turns import LEADERS_LEASE
 from zraft.system.filesystem import replacing
 from zraft.system.interrupts import exit_on_signals
-
-if TYPE_CHECKING:
-    from zraft.client.sync.client import Client
+lazy from zraft.client.sync.client import Client
 
 MAX_KNOWN_LEASES = 10_000
 MAX_LEASE_CHANGES = 20

@@ -8,14 +8,12 @@ Programs that used etcd still hold its revisions. So before the keys of an etcd 
 the store's revision is raised above the dump's.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 import msgpack
 
@@ -40,10 +38,8 @@ from zraft.machine.kv.commands import (
 from zraft.machine.kv.results import decode_lease_facts, decode_lease_result
 from zraft.protocol.client import Consistency
 from zraft.protocol.turns import LEADERS_LEASE
-
-if TYPE_CHECKING:
-    from zraft.client.sync.client import Client
-    from zraft.client.sync.kv import KvClient
+lazy from zraft.client.sync.client import Client
+lazy from zraft.client.sync.kv import KvClient
 
 _BACKUP_HEADS = (b"zSNP\x01", bytes(8) + b"\x04" + bytes(7) + b"\xed\xda\x0c\xed")  # ours, etcd's
 MAX_FILE_BYTES = 16 << 30

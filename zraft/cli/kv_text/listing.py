@@ -1,10 +1,7 @@
 """Paged reads of all keys with a prefix at one revision, for scan, export and watch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from zraft.cli.kv_text.values import ReadOptions
 from zraft.client.engine.reasons import (
@@ -13,11 +10,8 @@ from zraft.client.engine.reasons import (
 )
 from zraft.errors import Compacted, InvalidCommand, RequestError
 from zraft.machine.kv.results import KeyValue, RangeResult
-
-if TYPE_CHECKING:
-    from zraft.client.sync.kv import KvClient
-    from zraft.client.values.key_ranges import KeyRange
-
+lazy from zraft.client.sync.kv import KvClient
+lazy from zraft.client.values.key_ranges import KeyRange
 
 ATTEMPTS = 5
 HELD_PAGES = 8

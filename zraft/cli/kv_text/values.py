@@ -5,13 +5,11 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from zraft.text import printable, printable_bytes
-
-if TYPE_CHECKING:
-    from zraft.client.values.arguments import ReadConsistency
-    from zraft.protocol.client import Answer
+lazy from zraft.client.values.arguments import ReadConsistency
+lazy from zraft.protocol.client import Answer
 
 MAX_EXCERPT = 200
 _LEASE_ID = re.compile(r"(?:0[xX])?0*([0-9a-fA-F]{1,16})")

@@ -4,8 +4,6 @@ Each source is converted to log lines, and those to the events that the live pag
 page plays all of them the same way.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections import Counter, deque
@@ -14,7 +12,7 @@ from contextlib import closing, suppress
 from datetime import datetime
 from operator import attrgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -32,11 +30,14 @@ from zraft.testing.live.run.calls import read_kept_calls, without_keys
 from zraft.text import printable
 from zraft.web.feed import OMITTED_EVENTS, Carryover, Event, Feed, is_beat, state_in
 from zraft.web.texts import EntryTexts, Text
-
-if TYPE_CHECKING:
-    from zraft.testing.rafttest.recorder import ScriptRecorder
-    from zraft.testing.sim.recorder import Recorder
-    from zraft.testing.sim.runner import Outcome
+lazy from zraft.testing.checker.counterexample import describe_operation
+lazy from zraft.testing.checker.formats import read_any_history
+lazy from zraft.testing.checker.linearizability import check_history
+lazy from zraft.testing.checker.store import check_store
+lazy from zraft.testing.live.runner import CRASHED
+lazy from zraft.testing.rafttest.recorder import ScriptRecorder
+lazy from zraft.testing.sim.recorder import Recorder
+lazy from zraft.testing.sim.runner import Outcome
 
 MAX_EVENTS = 30_000
 """The page's limit, which keeps it responsive. The newest events are kept."""
@@ -166,12 +167,6 @@ def keep_entries(cluster_directory: Path, directory: Path) -> None:
 
 def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Failure]]:
     """Return the entry texts of a checked run, and the failures that its checker found."""
-    from zraft.testing.checker.counterexample import describe_operation
-    from zraft.testing.checker.formats import read_any_history
-    from zraft.testing.checker.linearizability import check_history
-    from zraft.testing.checker.store import check_store
-    from zraft.testing.live.runner import CRASHED
-
     verdict = read_document(directory / VERDICT, _Verdict, "the verdict")
     history = read_any_history(directory / HISTORY)
     texts = [

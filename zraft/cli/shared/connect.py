@@ -1,7 +1,5 @@
 """Connecting `zraft kv` to a cluster: the client, request ids, and diagnosis of failures."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path

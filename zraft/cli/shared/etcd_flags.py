@@ -1,7 +1,5 @@
 """The `--etcd…` flags, which `cluster up` and `backup restore` share."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Hosts files on the command line: finding one, and waiting until all its hosts vote."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

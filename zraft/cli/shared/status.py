@@ -1,9 +1,6 @@
 """Gets the `Status` of a cluster, and prints it. Nothing here decides what is a problem."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from zraft.advice import Advice, Command, Text, parts_of
 from zraft.cli.durations import format_ms
@@ -18,11 +15,9 @@ from zraft.cluster.health.quorum import Electorate
 from zraft.cluster.health.silence import last_words
 from zraft.cluster.health.status import NodeSummary, Status, status_of
 from zraft.cluster.health.voters import spare_text
-
-if TYPE_CHECKING:
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.faults.views import FaultView
-    from zraft.cluster.health.problems.facts import Facts
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.faults.views import FaultView
+lazy from zraft.cluster.health.problems.facts import Facts
 
 NOTHING = "–"
 # Scripts read `-o plain` by position, and NOTE comes last. So a new column must be a wide one.

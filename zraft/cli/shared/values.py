@@ -1,7 +1,5 @@
 """Parsing and printing of keys, values and lease ids, for `zraft kv` and `zraft lease`."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -10,13 +10,10 @@ While the command runs, zraft blocks signals and reads them one by one: only the
 report whether a signal came from the terminal, and so has reached the command already.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from zraft import clock
 from zraft.advice import suggest
@@ -24,9 +21,8 @@ from zraft.errors import LockLost
 from zraft.system.child import Child, ExitStatus
 from zraft.system.commands import Received, receive_signal
 from zraft.text import printable
-
-if TYPE_CHECKING:
-    from zraft.client.sync.locks import Lock
+lazy from zraft.cli.wrapping.renewer import delegate_renewal
+lazy from zraft.client.sync.locks import Lock
 
 ENDING = frozenset({signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT})
 SUSPENDING = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})
@@ -138,8 +134,6 @@ class _Supervision:
 
     def _suspend(self) -> None:
         """Stop as the command has, so that the shell notices, and continue both afterwards."""
-        from zraft.cli.wrapping.renewer import delegate_renewal
-
         stop, self._suspend_with = partial(_stop_self, self._suspend_with), 0
         if not delegate_renewal(self._cluster, self._lock, self._child.processes(), stop):
             self._tell(f"{title_of(self._lock)} would be lost in a pause: the command continues")

@@ -3,29 +3,28 @@
 They stand above `requests`, which the recipes use. Each imports its recipe at the first call.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING, Any, Unpack, cast, overload
+from typing import Any, Unpack, cast, overload
 
 from zraft import clock
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.aio.stopping import stoppable
 from zraft.client.values.arguments import ProxyOptions, WatchOptions
 from zraft.client.values.key_ranges import Keys, as_keys
-
-if TYPE_CHECKING:
-    from zraft.client.aio.barriers import AsyncBarrier, AsyncDoubleBarrier
-    from zraft.client.aio.counters import AsyncCounter
-    from zraft.client.aio.elections import AsyncElection
-    from zraft.client.aio.leases import AsyncLease
-    from zraft.client.aio.locks import AsyncLock
-    from zraft.client.aio.parties import AsyncParty
-    from zraft.client.aio.queues import AsyncQueue
-    from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
-    from zraft.client.cache import Cache
-    from zraft.client.values.job_info import QueueCounts
-    from zraft.machine.objects.classes import AsyncProxy, Replicated
+lazy from zraft.client.aio.barriers import AsyncBarrier, AsyncDoubleBarrier
+lazy from zraft.client.aio.counters import AsyncCounter
+lazy from zraft.client.aio.elections import AsyncElection
+lazy from zraft.client.aio.leases import AsyncLease
+lazy from zraft.client.aio.locks import AsyncLock
+lazy from zraft.client.aio.parties import AsyncParty
+lazy from zraft.client.aio.prefixes import read_all
+lazy from zraft.client.aio.queueing.inspection import all_counts
+lazy from zraft.client.aio.queues import AsyncQueue
+lazy from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
+lazy from zraft.client.aio.watched_queries import AsyncWatcher, check_options, follow_query
+lazy from zraft.client.cache import Cache
+lazy from zraft.client.values.job_info import QueueCounts
+lazy from zraft.machine.objects.classes import AsyncProxy, Replicated
 
 
 class AsyncFactories(AsyncBaseClient):
@@ -50,8 +49,6 @@ class AsyncFactories(AsyncBaseClient):
             Full: on entering the block: the store has no room.
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
         """
-        from zraft.client.aio.leases import AsyncLease
-
         return AsyncLease(self, ttl)
 
     def lock(
@@ -86,8 +83,6 @@ class AsyncFactories(AsyncBaseClient):
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
             LockLost: on leaving the block: the lock was lost, so another client may have held it.
         """
-        from zraft.client.aio.locks import AsyncLock
-
         return AsyncLock(
             self,
             name,
@@ -127,8 +122,6 @@ class AsyncFactories(AsyncBaseClient):
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
             LockLost: on leaving the block: the lock was lost, so another client may have held it.
         """
-        from zraft.client.aio.elections import AsyncElection
-
         return AsyncElection(
             self,
             name,
@@ -155,9 +148,6 @@ class AsyncFactories(AsyncBaseClient):
         Raises:
             Unavailable, Busy: the cluster did not answer in time.
         """
-        from zraft.client.aio.prefixes import read_all
-        from zraft.client.cache import Cache
-
         asked_ms = clock.now_ms()
         keys = as_keys(prefix)
         revision, items = await read_all(self.kv, keys)
@@ -186,8 +176,6 @@ class AsyncFactories(AsyncBaseClient):
         Raises:
             TypeError: values cannot be decoded as `type`.
         """
-        from zraft.client.aio.queues import AsyncQueue
-
         return AsyncQueue(self, name, type=type)
 
     async def queues(self, prefix: str = "", *, timeout: float | None = None) -> list[QueueCounts]:
@@ -205,8 +193,6 @@ class AsyncFactories(AsyncBaseClient):
         Raises:
             Unavailable, Busy: an outage.
         """
-        from zraft.client.aio.queueing.inspection import all_counts
-
         found = await all_counts(self, prefix, timeout)
         return [one for one in found if one.waiting or one.delayed or one.running or one.dead]
 
@@ -242,8 +228,6 @@ class AsyncFactories(AsyncBaseClient):
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
             LockLost: on leaving the block: the lock was lost, so another client may have held it.
         """
-        from zraft.client.aio.shared_locks import AsyncSemaphore
-
         return AsyncSemaphore(
             self,
             name,
@@ -274,8 +258,6 @@ class AsyncFactories(AsyncBaseClient):
                 renews it in the background. Choose several times the longest pause.
             owner: the name that other clients see; None: this process and its host.
         """
-        from zraft.client.aio.shared_locks import AsyncReadWriteLock
-
         return AsyncReadWriteLock(self, name, ttl, owner)
 
     def counter(self, name: str) -> AsyncCounter:
@@ -286,8 +268,6 @@ class AsyncFactories(AsyncBaseClient):
         Args:
             name: any text. All clients that use this name share one object.
         """
-        from zraft.client.aio.counters import AsyncCounter
-
         return AsyncCounter(self, name)
 
     def barrier(self, name: str) -> AsyncBarrier:
@@ -300,8 +280,6 @@ class AsyncFactories(AsyncBaseClient):
         Args:
             name: any text. All clients that use this name share one object.
         """
-        from zraft.client.aio.barriers import AsyncBarrier
-
         return AsyncBarrier(self, name)
 
     def double_barrier(
@@ -334,8 +312,6 @@ class AsyncFactories(AsyncBaseClient):
             LockLost: on leaving the block: this client's place has expired.
             Unavailable, Busy, OutcomeUnknown: an outage during a wait.
         """
-        from zraft.client.aio.barriers import AsyncDoubleBarrier
-
         return AsyncDoubleBarrier(
             self,
             name,
@@ -371,8 +347,6 @@ class AsyncFactories(AsyncBaseClient):
         Raises:
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
         """
-        from zraft.client.aio.parties import AsyncParty
-
         return AsyncParty(
             self,
             name,
@@ -439,8 +413,6 @@ class AsyncFactories(AsyncBaseClient):
             Unavailable, Busy: no node could answer within `timeout`.
             Unsupported: the cluster has no classes.
         """
-        from zraft.client.aio.watched_queries import AsyncWatcher
-
         return cast("type[Object]", AsyncWatcher(self, kind, options))  # see `QueryMethod`
 
     @stoppable
@@ -456,8 +428,6 @@ class AsyncFactories(AsyncBaseClient):
             body: the request for the state machine's `query`.
             **options: `within`, `timeout`, `at` and `keep_waiting`, as in `kv.watch`.
         """
-        from zraft.client.aio.watched_queries import check_options, follow_query
-
         if type(body) is not bytes:
             raise TypeError(f"the body of a request is bytes, not {type(body).__name__}")
         check_options(options)

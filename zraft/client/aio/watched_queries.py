@@ -4,11 +4,9 @@ Each request is a linearizable read, and none is sent until the program asks for
 So values never go back, and nothing is buffered for a program that is slow or has left the loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from functools import wraps
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zraft import clock
 from zraft.advice import suggest
@@ -30,9 +28,7 @@ from zraft.machine.objects.classes import AnyMethod, Replicated, newest_methods
 from zraft.protocol.client import Consistency, Flag
 from zraft.protocol.entries import pack
 from zraft.protocol.watched_queries import WatchedQuery, decode_query_news
-
-if TYPE_CHECKING:
-    from zraft.client.aio.requests import AsyncBaseClient
+lazy from zraft.client.aio.requests import AsyncBaseClient
 
 
 class AsyncWatcher:

@@ -6,15 +6,13 @@ newer data. A client never switches to another cluster that has taken over the n
 would be invalid there.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from zraft.advice import suggest
 from zraft.client.engine.core import ANY_CLUSTER
@@ -39,9 +37,8 @@ from zraft.topology.paths import (
     selected_cluster,
 )
 from zraft.transport.tcp import is_tcp, is_unresolved
-
-if TYPE_CHECKING:
-    from zraft.client.net.tracking import Tracker
+lazy from zraft.client.net.tracking import Tracker, tracker_of
+lazy from zraft.cluster.connect.named_file import refresh
 
 _FILES = ("cluster.toml", KNOWN_FILE, NAMES_FILE)
 
@@ -79,8 +76,6 @@ class Discovery:
     def _track(self) -> None:
         directory, file = self.found.directory, self.found.file
         if self._tracker is None and directory is not None and file is not None and file.elsewhere:
-            from zraft.client.net.tracking import tracker_of  # only for clusters on several hosts
-
             self._tracker = tracker_of(directory, file)
 
     def refresh(self) -> DiscoveredCluster:
@@ -182,8 +177,6 @@ def find_nodes(
     refuse_empty_choice(cluster, environ)
     name = cluster or selected_cluster(environ)
     if name == ACCESS_FILE_CLUSTER:
-        from zraft.cluster.connect.named_file import refresh  # other clients start faster without
-
         refresh(environ)
     directory = cluster_dir(name, environ).absolute()  # the program may change its directory
     file = isolate_copy(directory, read_cluster(directory, look_up=True))

@@ -44,7 +44,7 @@ POLL_S = 1.0  # how often a lease without a watched key is checked for revocatio
 WATCH_AFTER_S = 0.02  # a lock that is held only for a moment needs no watch
 MOVABLE_S = 0.05  # for how long a `MovingWatch` accepts another key
 
-Work = Callable[["AsyncBaseClient"], Coroutine[Any, Any, None]]
+type Work = Callable[[AsyncBaseClient], Coroutine[Any, Any, None]]
 """A background coroutine that runs between a client's calls, for both kinds of client."""
 
 

@@ -16,13 +16,13 @@ from zraft.client.recipes.keepalive import OUTAGES, RETRY_S
 from zraft.client.recipes.periods import describe_periods
 from zraft.errors import ZraftError
 from zraft.text import printable
+lazy from zraft.client.recipes.keepalive import Job, Work
+lazy from zraft.client.recipes.periods import Period, Periods
+lazy from zraft.client.recipes.schedule_records import ScheduleRecord
 
 if TYPE_CHECKING:
     from zraft.client.aio.factories import AsyncFactories
     from zraft.client.aio.requests import AsyncBaseClient
-    from zraft.client.recipes.keepalive import Job, Work
-    from zraft.client.recipes.periods import Period, Periods
-    from zraft.client.recipes.schedule_records import ScheduleRecord
 
 MAX_SLEEP_S = 10.0  # the time of day may jump
 REFUSED_S = 2.0  # the pause after an error other than an outage

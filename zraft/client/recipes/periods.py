@@ -6,6 +6,8 @@ from itertools import islice, takewhile
 from typing import NamedTuple, Protocol
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+lazy from cronsim import CronSim, CronSimError
+
 from zraft.client.values.job_options import MAX_DELAY_MS, to_duration_ms
 from zraft.errors import ControlError
 
@@ -81,8 +83,6 @@ class _Cron:
     starts_at_once = False
 
     def __init__(self, expression: str, zone: tzinfo) -> None:
-        from cronsim import CronSimError
-
         words = " ".join(expression.upper().split())
         words = NICKNAMES.get(words, words)
         self.name = f"{words} {zone}"
@@ -118,8 +118,6 @@ class _Cron:
 
     def _minutes(self, from_s: int, *, reverse: bool = False) -> Iterator[int]:
         """Yield the expression's minutes after or before this one, in seconds since the epoch."""
-        from cronsim import CronSim
-
         start = datetime.fromtimestamp(from_s, self._zone)
         for time in CronSim(self._expression, start, reverse=reverse):
             yield int(time.timestamp())
@@ -127,8 +125,6 @@ class _Cron:
 
 def _seconds_of(field: str) -> list[int]:
     """Return the seconds of a minute that this field names; CronSimError."""
-    from cronsim import CronSim
-
     times = CronSim(f"{field} * * * * *", datetime.fromtimestamp(59, UTC))
     return [time.second for time in takewhile(lambda time: time.minute == 1, times)]
 

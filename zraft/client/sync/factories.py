@@ -4,29 +4,28 @@
 They stand above `requests`, which the recipes use. Each imports its recipe at the first call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Unpack, cast, overload
+from typing import Any, Unpack, cast, overload
 
 from zraft import clock
 from zraft.client.sync.requests import BaseClient
 from zraft.client.sync.stopping import stoppable
 from zraft.client.values.arguments import ProxyOptions, WatchOptions
 from zraft.client.values.key_ranges import Keys, as_keys
-
-if TYPE_CHECKING:
-    from zraft.client.sync.barriers import Barrier, DoubleBarrier
-    from zraft.client.sync.counters import Counter
-    from zraft.client.sync.elections import Election
-    from zraft.client.sync.leases import Lease
-    from zraft.client.sync.locks import Lock
-    from zraft.client.sync.parties import Party
-    from zraft.client.sync.queues import Queue
-    from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
-    from zraft.client.cache import Cache
-    from zraft.client.values.job_info import QueueCounts
-    from zraft.machine.objects.classes import Proxy, Replicated
+lazy from zraft.client.sync.barriers import Barrier, DoubleBarrier
+lazy from zraft.client.sync.counters import Counter
+lazy from zraft.client.sync.elections import Election
+lazy from zraft.client.sync.leases import Lease
+lazy from zraft.client.sync.locks import Lock
+lazy from zraft.client.sync.parties import Party
+lazy from zraft.client.sync.prefixes import read_all
+lazy from zraft.client.sync.queueing.inspection import all_counts
+lazy from zraft.client.sync.queues import Queue
+lazy from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
+lazy from zraft.client.sync.watched_queries import Watcher, check_options, follow_query
+lazy from zraft.client.cache import Cache
+lazy from zraft.client.values.job_info import QueueCounts
+lazy from zraft.machine.objects.classes import Proxy, Replicated
 
 
 class Factories(BaseClient):
@@ -51,8 +50,6 @@ class Factories(BaseClient):
             Full: on entering the block: the store has no room.
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
         """
-        from zraft.client.sync.leases import Lease
-
         return Lease(self, ttl)
 
     def lock(
@@ -87,8 +84,6 @@ class Factories(BaseClient):
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
             LockLost: on leaving the block: the lock was lost, so another client may have held it.
         """
-        from zraft.client.sync.locks import Lock
-
         return Lock(
             self,
             name,
@@ -128,8 +123,6 @@ class Factories(BaseClient):
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
             LockLost: on leaving the block: the lock was lost, so another client may have held it.
         """
-        from zraft.client.sync.elections import Election
-
         return Election(
             self,
             name,
@@ -156,9 +149,6 @@ class Factories(BaseClient):
         Raises:
             Unavailable, Busy: the cluster did not answer in time.
         """
-        from zraft.client.sync.prefixes import read_all
-        from zraft.client.cache import Cache
-
         asked_ms = clock.now_ms()
         keys = as_keys(prefix)
         revision, items = read_all(self.kv, keys)
@@ -187,8 +177,6 @@ class Factories(BaseClient):
         Raises:
             TypeError: values cannot be decoded as `type`.
         """
-        from zraft.client.sync.queues import Queue
-
         return Queue(self, name, type=type)
 
     def queues(self, prefix: str = "", *, timeout: float | None = None) -> list[QueueCounts]:
@@ -206,8 +194,6 @@ class Factories(BaseClient):
         Raises:
             Unavailable, Busy: an outage.
         """
-        from zraft.client.sync.queueing.inspection import all_counts
-
         found = all_counts(self, prefix, timeout)
         return [one for one in found if one.waiting or one.delayed or one.running or one.dead]
 
@@ -243,8 +229,6 @@ class Factories(BaseClient):
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
             LockLost: on leaving the block: the lock was lost, so another client may have held it.
         """
-        from zraft.client.sync.shared_locks import Semaphore
-
         return Semaphore(
             self,
             name,
@@ -275,8 +259,6 @@ class Factories(BaseClient):
                 renews it in the background. Choose several times the longest pause.
             owner: the name that other clients see; None: this process and its host.
         """
-        from zraft.client.sync.shared_locks import ReadWriteLock
-
         return ReadWriteLock(self, name, ttl, owner)
 
     def counter(self, name: str) -> Counter:
@@ -287,8 +269,6 @@ class Factories(BaseClient):
         Args:
             name: any text. All clients that use this name share one object.
         """
-        from zraft.client.sync.counters import Counter
-
         return Counter(self, name)
 
     def barrier(self, name: str) -> Barrier:
@@ -301,8 +281,6 @@ class Factories(BaseClient):
         Args:
             name: any text. All clients that use this name share one object.
         """
-        from zraft.client.sync.barriers import Barrier
-
         return Barrier(self, name)
 
     def double_barrier(
@@ -335,8 +313,6 @@ class Factories(BaseClient):
             LockLost: on leaving the block: this client's place has expired.
             Unavailable, Busy, OutcomeUnknown: an outage during a wait.
         """
-        from zraft.client.sync.barriers import DoubleBarrier
-
         return DoubleBarrier(
             self,
             name,
@@ -372,8 +348,6 @@ class Factories(BaseClient):
         Raises:
             Unavailable, Busy, OutcomeUnknown: on entering the block: an outage.
         """
-        from zraft.client.sync.parties import Party
-
         return Party(
             self,
             name,
@@ -440,8 +414,6 @@ class Factories(BaseClient):
             Unavailable, Busy: no node could answer within `timeout`.
             Unsupported: the cluster has no classes.
         """
-        from zraft.client.sync.watched_queries import Watcher
-
         return cast("type[Object]", Watcher(self, kind, options))  # see `QueryMethod`
 
     @stoppable
@@ -457,8 +429,6 @@ class Factories(BaseClient):
             body: the request for the state machine's `query`.
             **options: `within`, `timeout`, `at` and `keep_waiting`, as in `kv.watch`.
         """
-        from zraft.client.sync.watched_queries import check_options, follow_query
-
         if type(body) is not bytes:
             raise TypeError(f"the body of a request is bytes, not {type(body).__name__}")
         check_options(options)

@@ -4,20 +4,16 @@ A generator refuses that while it runs, and a watch runs whenever it waits. So t
 for a change go through `wait_for_news`, where `close` can end them. Other requests cost nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import wraps
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from zraft.client.engine.timers import NEVER_MS
 from zraft.errors import ZraftError
-
-if TYPE_CHECKING:
-    from zraft.client.engine.pending import Inbox
-    from zraft.client.net.driver import Caller, Driver
+lazy from zraft.client.engine.pending import Inbox
+lazy from zraft.client.net.driver import Caller, Driver
 
 
 _advancing: ContextVar[_Watch[Any] | None] = ContextVar("zraft_watch", default=None)

@@ -5,11 +5,9 @@ Each request is a linearizable read, and none is sent until the program asks for
 So values never go back, and nothing is buffered for a program that is slow or has left the loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Callable
 from functools import wraps
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zraft import clock
 from zraft.advice import suggest
@@ -31,9 +29,7 @@ from zraft.machine.objects.classes import AnyMethod, Replicated, newest_methods
 from zraft.protocol.client import Consistency, Flag
 from zraft.protocol.entries import pack
 from zraft.protocol.watched_queries import WatchedQuery, decode_query_news
-
-if TYPE_CHECKING:
-    from zraft.client.sync.requests import BaseClient
+lazy from zraft.client.sync.requests import BaseClient
 
 
 class Watcher:

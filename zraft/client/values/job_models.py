@@ -3,19 +3,17 @@
 pydantic is no dependency: it is imported only for a type whose module has imported it already.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache
 from math import isnan
-from typing import TYPE_CHECKING, Any, get_args
+from typing import Any, get_args
+
+lazy from pydantic import TypeAdapter
+lazy from pydantic_core import to_json, to_jsonable_python
 
 from zraft.text import printable
-
-if TYPE_CHECKING:
-    from pydantic import TypeAdapter
 
 _WAYS_TO_DUMP: tuple[dict[str, Any], ...] = (
     {"by_alias": True},
@@ -44,8 +42,6 @@ def has_model(kind: Any, within: tuple[Any, ...] = ()) -> bool:
 @lru_cache(maxsize=256)
 def adapter_of(kind: Any) -> TypeAdapter[Any]:
     """Return what converts the values of such a type."""
-    from pydantic import TypeAdapter
-
     return TypeAdapter(kind)
 
 
@@ -111,8 +107,6 @@ def _path_of_change(put: Any, got: Any) -> str:
 
 def _culprit(value: object, adapter: TypeAdapter[Any]) -> str | None:
     """Describe a part that JSON cannot hold, because pydantic's error names no field."""
-    from pydantic_core import to_json
-
     with suppress(ValueError):
         parts = [("$", adapter.dump_python(value, round_trip=True, warnings=False))]
         while parts:
@@ -158,14 +152,11 @@ def _is_same(put: Any, got: Any) -> bool:
 
 def load_model(data: object, kind: Any) -> Any:
     """Return the value, or raise ValueError."""
-    from pydantic_core import to_json
-
     return adapter_of(kind).validate_json(to_json(data))  # a strict model takes dates only so
 
 
 def canonical_model(value: object, kind: Any) -> object:
     """Return plain data that is the same in every process, which the order of a set is not."""
-    from pydantic_core import to_jsonable_python
 
     def ordered(part: object) -> object:
         if isinstance(part, dict):

@@ -1,15 +1,11 @@
 """How an operation of several long steps tells its caller what it is doing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from zraft.inputs.units import rounded_size
-
-if TYPE_CHECKING:
-    from zraft.machine.sections import Section
+lazy from zraft.machine.sections import Section
 
 Progress = Callable[[str], None]
 """Receives a short progress message."""

@@ -4,14 +4,11 @@ The plan checks everything that it can and creates nothing, so a refusal leaves 
 can show it and ask for confirmation.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -52,10 +49,10 @@ from zraft.storage.scratch import remove_abandoned_near
 from zraft.system.interrupts import exit_on_signals
 from zraft.text import printable
 from zraft.topology.paths import ClusterFile, advisor_for, cluster_dir, read_cluster
-
-if TYPE_CHECKING:
-    from zraft.cluster.backup.etcd_backups import EtcdBackup
-
+lazy from zraft.cluster.backup.etcd_backups import EtcdBackup
+lazy from zraft.cluster.backup.sqlite.importing import BACKUP_NAME, database_class, import_sqlite
+lazy from zraft.cluster.control import Cluster
+lazy from zraft.cluster.provision.bootstrap import claim_address, purge_advice
 
 WITHOUT_FLAG = "repeat the command without --with-settings"
 
@@ -100,8 +97,6 @@ def imported_source(
 
     `confirm` is called after the class and the cluster's place are checked, and before any write.
     """
-    from zraft.cluster.backup.sqlite.importing import BACKUP_NAME, database_class, import_sqlite
-
     machine = with_objects(Machine(), [class_name])
     database_class(machine)
     refuse_import_faults(probe_import(machine, os.environ).faults)
@@ -145,8 +140,6 @@ def restore(
     plan: RestorePlan, report: Reporter, on_event: Callable[[UpEvent], None] | None = None
 ) -> RestoreResult:
     """Create the cluster on this host, and wait for its leader. Raises as `Cluster.up`."""
-    from zraft.cluster.control import Cluster  # a plan does not need it
-
     source, up = plan.spec.source, plan.spec.cluster
     remove_abandoned_near(plan.link, Path(up.directory or plan.link))
     # Anew: revisions follow the clock, and the plan may have waited long for its confirmation.
@@ -220,8 +213,6 @@ def _first_revision(spec: RestoreSpec, link: Path) -> FirstRevision | None:
 
 def _claim_first_host(plan: RestorePlan, hosts: HostsFile, report: Reporter) -> tuple[str, int]:
     """Take this host's key, address and port from the file, if no other host has a cluster."""
-    from zraft.cluster.provision.bootstrap import claim_address, purge_advice
-
     address, absent = plan.spec.cluster.host, plan.spec.absent
     advisor = advisor_for(plan.link, plan.environ)
     place = claim_address(plan.link, hosts, address, absent, advisor, report.warning)

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from msgspec import UNSET, UnsetType
 
 from zraft.inputs.files import typed_path
 from zraft.protocol.results import Result
-
-if TYPE_CHECKING:
-    from zraft.cluster.checks.settings import Difference
-    from zraft.cluster.lifecycle.up import NodePid
-    from zraft.storage.backups import Backup, Settings
-    from zraft.topology.addresses import KnownKey
+lazy from zraft.cluster.checks.settings import Difference
+lazy from zraft.cluster.lifecycle.up import NodePid
+lazy from zraft.storage.backups import Backup, Settings
+lazy from zraft.topology.addresses import KnownKey
 
 
 class _AboutBackup(Result, kw_only=True):

@@ -7,7 +7,7 @@ import os
 import re
 from itertools import takewhile
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from zraft.advice import Text, quoted, suggest
 from zraft.cluster.backup.backups import has_digest, keys_in, verify_backup
@@ -23,11 +23,8 @@ from zraft.storage.etcd_snapshots.database import is_database
 from zraft.storage.files import DiskStep
 from zraft.storage.snapshots.format import MAGIC
 from zraft.topology.addresses import KnownKey
-
-if TYPE_CHECKING:
-    from zraft.cluster.backup.etcd_backups import EtcdBackup
-    from zraft.cluster.backup.sqlite.importing import Imported
-
+lazy from zraft.cluster.backup.etcd_backups import EtcdBackup
+lazy from zraft.cluster.backup.sqlite.importing import Imported
 
 _SQLITE_HEAD = b"SQLite format 3\0"
 _ETCDCTL_JSON = re.compile(rb'\s*\{\s*"header"\s*:')

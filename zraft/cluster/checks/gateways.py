@@ -26,6 +26,7 @@ from zraft.text import install_hint
 from zraft.topology.addresses import host_and_port
 from zraft.topology.hostnames import is_hostname
 from zraft.topology.paths import ALL_INTERFACES, LOOPBACK, ClusterFile, is_loopback
+lazy from zraft.cluster.checks.gateway_tls import load_tls, server_warnings, validities
 
 GATEWAY_PROGRAM = "zraft.etcd"
 DEFAULT_LISTEN = "127.0.0.1:2379"
@@ -182,8 +183,6 @@ def check_gateways(cluster: ClusterFile, config: Config) -> None:
             try_="add --host ADDR, or --transport tcp for a new cluster",
         )
     if settings.cert or settings.key or settings.ca:
-        from zraft.cluster.checks.gateway_tls import load_tls  # few commands need ssl
-
         load_tls(settings)
 
 
@@ -197,8 +196,6 @@ def check_tls_files(cluster: ClusterFile) -> Etcd | None:
     cert, key, ca = (str(recorded.get(name, "")) for name in ("cert", "key", "ca"))
     if not (cert and cluster.members and cluster.etcd_listen):
         return None
-    from zraft.cluster.checks.gateway_tls import load_tls
-
     settings = Etcd(cert=cert, key=key, ca=ca)
     load_tls(settings)
     return settings
@@ -211,8 +208,6 @@ def gateway_warnings(cluster: ClusterFile, *, is_setup: bool = False) -> list[st
             return []
     except ConfigError as error:  # gateways that run still have the earlier files
         return [f"{error.what}: {error.why}" if error.why else error.what]
-    from zraft.cluster.checks.gateway_tls import server_warnings
-
     hosts = {urlsplit(cluster.etcd_url(member.name)).hostname for member in cluster.members}
     return [*server_warnings(settings, sorted(filter(None, hosts)), is_setup=is_setup)]
 
@@ -248,8 +243,6 @@ class TlsFacts:
         )
         if not cert:
             return row
-        from zraft.cluster.checks.gateway_tls import validities
-
         version = file_stamps((cert, key, ca)), clock.now_ms() // TLS_REREAD_MS
         if version != self._version:
             self._version, self._warnings = version, gateway_warnings(cluster)

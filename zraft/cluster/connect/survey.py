@@ -23,6 +23,7 @@ from zraft.topology.addresses import EndpointKind, host_and_port, split_endpoint
 from zraft.topology.paths import ClusterFile
 from zraft.transport.control import ControlSockets, error_of
 from zraft.transport.tcp import is_tcp, is_unresolved
+lazy from zraft.cluster.connect.outdated import find_refusal
 
 OWN_TABLE_MS = 2_000
 
@@ -104,8 +105,6 @@ class Survey:
         is_alone = not any(statuses.get(name) or name in reported for name in others)
         refusal = None
         if timeout_ms and is_alone and any(silences.get(name) == "listens" for name in others):
-            from zraft.cluster.connect.outdated import find_refusal  # rarely needed
-
             refusal = find_refusal(self._directory, min(timeout_ms // 2, TABLE_MS))
         lacks_sockets = not os.access(self._file.socket_dir, os.F_OK)
         return Facts(

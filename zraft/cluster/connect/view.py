@@ -76,6 +76,8 @@ from zraft.topology.paths import (
 )
 from zraft.transport.control import ControlSockets, PendingRequests, SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
+lazy from zraft.cluster.connect.named_file import cluster_name, refresh
+lazy from zraft.cluster.health.problems.evaluate import evaluate
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000
@@ -189,8 +191,6 @@ class ClusterView:
 
     def problems(self, *, timeout_ms: int = 1_000) -> list[Problem[str]]:
         """Return what `cluster status` warns of, the most severe first. Raises as `statuses`."""
-        from zraft.cluster.health.problems.evaluate import evaluate  # few commands need it
-
         self.reload()  # the membership may have changed
         return [one.rendered(self.advisor) for one in evaluate(survey(self, timeout_ms)).problems]
 
@@ -435,8 +435,6 @@ class ClusterView:
 def load_access_file(name: str, environ: Mapping[str, str]) -> None:
     """If this is the cluster of `ZRAFT_ACCESS_FILE`, read its key and find its members."""
     if name == ACCESS_FILE_CLUSTER:
-        from zraft.cluster.connect.named_file import refresh  # other commands start faster without
-
         refresh(environ)
 
 
@@ -444,8 +442,6 @@ def portable_name(view: ClusterView) -> str:
     """Return the cluster's name for a file that leaves this machine, such as a backup."""
     if view.name != ACCESS_FILE_CLUSTER:
         return view.name
-    from zraft.cluster.connect.named_file import cluster_name  # see `load_access_file`
-
     return cluster_name(view._environ)
 
 

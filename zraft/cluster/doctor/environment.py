@@ -16,6 +16,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+lazy import zmq
+
 from zraft import clock
 from zraft.advice import Advisor, Text, joined, quoted, suggest
 from zraft.cluster.checks.gateways import gateway_warnings
@@ -82,8 +84,6 @@ def _python() -> Check:
 
 
 def _libraries() -> Check:
-    import zmq
-
     says = f"pyzmq {zmq.__version__} (libzmq {zmq.zmq_version()})"
     if not zmq.has("ipc"):
         says += " without ipc sockets"

@@ -18,10 +18,11 @@ import msgspec
 from zraft.errors import ControlError
 from zraft.faults.calls.kinds import LATE_MS, OUTAGE_MS, PLANNED_LATE_MS
 from zraft.protocol.node import CALL_FAULTS, CallSelector, FaultKind
+lazy from zraft.cluster.faults.expiry import find_lease, revoke
+lazy from zraft.cluster.faults.views import FaultView
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster
-    from zraft.cluster.faults.views import FaultView
 
 Key = str | bytes
 
@@ -97,8 +98,6 @@ class CallFaults(ABC):
         Raises:
             NotFound: there is no such lease, or the key or lock has none (exit 4).
         """
-        from zraft.cluster.faults.expiry import find_lease, revoke
-
         if any(options.get(name) is not None for name in ("nth", "times", "seed")):
             if not isinstance(target, str | bytes | None):
                 raise ControlError(

@@ -9,6 +9,7 @@ from zraft.faults.calls import kinds as call_kinds
 from zraft.faults.node_faults import COUNTED, parameters
 from zraft.inputs.units import format_ms
 from zraft.protocol.node import CUTS
+lazy from zraft.faults.kinds import KINDS
 
 NOTHING = "–"
 
@@ -101,8 +102,6 @@ def hits(fault: FaultView) -> str:
 
 
 def _counted(kind: str) -> str:
-    from zraft.faults.kinds import KINDS  # only now: most clusters have no fault
-
     counted = COUNTED | call_kinds.COUNTED | {name: made.counted for name, made in KINDS.items()}
     return next((word for name, word in counted.items() if name == kind), "dropped")
 

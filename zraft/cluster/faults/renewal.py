@@ -21,6 +21,7 @@ from zraft.protocol.supervisor import FaultsReply, RenewFaults
 from zraft.system.processes import open_pidfd
 from zraft.topology.paths import read_cluster
 from zraft.transport.control import ControlSockets
+lazy from zraft.cluster.connect.view import load_access_file
 
 RENEW_MS = 500
 _started: dict[tuple[int, Path], subprocess.Popen[bytes]] = {}  # by owner and cluster
@@ -83,8 +84,6 @@ def main(link: Path, owner: int, lease: str) -> None:
         poll.register(open_pidfd(owner), select.POLLIN)
     except ProcessLookupError:
         return
-    from zraft.cluster.connect.view import load_access_file  # only this process needs it
-
     load_access_file(link.name, os.environ)
     open_ = True
     with ControlSockets(Path(os.path.realpath(link))) as sockets:

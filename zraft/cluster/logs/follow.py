@@ -9,6 +9,8 @@ from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import Line, Merger
 from zraft.cluster.logs.search import Filters, search
 from zraft.errors import ZraftError
+lazy from zraft.cluster.connect.view import ClusterView
+lazy from zraft.protocol.node import ControlDone, Trace
 
 DISCOVER_EVERY = 10  # polls
 
@@ -34,9 +36,6 @@ class TraceRequests:
         """Repeat the trace request if it is due; return whether a node accepted it now."""
         if self._next_ms is None or clock.monotonic_ms() < self._next_ms:
             return False
-        from zraft.cluster.connect.view import ClusterView
-        from zraft.protocol.node import ControlDone, Trace
-
         self._next_ms = clock.monotonic_ms() + self.RENEW_MS
         with (
             suppress(ZraftError),  # the files can be read all the same

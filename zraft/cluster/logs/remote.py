@@ -5,13 +5,11 @@ that was read. So a lost connection loses nothing. `read_new` never blocks: an u
 does not delay the lines of the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from zraft import clock
 from zraft.cluster.logs.files import (
@@ -28,9 +26,7 @@ from zraft.cluster.logs.files import (
 from zraft.cluster.logs.merge import Line
 from zraft.cluster.logs.streams import Span, Stream, end_of_lines
 from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
-
-if TYPE_CHECKING:
-    from zraft.cluster.connect.view import ClusterView
+lazy from zraft.cluster.connect.view import ClusterView
 
 WAIT_MS = 2_000  # for an answer, before a host counts as silent
 MAX_REQUESTS_PER_READ = 16  # the most requests per `read_new`, if every reply is full

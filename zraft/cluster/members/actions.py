@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 from msgspec import UNSET, Struct, UnsetType, field
 
 from zraft.protocol.results import Result
+lazy from zraft.cluster.connect.targets import ResolvedTargets
+lazy from zraft.cluster.members.membership import MemberResult
+lazy from zraft.protocol.node import PowerLoss
+lazy from zraft.protocol.supervisor import ActionResult
 
 if TYPE_CHECKING:
-    from zraft.cluster.connect.targets import ResolvedTargets
-    from zraft.cluster.members.membership import MemberResult
     from zraft.cluster.restart.catchup import CatchUpResult
-    from zraft.protocol.node import PowerLoss
-    from zraft.protocol.supervisor import ActionResult
 
 
 class Leader(Struct):

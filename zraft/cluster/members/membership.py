@@ -49,6 +49,7 @@ from zraft.storage.files import OS_FILES, replace_file, sync_directory
 from zraft.topology.paths import REPLACING_PREFIX
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline
+lazy from zraft.storage.directory import new_id
 
 REFUSED = "membership_refused"
 REFUSED_MS = 1_000  # a refusal must persist this long: the leader's view may be about to change
@@ -648,6 +649,4 @@ def progress_text(event: MemberEvent) -> str:
 
 
 def _new_member_id() -> str:
-    from zraft.storage.directory import new_id  # with it comes the log, which no command needs
-
     return f"{new_id():016x}"

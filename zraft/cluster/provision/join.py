@@ -83,6 +83,7 @@ from zraft.topology.paths import (
 from zraft.topology.resolver import FIRST_MS, look_up
 from zraft.transport.control import ControlSockets, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout
+lazy from zraft.machine.object_settings import found_here
 
 ASK_MS = 5_000
 RETRY_MS = 100  # the interval between retries while the leader cannot accept the join
@@ -600,8 +601,6 @@ def _with_own_objects(offer: JoinOffer) -> JoinOffer:
     settings = offer.all_settings()
     machine = settings.get("machine", {})
     if names := machine.get("objects"):
-        from zraft.machine.object_settings import found_here
-
         found = found_here(Machine(directory=str(machine["directory"]), objects=str(names)))
         machine["directory"] = found.directory
     return msgspec.structs.replace(offer, settings=settings, etcd={}, replication={}, newest={})

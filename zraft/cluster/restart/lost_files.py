@@ -12,6 +12,8 @@ from zraft.cluster.health.quorum import can_start_again, has_lost_state
 from zraft.errors import ForeignDataError, StorageError
 from zraft.machine.snapshot_checks import finding_of
 from zraft.protocol.node import GetStatus, NodeStatus
+lazy from zraft.storage.audit import audit_member
+lazy from zraft.storage.directory import open_member
 
 REPAIR_MS = 10_000
 PATIENCE = 7  # times that: a graceful stop would let a `snapshot()` compute for over a minute
@@ -131,9 +133,6 @@ def _find_damage(cluster: ClusterView, name: str) -> str:
     owner = find_owner(cluster.directory / name)
     if owner.kind != "ours" or owner.stopped:  # a stop resumes a paused node, which then repairs
         return ""
-    from zraft.storage.audit import audit_member  # few commands need it
-    from zraft.storage.directory import open_member
-
     try:
         damage = audit_member(open_member(cluster.directory / name)).damage
     except ForeignDataError as error:

@@ -10,15 +10,12 @@ unsynced data, records how much in `exit.json`, and kills itself. The signal's h
 the node is, also between a write and its sync. Without tracking, SIGPWR just ends the process.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -40,10 +37,8 @@ from zraft.node.process_files import NODE_FILE, PROGRESS_FILE, write_exit_file
 from zraft.protocol.node import DISK_FAULTS, POWER_CUT, FaultRule, FaultStatus
 from zraft.storage.files import Files
 from zraft.system.signals import POWER_SIGNAL
-
-if TYPE_CHECKING:
-    from zraft.faults.power import TrackedFiles
-    from zraft.faults.sqlite_files import TrackedDatabases
+lazy from zraft.faults.power import TrackedFiles, lose_content
+lazy from zraft.faults.sqlite_files import TrackedDatabases
 
 
 class _Record(msgspec.Struct, frozen=True):
@@ -149,9 +144,6 @@ class NodeFaults:
     def _apply_to_disk(self) -> None:
         is_tracked = bool(self._of_kind("track-writes"))
         if is_tracked and self._tracked is None:
-            from zraft.faults.power import TrackedFiles  # few nodes need it, and it slows a start
-            from zraft.faults.sqlite_files import TrackedDatabases
-
             self._databases = TrackedDatabases(self._directory)
             tracked = self._tracked = TrackedFiles(self._real)
             signal.signal(POWER_SIGNAL, lambda *_: tracked.between_changes(self._cut_power))
@@ -173,8 +165,6 @@ class NodeFaults:
         return fault_id in record.healed
 
     def _cut_power(self) -> None:
-        from zraft.faults.power import lose_content  # loaded since the tracking began
-
         signal.signal(POWER_SIGNAL, signal.SIG_IGN)  # a second cut must not interrupt this one
         try:
             assert self._tracked is not None, "only then is this a handler"

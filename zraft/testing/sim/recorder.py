@@ -4,9 +4,7 @@ This lets `zraft dashboard export` show a seed like a real cluster. The supervis
 included: process exits, pauses and cut links.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zraft.cluster.logs.merge import Line
 from zraft.core.messages import LatencyProbe, Message, Watermarks, facts
@@ -17,9 +15,7 @@ from zraft.events.writer import with_names
 from zraft.node.admin.status import timer_ms
 from zraft.testing.log_lines import SUPERVISOR, log_line, name_of, state_fields
 from zraft.testing.sim.listener import Listener, ProcessEvent
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.world import World
+lazy from zraft.testing.sim.world import World
 
 CUT = "cut links"
 

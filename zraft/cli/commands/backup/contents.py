@@ -1,7 +1,5 @@
 """What the backup commands say: a backup's contents, and what a restore has changed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from zraft.advice import Text, suggest

@@ -1,7 +1,5 @@
 """`zraft backup follow`, `list` and `fetch`: a continuous copy in a folder or in S3."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """`zraft backup restore`: its flags, its question, and the report that a recovery prints too."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Annotated, NamedTuple

@@ -1,7 +1,5 @@
 """The file name `-`: standard output for `backup save`, standard input for the other verbs."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Callable, Iterator

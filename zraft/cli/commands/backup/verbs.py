@@ -1,7 +1,5 @@
 """`zraft backup`: save the state of a cluster in one file, and create a new cluster from it."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Annotated

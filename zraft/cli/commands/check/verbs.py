@@ -3,8 +3,6 @@
 `file` checks a recorded history; `run` records one from real processes under load and faults.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated

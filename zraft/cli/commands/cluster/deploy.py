@@ -1,7 +1,5 @@
 """`zraft cluster deploy`: change the code of a running cluster's classes."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from zraft.advice import suggest

@@ -1,7 +1,5 @@
 """The `zraft cluster` command group, and the options and defaults that its commands share."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from zraft.cli.options import noun

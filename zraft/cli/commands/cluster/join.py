@@ -4,8 +4,6 @@
 elsewhere. `renew` updates either after the hosts' keys or addresses have changed.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -4,8 +4,6 @@
 deletes anything, and prints the result.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Annotated
 

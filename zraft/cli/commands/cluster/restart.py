@@ -1,7 +1,5 @@
 """`zraft cluster restart`: restart nodes one by one without losing the quorum, or all together."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from zraft.advice import Text, joined, suggest

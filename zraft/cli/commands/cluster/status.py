@@ -1,7 +1,5 @@
 """`zraft cluster status`, and the short status that `zraft` alone prints."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ The command turns its flags into an `UpSpec`, passes that to `Cluster.up`, and p
 with `up_report`. A new flag is a parameter of `up`, and a field of `UpSpec`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import closing

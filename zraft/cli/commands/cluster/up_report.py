@@ -1,7 +1,5 @@
 """The output of `cluster up`: progress, the summary and the next steps."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

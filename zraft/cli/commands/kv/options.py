@@ -1,7 +1,5 @@
 """The flags that `zraft kv` and `zraft lease` share, and the lazy loading of verbs."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Mapping
 from typing import Annotated, Any, ClassVar, cast

@@ -7,8 +7,6 @@ This module has the verbs for one key. The others are loaded on first use, so th
 quickly.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 from typing import Annotated, Any, ClassVar
 

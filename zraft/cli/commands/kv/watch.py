@@ -1,13 +1,11 @@
 """`zraft kv watch`: follows the changes revision by revision, and prints them or runs a command."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zraft.advice import Advice, Command, commands_of, suggest
 from zraft.cli.commands.kv.bounds import Bounds, End, Exact
@@ -24,9 +22,7 @@ from zraft.errors import Compacted, ControlError, PermissionDenied, RequestError
 from zraft.machine.kv.results import Event
 from zraft.protocol.results import to_json
 from zraft.text import printable
-
-if TYPE_CHECKING:
-    from zraft.machine.kv.results import ChangesResult
+lazy from zraft.machine.kv.results import ChangesResult
 
 verbs = verb_group()
 

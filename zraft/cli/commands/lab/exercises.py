@@ -1,7 +1,5 @@
 """`zraft lab exercise` and `zraft lab check`: hand out a rule to write, and judge the answer."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import NamedTuple

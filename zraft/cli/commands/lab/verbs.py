@@ -4,8 +4,6 @@ The lessons are text files (`zraft.lab.lesson`). This module presents them in th
 prints each step, asks its questions, and shows the observed results.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """`zraft elect`: run a command on one machine, and on another one if that fails."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import typer

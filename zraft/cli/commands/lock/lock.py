@@ -1,7 +1,5 @@
 """`zraft lock`: run a command while no other machine does."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Annotated
 

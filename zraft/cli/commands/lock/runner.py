@@ -1,13 +1,11 @@
 """What `zraft lock` and `zraft elect` share: their client, and their messages."""
 
-from __future__ import annotations
-
 import select
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.output import document_of
@@ -18,12 +16,10 @@ from zraft.cli.wrapping.locked import (
 from zraft.errors import LockBusy, ZraftError
 from zraft.system.interrupts import exit_on_signals
 from zraft.text import printable
-
-if TYPE_CHECKING:
-    from zraft.cli.options import CommandContext
-    from zraft.client.recipes.wait_queue import Participant
-    from zraft.client.sync.client import Client
-    from zraft.client.sync.locks import Lock
+lazy from zraft.cli.options import CommandContext
+lazy from zraft.client.recipes.wait_queue import Participant
+lazy from zraft.client.sync.client import Client
+lazy from zraft.client.sync.locks import Lock
 
 
 @contextmanager

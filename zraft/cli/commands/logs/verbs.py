@@ -4,8 +4,6 @@ It reads files, and contacts the nodes only to resolve a role or to have heartbe
 `zraft.cluster.logs.merge` for the order, and `zraft.cluster.logs.search` for how lines are found.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import select
 import sys

@@ -1,7 +1,5 @@
 """`zraft node inspect`: what a node has on disk. It exits with 65 if the node would."""
 
-from __future__ import annotations
-
 from zraft.advice import suggest
 from zraft.cli.commands.node.lifecycle import app
 from zraft.cli.commands.snapshot import print_labelled, show_snapshot

@@ -4,8 +4,6 @@ A node acknowledges such a request as soon as it has started on it. `--wait` the
 leader, the duration of the handover by that leader's clock, and the time until the next write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Annotated

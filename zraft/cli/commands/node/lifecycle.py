@@ -26,6 +26,7 @@ from zraft.transport.deadlines import IdleTimeout
 lazy from zraft.cli.shared.status import observe, print_nodes
 lazy from zraft.cluster.control import Cluster
 lazy from zraft.cluster.faults.faults import CLI
+lazy from zraft.cluster.health.silence import loss_text
 lazy from zraft.cluster.health.status import NodeSummary
 lazy from zraft.cluster.health.stops import stop_warning
 lazy from zraft.cluster.lifecycle.environments import new_supervisor_warnings
@@ -251,8 +252,6 @@ def action_lines(
         lasting = f" for {format_ms(done.for_ms)}" if isinstance(done.for_ms, int) else ""
         lines.append(f"{_DONE[done.action]} {result.name} ({details}){lasting}")
         if is_cut:
-            from zraft.cluster.health.silence import loss_text
-
             lines[-1] += f": {loss_text(result.power_loss)}"
     if done.new and lines:
         lines[-1] += f" {_failover_text(done, done.new)}"

@@ -4,8 +4,6 @@ The change goes through the log (Raft, section 6). This module resolves the targ
 anything is lost, shows how far a new node has caught up, and reports the result.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from zraft import clock

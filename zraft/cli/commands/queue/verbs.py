@@ -3,11 +3,9 @@
 Exit 4: no such job, or none that can be retried.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from zraft.advice import suggest
 from zraft.cli.commands.queue import tables as render
@@ -23,9 +21,7 @@ from zraft.client.sync.queueing.schedules import all_schedules, schedules_of
 from zraft.client.values.job_documents import job_document, schedule_document
 from zraft.client.values.job_info import STATES, JobState, QueueCounts
 from zraft.errors import ControlError, NotFound, PermissionDenied
-
-if TYPE_CHECKING:
-    from zraft.client.sync.queues import Queue
+lazy from zraft.client.sync.queues import Queue
 
 DEFAULT_LIMIT = 20
 PURGE_TIMEOUT_MS = 60_000

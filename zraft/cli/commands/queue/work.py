@@ -3,8 +3,6 @@
 Exit 130 or 143: a second signal has released the running jobs.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import inspect

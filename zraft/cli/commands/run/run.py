@@ -1,7 +1,5 @@
 """`zraft run`: run a command against a temporary cluster, while faults are injected."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path

@@ -1,11 +1,8 @@
 """The summary of `zraft run`. It states what happened, and names a cause only after shrinking."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -14,9 +11,7 @@ from zraft.cli.output import Output, document_of, plural
 from zraft.protocol.results import to_json
 from zraft.testing.live.run.findings import Narrator, Weight, ranked
 from zraft.testing.live.run.results import Result, Shrunk
-
-if TYPE_CHECKING:
-    from zraft.testing.live.run.calls import KeptCalls, Touched
+lazy from zraft.testing.live.run.calls import KeptCalls, Touched
 
 SHOWN = 6
 SHOWN_OF_A_KIND = 3  # in the JSON

@@ -1,7 +1,5 @@
 """`zraft call`: call a command or a query of a replicated class, without having its code."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

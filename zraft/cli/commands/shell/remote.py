@@ -1,9 +1,6 @@
 """Requests to a class that is known only by its name, and advice if the name is of another kind."""
 
-from __future__ import annotations
-
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -22,10 +19,8 @@ from zraft.machine.kv.commands import encode_level_query
 from zraft.machine.objects import shell
 from zraft.machine.objects.addressed import encode_addressed
 from zraft.protocol.client import Consistency
-
-if TYPE_CHECKING:
-    from zraft.client.sync.client import Client
-    from zraft.client.values.arguments import ReadConsistency
+lazy from zraft.client.sync.client import Client
+lazy from zraft.client.values.arguments import ReadConsistency
 
 _SQLITE_ROOT = "sqlite/"  # as in `zraft.sqlite.store.layout`, whose import needs APSW
 TIMEOUT_MS = 30_000  # a query may compute for 10 s, and may wait for others first

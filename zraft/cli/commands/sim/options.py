@@ -1,7 +1,5 @@
 """What the simulator's commands and the explorer's share."""
 
-from __future__ import annotations
-
 import contextlib
 
 from zraft.cli.errors import usage_error

@@ -5,8 +5,6 @@ disk, clock and process. With the same version of zraft and Python, a seed alway
 run, so you can look at a failure as often as you like.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Annotated, NamedTuple

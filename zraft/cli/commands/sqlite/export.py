@@ -1,7 +1,5 @@
 """`zraft sqlite export`: write a database of a cluster or of a backup to a file."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`zraft sqlite shell`: run SQL, which may write, on a database of `zraft.sqlite`."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from zraft.advice import suggest

@@ -1,7 +1,5 @@
 """`zraft sqlite undo`: list the recent commits, or reverse one."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

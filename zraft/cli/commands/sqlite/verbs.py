@@ -1,7 +1,5 @@
 """`zraft sqlite`: import, list and drop. APSW is imported late, so help needs none."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Iterator
 from contextlib import contextmanager

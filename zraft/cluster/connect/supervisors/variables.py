@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from importlib.util import find_spec
 from pathlib import Path
 
+lazy import psutil
+
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.config import Machine
 from zraft.errors import ZraftError
@@ -38,8 +40,6 @@ def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
 
 def variables_to_keep(directory: Path, pid: int, environ: Mapping[str, str]) -> dict[str, str]:
     """Return a supervisor's variables that `environ` lacks, if results may depend on them."""
-    import psutil
-
     try:
         if recorded_config(read_cluster_file(directory)).machine == Machine():
             return {}

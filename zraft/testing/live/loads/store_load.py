@@ -41,6 +41,8 @@ from zraft.testing.live.loads.load import (
 from zraft.testing.live.loads.recipe_load import LockUser, PausingClient, QueueUser, outcome_of
 from zraft.testing.live.loads.store import Changes, NativeStore, Store
 from zraft.testing.rng import RandomStream
+lazy from zraft.testing.live.loads.etcd_client import EtcdClient  # needs the extra `etcd`
+lazy from zraft.testing.live.loads.etcd_store import EtcdStore
 
 TTL_MS = (300, 1500)
 CHANCE_LEASE = 0.02  # per request, that a writer without a lease takes one
@@ -274,9 +276,6 @@ async def run(spec: LoadSpec, recorder: StoreHistoryWriter) -> None:
 
 
 def _etcd_store(spec: LoadSpec, number: int, clients: AsyncExitStack) -> Store:
-    from zraft.testing.live.loads.etcd_client import EtcdClient  # needs the extra `etcd`
-    from zraft.testing.live.loads.etcd_store import EtcdStore
-
     client = EtcdClient(spec.etcd_urls, number, spec.timeout_ms)
     clients.callback(client.close)
     return EtcdStore(client)

@@ -6,19 +6,15 @@ import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 import msgspec
 
 from zraft.faults.calls.injection_points import InjectionPoint
 from zraft.testing.live.run.findings import Narrator, ranked
-
-if TYPE_CHECKING:
-    from zraft.faults.calls.injection_points import InjectionPoint
-    from zraft.faults.calls.injections import Injection
-    from zraft.system.child import ExitStatus
-    from zraft.testing.live.run.calls import KeptCalls
-
+lazy from zraft.faults.calls.injections import Injection
+lazy from zraft.system.child import ExitStatus
+lazy from zraft.testing.live.run.calls import KeptCalls
 
 Verdict = Literal["survived", "failed", "unconfirmed", "unreached", "untried"]
 OUTPUT_LINES = 5

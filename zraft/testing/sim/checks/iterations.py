@@ -1,14 +1,8 @@
 """Checks that a quick iteration leaves nothing behind that a client or a peer waits for."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from zraft.core.state import FAR_MS
 from zraft.testing.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.env.node import SimNode
+lazy from zraft.testing.sim.env.node import SimNode
 
 
 def check_skipped_passes(node: SimNode, *, now_ms: int, wake_ms: int) -> None:

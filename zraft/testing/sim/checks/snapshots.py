@@ -5,21 +5,15 @@ an older one, drop matching log entries that follow it, or acknowledge it before
 contents are checked through the state digest, which must be equal on all nodes at the same index.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+lazy from collections.abc import Sequence
 
 from zraft.core.messages import InstallSnapshotResponse
 from zraft.core.model import SnapshotMeta
 from zraft.core.notices import LogCompacted, Notice, SnapshotIgnored, SnapshotInstalled
 from zraft.testing.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from zraft.testing.sim.checks.committed_log import CommittedLog
-    from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.marks import Marks
+lazy from zraft.testing.sim.checks.committed_log import CommittedLog
+lazy from zraft.testing.sim.env.node import SimNode
+lazy from zraft.testing.sim.marks import Marks
 
 MARKS = {
     "snapshot.taken": "snapshot_taken",

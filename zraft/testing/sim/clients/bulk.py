@@ -5,11 +5,8 @@ lease. So whatever was retried or lost, each read must count whole batches. The 
 another number of keys in each step, so a read in the middle of the entry would not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from zraft.client.engine.pending import FinishedRequest
 from zraft.machine.kv import commands
@@ -17,9 +14,7 @@ from zraft.machine.kv.results import decode_lease_result, decode_range_result
 from zraft.protocol.client import Consistency, Reply
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.scene import Scene
 
 START, END = b"many/", commands.prefix_end(b"many/")
 BATCH_KEYS = commands.MAX_OPERATIONS

@@ -5,10 +5,6 @@ real gateway, it neither pauses nor ends with its node, so the core alone has to
 `zraft.testing.sim.checks.home`.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from zraft.client.engine.home import HomeCore
 from zraft.client.engine.nodes import Member
 from zraft.client.engine.pending import FinishedRequest
@@ -16,11 +12,9 @@ from zraft.core.model import MemberId
 from zraft.protocol.client import EXEMPT, Code, Consistency, Flag, Reply
 from zraft.testing.sim.clients.kv import SimClient
 from zraft.testing.sim.env.network import CLUSTER
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.checks.history import HistoryChecks, SimOperation
-    from zraft.testing.sim.checks.home import HomeChecks
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.checks.history import HistoryChecks, SimOperation
+lazy from zraft.testing.sim.checks.home import HomeChecks
+lazy from zraft.testing.sim.scene import Scene
 
 PROCESSES = 2
 BURST = 6  # operations, on average

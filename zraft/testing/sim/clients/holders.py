@@ -3,11 +3,8 @@
 A holder goes on renewing until it is told that its lease is over, so many renewals follow an end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from zraft.client.engine.pending import FinishedRequest
 from zraft.client.engine.sessions import ClientSession
@@ -19,10 +16,8 @@ from zraft.protocol.client import Consistency, Reply
 from zraft.testing.sim.checks.responses import is_renewed
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.env.long_entries import Chores
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.checks.renewals import RenewalHistory
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.checks.renewals import RenewalHistory
+lazy from zraft.testing.sim.scene import Scene
 
 HOLDERS = 4
 TTL_MS = (150, 1_200)

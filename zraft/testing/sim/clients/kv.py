@@ -7,10 +7,7 @@ follows the leader would never see the replies of a deposed one. In some worlds 
 sessions and retry lost writes with the same request id; see `SessionOperations`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from zraft.client.engine.pending import FinishedRequest
 from zraft.errors import OutcomeUnknown, SessionExpired
@@ -35,10 +32,8 @@ from zraft.testing.awkward_values import awkward_bytes
 from zraft.testing.sim.checks.history import COUNTER, SimOperation, decode_output
 from zraft.testing.sim.clients.session_use import SessionOperations
 from zraft.testing.sim.clients.shell import ClientShell
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.checks.history import HistoryChecks
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.checks.history import HistoryChecks
+lazy from zraft.testing.sim.scene import Scene
 
 KINDS = (("put", 4.0), ("get", 4.0), ("cas", 1.5), ("delete", 0.5), ("incr", 0.5))
 COUNTED = 0.1

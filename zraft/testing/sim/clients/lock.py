@@ -5,11 +5,9 @@ lets it expire. In the end `zraft.testing.checker.recipes` checks exclusion, tok
 writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -25,9 +23,7 @@ from zraft.testing.checker.store_history import Locked
 from zraft.testing.sim.checks.linearizability import CLOCK_ERROR
 from zraft.testing.sim.checks.responses import is_renewed
 from zraft.testing.sim.clients.shell import ClientShell
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.scene import Scene
 
 NAME = "door"
 PREFIX = wait_queue.recipe_prefix("lock", NAME)

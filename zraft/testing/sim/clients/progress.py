@@ -8,11 +8,9 @@
 Stale reads and calls with short timeouts share its core, and must not hold up the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.home import HomeCore
@@ -32,9 +30,7 @@ from zraft.testing.sim.checks.responses import is_renewed
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.env.network import CLUSTER
 from zraft.testing.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.scene import Scene
 
 GET, PUT = encode_get(b"progress"), encode_put(b"progress", b"")
 KINDS = ("read", "idempotent write", "write in a session")

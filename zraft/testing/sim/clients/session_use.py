@@ -11,10 +11,8 @@ with unfinished writes or unknown outcomes is not closed: it stays in the cluste
 so its writes can be resolved. A closed session is used once more, which must be refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.pending import FinishedRequest
@@ -25,10 +23,8 @@ from zraft.protocol.client import Consistency, Flag, Reply
 from zraft.protocol.request_ids import WriteId, parse_write_id
 from zraft.testing.sim.checks.history import SimOperation
 from zraft.testing.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.checks.history import HistoryChecks
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.checks.history import HistoryChecks
+lazy from zraft.testing.sim.scene import Scene
 
 CHANCE_RESEND = 0.3
 

@@ -1,10 +1,8 @@
 """The base class of simulated clients."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zraft.client.engine.core import ClientCore
 from zraft.client.engine.nodes import Member
@@ -17,9 +15,7 @@ from zraft.testing.rng import RandomStream
 from zraft.testing.sim.checks.responses import ReplyChecks
 from zraft.testing.sim.env.backlog import Backlog
 from zraft.testing.sim.env.network import CLUSTER
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.scene import Scene
 
 CONNECT_US = 300
 SEND_US = 200

@@ -6,11 +6,8 @@ watchers always have a subscription, like `client.kv.changes` or `watch`. At the
 which reveal the outcome of every transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -25,9 +22,7 @@ from zraft.testing.checker.store_history import Lease, Line, WatchResponse
 from zraft.testing.kv_workload import PREFIX, TxnGenerator, encode, item_of, with_answer
 from zraft.testing.sim.checks.responses import is_renewed
 from zraft.testing.sim.clients.shell import ClientShell
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.scene import Scene
 
 KEYS = 5
 WRITERS = 3

@@ -1,9 +1,5 @@
 """The simulated client of the class that is edited. It sees every answer that leaves a node."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from zraft.client.engine.pending import FinishedRequest
 from zraft.client.engine.sessions import ClientSession
 from zraft.core.model import MemberId
@@ -17,10 +13,8 @@ from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.env.code import FEES, till
 from zraft.testing.sim.features import TILL
 from zraft.testing.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.checks.edits import TillHistory
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.checks.edits import TillHistory
+lazy from zraft.testing.sim.scene import Scene
 
 PROCESSES = 3
 BURST_SHARE = 0.15  # of the calls, in a world whose queries take time

@@ -1,9 +1,5 @@
 """A simulated client of a user's state machine."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from zraft.client.engine.pending import FinishedRequest
 from zraft.client.engine.sessions import ClientSession
 from zraft.config import Machine
@@ -14,10 +10,8 @@ from zraft.protocol.client import Consistency, Reply
 from zraft.testing.sim.checks.history import SimOperation
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.clients.user_calls import MixedRequests, RequestGenerator
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.checks.user_machine import UserMachineChecks
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.checks.user_machine import UserMachineChecks
+lazy from zraft.testing.sim.scene import Scene
 
 PROCESSES = 4
 

@@ -10,11 +10,9 @@ Each reply names the index at which it was decided, and is checked by three rule
    gateway relies on that to check the callers that share a subscription.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from itertools import count
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from zraft.client.engine.pending import FinishedRequest
 from zraft.client.engine.sessions import ClientSession
@@ -32,10 +30,8 @@ from zraft.protocol.wire import decode_part
 from zraft.testing.sim.checks.rights import END, KEYS, Claim, Uses, uses
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.checks.history import HistoryChecks
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.checks.history import HistoryChecks
+lazy from zraft.testing.sim.scene import Scene
 
 USERS, ROLES = ("ada", "bob"), ("red", "blue")
 GAP_US = 40_000  # mean

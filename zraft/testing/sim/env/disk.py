@@ -10,21 +10,16 @@ Every modifying step calls `on_step` first. There a test can count steps, fail o
 or crash the process by raising `Stopped`.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zraft.core.model import Random
 from zraft.faults.power import SECTOR_BYTES, surviving_changes, surviving_share
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.env.state_files import RealFiles
+lazy from zraft.testing.sim.env.state_files import RealFiles
 
 _FIRST_FD = 1 << 20  # far from real descriptors, so that mistakes show
 

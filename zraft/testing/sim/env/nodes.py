@@ -1,13 +1,7 @@
 """All nodes of a simulated world: which ones are up, and which one leads."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from zraft.core.model import MemberId, Role
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.env.node import SimNode
+lazy from zraft.testing.sim.env.node import SimNode
 
 
 class Nodes(dict[MemberId, "SimNode"]):

@@ -1,16 +1,11 @@
 """The files of a user's durable machine, which writes past the simulated disk to a real one."""
 
-from __future__ import annotations
-
 import shutil
-from typing import TYPE_CHECKING
 
 from zraft.core.model import Random
 from zraft.faults.sqlite_files import databases_in, tear
 from zraft.machine.durable.directories import TemporaryDirectories
-
-if TYPE_CHECKING:
-    from zraft.machine.durable.runners import DurableRunners
+lazy from zraft.machine.durable.runners import DurableRunners
 
 
 class RealFiles:

@@ -11,19 +11,14 @@
 `SimNemesis` chooses the time, the node and the duration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 from zraft.machine.levels import WITH_BULK
 from zraft.testing.sim.clients.bulk import BulkClient
-
-if TYPE_CHECKING:
-    from zraft.core.model import MemberId
-    from zraft.testing.sim.checks.history import HistoryChecks
-    from zraft.testing.sim.clients.shell import ClientLink, ClientShell
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.core.model import MemberId
+lazy from zraft.testing.sim.checks.history import HistoryChecks
+lazy from zraft.testing.sim.clients.shell import ClientLink, ClientShell
+lazy from zraft.testing.sim.scene import Scene
 
 DELAY_TIMEOUTS = (0.02, 0.3, 1.5, 3.0)
 """How late the frames of a slow connection are, in election timeouts."""

@@ -18,15 +18,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from zraft.node.server.ports import ForwardBatch
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.env.discovery import SimDiscovery
-    from zraft.testing.sim.env.network import Link, Network
-    from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.env.discovery import SimDiscovery
+lazy from zraft.testing.sim.env.network import Link, Network
+lazy from zraft.testing.sim.env.node import SimNode
+lazy from zraft.testing.sim.scene import Scene
 
 LAST_US = 2_000
 """How long after a power cut the last node of the host ends; until then, batches can tear."""

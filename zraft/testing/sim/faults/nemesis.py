@@ -4,24 +4,19 @@ Faults overlap freely, and each one ends automatically. `hits` counts faults tha
 so that a run without faults does not count as a test of faults.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from zraft.core.model import NOBODY, MemberId, Role
 from zraft.testing.sim.env.network import Link
 from zraft.testing.sim.env.node import SimNode
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.env.network import Network
-    from zraft.testing.sim.faults.clients import ClientFaults
-    from zraft.testing.sim.faults.hosts import Hosts
-    from zraft.testing.sim.faults.rollbacks import Rollbacks
-    from zraft.testing.sim.faults.stale_members import StaleMembers
-    from zraft.testing.sim.faults.wipes import Wipes
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.env.network import Network
+lazy from zraft.testing.sim.faults.clients import ClientFaults
+lazy from zraft.testing.sim.faults.hosts import Hosts
+lazy from zraft.testing.sim.faults.rollbacks import Rollbacks
+lazy from zraft.testing.sim.faults.stale_members import StaleMembers
+lazy from zraft.testing.sim.faults.wipes import Wipes
+lazy from zraft.testing.sim.scene import Scene
 
 CHANCE_SECOND_STOP = 0.3
 """The probability that an operator requests a stop a second time."""

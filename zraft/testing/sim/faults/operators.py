@@ -1,22 +1,16 @@
 """Simulated operators, who change the membership and replace lost members."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from zraft.core.configuration import ChangeRefused
 from zraft.core.membership import is_member
 from zraft.core.messages import RequestVote
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, Role
 from zraft.testing.sim.faults.stale_members import StaleMembers, step_of
-
-if TYPE_CHECKING:
-    from zraft.testing.rng import RandomStream
-    from zraft.testing.sim.env.discovery import SimDiscovery
-    from zraft.testing.sim.env.network import Network
-    from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.faults.wipes import Wipes
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.rng import RandomStream
+lazy from zraft.testing.sim.env.discovery import SimDiscovery
+lazy from zraft.testing.sim.env.network import Network
+lazy from zraft.testing.sim.env.node import SimNode
+lazy from zraft.testing.sim.faults.wipes import Wipes
+lazy from zraft.testing.sim.scene import Scene
 
 STALE_GAP_US = 100_000
 """Mean time between changes while a stale member is down, so that it misses several."""

@@ -12,7 +12,6 @@ With `Plan.restores` it goes on instead, on that disk: see `zraft.testing.sim.ch
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from zraft.core.membership import is_member
 from zraft.core.model import MemberId
@@ -23,12 +22,10 @@ from zraft.storage.segment import parse_segment_name
 from zraft.testing.sim.checks.histories import Histories
 from zraft.testing.sim.env.storage import log_directory, shadow_of
 from zraft.testing.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from zraft.testing.sim.env.disk import SimulatedDisk
-    from zraft.testing.sim.env.network import Link, Network
-    from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.sim.env.disk import SimulatedDisk
+lazy from zraft.testing.sim.env.network import Link, Network
+lazy from zraft.testing.sim.env.node import SimNode
+lazy from zraft.testing.sim.scene import Scene
 
 IMAGE_AGE_US = (20_000, 1_500_000)
 POLL_US = 5_000

@@ -5,19 +5,14 @@ leader. When n3 restarts, it has neither the leader's address nor the key of its
 the connection. It must still catch up; see `SimDiscovery`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from zraft.core.membership import is_member
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, MemberInfo
-
-if TYPE_CHECKING:
-    from zraft.testing.rng import RandomStream
-    from zraft.testing.sim.env.discovery import SimDiscovery
-    from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.rng import RandomStream
+lazy from zraft.testing.sim.env.discovery import SimDiscovery
+lazy from zraft.testing.sim.env.node import SimNode
+lazy from zraft.testing.sim.scene import Scene
 
 POLL_US = 50_000
 LONGEST_US = 8_000_000

@@ -23,18 +23,12 @@ disk is lost, everything committed must be on at least (majority − 1) of the v
 disks.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from zraft.core.membership import is_member
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, MemberInfo
 from zraft.testing.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from zraft.testing.rng import RandomStream
-    from zraft.testing.sim.env.node import SimNode
-    from zraft.testing.sim.scene import Scene
+lazy from zraft.testing.rng import RandomStream
+lazy from zraft.testing.sim.env.node import SimNode
+lazy from zraft.testing.sim.scene import Scene
 
 
 class Wipes:
