@@ -60,7 +60,7 @@ BANNED_BUT_HERE = {
     ("zraft/client/sync/leases.py", "threading"): "the event that says that a lease is lost",
     ("zraft/client/sync/waiter.py", "threading"): "the same",
     ("zraft/client/sync/queueing/delivery.py", "threading"): "the same",
-    ("zraft/client/sync/queueing/claim_leases.py", "threading"): "the same",
+    ("zraft/client/sync/queueing/consumer.py", "threading"): "the same",
     ("zraft/client/sync/requests.py", "threading"): "the same",
     ("zraft/client/net/threads.py", "threading"): "real threads, also under gevent and eventlet",
     ("zraft/client/net/threads.py", "_thread"): "the same",

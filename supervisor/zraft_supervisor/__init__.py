@@ -12,7 +12,6 @@ It also injects faults and serves the control requests of `zraft.protocol.superv
     fleet            the nodes of this host: persists desired state, then acts on it
     process          the pure state machine of one node process
     children         spawning, adopting and signalling processes through pidfds
-    oom              telling whether a node has died for lack of memory
     state            `state.json`, the durable desired state
     disk_retry       retrying writes of that state while the disk fails
     disk_probe       trying whether the nodes' disks take a write

@@ -42,9 +42,8 @@ from zraft.system.memory import memory_limits
 from zraft.system.processes import signal_pidfd
 from zraft.topology.paths import ClusterFile
 from zraft_supervisor import children
-from zraft_supervisor.children import Child, NodeProgram, Serving, StillRecovering
+from zraft_supervisor.children import Child, NodeProgram, OomDetector, Serving, StillRecovering
 from zraft_supervisor.gateways import Gateways
-from zraft_supervisor.oom import OomDetector
 from zraft_supervisor.process import (
     AskToStop,
     BackedOff,

@@ -22,7 +22,7 @@ from zraft.system.memory import FAKE_PROC_VARIABLE, MemoryLimit, available_bytes
 from zraft.web.health import ready
 from zraft.web.metrics import HostCollector
 from zraft.web.poller import HostSample
-from zraft_supervisor.oom import KILL_EXPIRY_MS, OomDetector
+from zraft_supervisor.children import KILL_EXPIRY_MS, OomDetector
 
 pytestmark = pytest.mark.needs("linux")
 

@@ -16,7 +16,7 @@ from zraft.etcd.http import frames
 from zraft.etcd.http.frames import DATA, END_STREAM, HEADERS, MAX_PAYLOAD_BYTES, frame
 from zraft.etcd.http.server import HttpServer
 from zraft.etcd.methods import make_methods
-from zraft.etcd.routes.call_counts import CODE_NAMES
+from zraft.etcd.routes.metrics import CODE_NAMES
 from zraft.etcd.rpc.limits import Limits, MemoryBudget
 from zraft.etcd.server.app import Gateway
 from zraft.etcd.server.fast_path import FastPath

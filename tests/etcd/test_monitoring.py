@@ -14,8 +14,7 @@ from tests.cluster.harness import wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.json_client import get, post
-from zraft.etcd.routes.call_counts import CODE_NAMES
-from zraft.etcd.routes.metrics import render
+from zraft.etcd.routes.metrics import CODE_NAMES, render
 from zraft.etcd.rpc.messages import ServingStatus, pb
 
 pytestmark = pytest.mark.cluster

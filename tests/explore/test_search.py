@@ -10,7 +10,6 @@ from zraft.core import reads, replication
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.testing.explore import runner
-from zraft.testing.explore.budget import Kind
 from zraft.testing.explore.counterexample import counterexample
 from zraft.testing.explore.moves import Options, steps_of
 from zraft.testing.explore.profiles import (
@@ -18,6 +17,7 @@ from zraft.testing.explore.profiles import (
     LONG,
     PRODUCTION,
     STANDARD,
+    Kind,
     Profile,
     budget,
     named,

@@ -131,7 +131,7 @@ def test_an_answer_that_is_not_flushed_is_no_answer(judged, monkeypatch):
 def test_a_node_that_stops_reading_is_told_so(judged, monkeypatch):
     monkeypatch.setattr(director, "STUCK_MS", 500)
     monkeypatch.setattr(director, "UNREAD_MS", 500)
-    monkeypatch.setattr("zraft.lab.judge.pace.FIRST_PATIENCE_MS", 2_000)
+    monkeypatch.setattr("zraft.lab.judge.cluster.FIRST_PATIENCE_MS", 2_000)
     text = (
         READY
         + "send(name, type='tick'); send('n1', type='x'); send('n2', type='x'); time.sleep(999)"
@@ -143,7 +143,7 @@ def test_a_node_that_stops_reading_is_told_so(judged, monkeypatch):
 def test_a_node_that_reads_slowly_is_not_stuck(judged, monkeypatch):
     monkeypatch.setattr(director, "STUCK_MS", 100)
     monkeypatch.setattr(director, "UNREAD_MS", 60_000)
-    monkeypatch.setattr("zraft.lab.judge.pace.FIRST_PATIENCE_MS", 500)
+    monkeypatch.setattr("zraft.lab.judge.cluster.FIRST_PATIENCE_MS", 500)
     text = READY + (
         "if name == 'n1': send('n2', type='x', padding='x' * 50_000)\n"
         "while os.read(0, 1): time.sleep(0.02)"

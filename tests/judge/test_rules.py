@@ -12,6 +12,7 @@ from zraft.lab.judge.dialect import (
     Dialect,
     Entry,
     Numbering,
+    Shape,
     VoteReply,
     VoteRequest,
 )
@@ -21,7 +22,6 @@ from zraft.lab.judge.faults import Broken, NotReached, fault, rules, say
 from zraft.lab.judge.logs import Logs
 from zraft.lab.judge.record import Message
 from zraft.lab.judge.scenes.common import need_rules
-from zraft.lab.judge.shapes import Shape
 from zraft.lab.judge.stages import STAGES
 from zraft.lab.judge.verdict import Judge, Run, Verdict
 

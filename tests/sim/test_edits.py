@@ -10,7 +10,7 @@ from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.node.server.user_code.holds import Holds
 from zraft.node.server.user_code.verification.recorder import Recorder
 from zraft.testing.planted_bugs.catalog import planted
-from zraft.testing.planted_bugs.edit_bugs import vote_in_memory
+from zraft.testing.planted_bugs.node_bugs import vote_in_memory
 from zraft.testing.sim.checks.edits import LimitReached
 from zraft.testing.sim.env.code import BROKEN_DISK
 from zraft.testing.sim.faults.edits import verifier_of

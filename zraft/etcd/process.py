@@ -19,9 +19,8 @@ from zraft.etcd.access.logins import Logins
 from zraft.etcd.access.tls import ServerTls
 from zraft.etcd.http.server import HttpServer
 from zraft.etcd.methods import make_methods, snapshot_method
-from zraft.etcd.routes.call_counts import make_counts
 from zraft.etcd.routes.health import make_routes
-from zraft.etcd.routes.metrics import serve_metrics
+from zraft.etcd.routes.metrics import make_counts, serve_metrics
 from zraft.etcd.rpc.limits import MIN_MEMORY_BYTES, Limits, MemoryBudget
 from zraft.etcd.server.app import Gateway
 from zraft.etcd.server.fast_path import FastPath

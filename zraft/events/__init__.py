@@ -6,7 +6,6 @@ core       the catalog's entries for Raft itself
 writer     `Telemetry`, which buffers and rate-limits the lines of the two files
 files      appends to those files, rotates them, and replaces deleted ones
 repeats    folds what a timer repeats
-sampling   tells when a load is steady, so that the trace keeps only a sample of it
 throttle   limits the lines of events that clients cause
 preload    a quicker import of structlog, for zraft's own processes
 histogram  cumulative counters of durations

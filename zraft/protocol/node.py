@@ -661,7 +661,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     awaited_voters: list[str] = []  # the silent voters that could end its `dispute`
     code_warnings: list[str] = []  # what it could not check or reproduce; to follow its name
     snapshot_warning: str = ""  # why a low-level machine's snapshot is not known to be whole
-    recent: dict[str, int] = {}  # see `zraft.node.admin.recent`
+    recent: dict[str, int] = {}  # see `zraft.node.admin.status.RecentCounts`
     write_wait_ms: int = 0  # of the oldest write that a leader has proposed and not applied
     waiting_classes: list[str] = []  # on a leader: their calls wait for a migration
     snapshot_verifying: bool = False  # see `GetStatus.verify`

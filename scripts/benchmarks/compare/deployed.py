@@ -23,7 +23,7 @@ from scripts.benchmarks.helper import Helper, say, say_ready
 from scripts.benchmarks.place import open_place
 from tests.etcd.certificates import AUTHORITY, issue
 from zraft import clock
-from zraft.events.sampling import STEADY_NS
+from zraft.events.writer import STEADY_NS
 from zraft.testing.bench.generator import Load
 
 CPU_FACTOR = 3  # how many times longer the rows of CPU are measured

@@ -7,8 +7,7 @@ from zraft.config import Logging
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, RequestVote
 from zraft.core.model import Entries
 from zraft.core.notices import CommitAdvanced, EntriesAppended
-from zraft.events.sampling import PAUSE_NS
-from zraft.events.writer import DEFAULT_EVENTS_PER_S
+from zraft.events.writer import DEFAULT_EVENTS_PER_S, PAUSE_NS
 
 PER_S = 25
 LINES = 4  # for each write

@@ -15,7 +15,7 @@ import pytest
 from tests.unit.cli.test_quoted_commands import Quote, check
 from zraft.cli.commands.explain import all_topics
 from zraft.cli.main import main
-from zraft.cli.shared.prose import wrap
+from zraft.cli.shared.language import wrap
 from zraft.core.model import EntryType
 from zraft.errors import ControlError, OutcomeUnknown, ZraftError
 from zraft.events.catalog import EVENTS

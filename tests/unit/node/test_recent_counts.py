@@ -1,6 +1,6 @@
 """A node reports what has happened lately, and forgets the rest."""
 
-from zraft.node.admin.recent import WINDOWS_MS, RecentCounts
+from zraft.node.admin.status import WINDOWS_MS, RecentCounts
 from zraft.transport.distances import PeerLatencies
 
 

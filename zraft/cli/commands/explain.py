@@ -23,8 +23,7 @@ from zraft.advice import Advisor
 from zraft.cli.errors import EXIT_INTERNAL, EXIT_OK, OTHER_EXIT_CODES
 from zraft.cli.options import CommandContext, command
 from zraft.cli.parameters import argument
-from zraft.cli.shared.language import Language, chosen_language
-from zraft.cli.shared.prose import WIDTH, wrap
+from zraft.cli.shared.language import WIDTH, Language, chosen_language, wrap
 from zraft.cluster.health.problems.codes import CODES
 from zraft.errors import ConfigError, ControlError, ZraftError
 from zraft.events.catalog import EVENTS

@@ -3,7 +3,6 @@
 reports       the results of `zraft doctor`, for this machine and for a lost cluster
 environment   the checks of this machine, and of the files of its clusters
 checkup       the check of a running cluster
-state_files   the search for damage in the files of durable machines
 node_disk     `node inspect`: what one node has on disk
 entries       descriptions of log entries and configurations
 """

@@ -1,22 +1,25 @@
-"""The results of `zraft doctor`: about this machine, and about what is left of a lost cluster."""
+"""The results of `zraft doctor`: about this machine and its files, and about a lost cluster."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from pathlib import Path
 
 from msgspec import Struct, field
 
-from zraft.advice import Text
+from zraft.advice import Text, joined, suggest
+from zraft.cluster.backup.backups import has_state_files, origin_of, verify_state_files
 from zraft.cluster.backup.recovery.plan import lost_origin
 from zraft.cluster.backup.recovery.replay import FatalEntry, ReplayOptions, find_fatal_entries
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.doctor.checkup import Check, ClusterProblem, Verdict
 from zraft.cluster.doctor.entries import describe_entry
 from zraft.cluster.doctor.environment import check_clusters, check_environment
-from zraft.cluster.doctor.state_files import check_state_files, lacks_files, local_members
-from zraft.errors import ChangedResultError
+from zraft.errors import ChangedResultError, UnusableStateError, ZraftError
 from zraft.protocol.results import Result
+from zraft.storage.directory import MEMBER_FILE, open_member
 from zraft.storage.inspection import LogDamage, TornEnd
 from zraft.storage.survivors import Survivor, SurvivorComparison
+from zraft.topology.paths import read_cluster_file, state_root
 
 
 class CheckRow(Struct):
@@ -183,3 +186,43 @@ def replay_best(
         changed=None if changed is None else changed.what,
     )
     return result, fatal, changed
+
+
+def lacks_files(directory: Path, checks: Iterable[Check]) -> bool:
+    """Return whether these checks report that the node in a directory has lost a file."""
+    lost = (one.problem for one in checks if one.problem and one.problem.code == "file-lost")
+    return any(one.cluster == directory.parent.name and directory.name in one.nodes for one in lost)
+
+
+def local_members(environ: Mapping[str, str]) -> list[Path]:
+    """Return the directories of the present nodes of all this user's clusters."""
+    found = sorted(path.parent for path in state_root(environ).glob(f"*/*/{MEMBER_FILE}"))
+    return [directory for directory in found if "." not in directory.name]
+
+
+def check_state_files(directories: Iterable[Path]) -> Iterator[Check]:
+    """Yield a check for each member that has such files, or should have them."""
+    for directory in directories:
+        try:
+            member = open_member(directory, needs_log=False)
+            if not has_state_files(member):
+                continue
+        except ZraftError:  # other checks report that
+            continue
+        title, files = f"cluster {member.cluster}", f"the state's files of {member.name}"
+        try:
+            verify_state_files(member, origin_of(read_cluster_file(directory.absolute().parent)))
+        except UnusableStateError as error:
+            says = f"{files} cannot be used: {error.why or error.what}"
+            try_ = (
+                suggest("node replace", member.name, cluster=member.cluster)
+                + "; if the others are no majority, restore a backup, or rescue what is"
+                " left: "
+                + suggest("doctor", directory, new_cluster="NEW", accept_loss=True, cluster="")
+            )
+            yield Check(title, "error", says, try_)
+        except ZraftError as error:
+            says = f"{files} were not checked: {error.what}"
+            yield Check(title, "warn", says, joined("", error.advice[:1]))
+        else:
+            yield Check(title, "ok", f"{files} are whole")

@@ -1,9 +1,10 @@
-"""Fault tolerance as text: how many voters may fail, and which host must not."""
+"""Fault tolerance as text: how many voters may fail or be stopped, and which host must not."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
-from zraft.cluster.health.quorum import minority
+from zraft.cluster.health.conditions import leader_status
+from zraft.cluster.health.quorum import Electorate, Statuses, assess_quorum, in_contact, minority
 from zraft.text import join_and, plural
 
 ALONE = "no other host answers: they are down, are cut off, hang, or refuse this machine's key"
@@ -49,3 +50,27 @@ def weak_spot(voters: Sequence[str], hosts: Mapping[str, str]) -> str:
             verb = "is" if count == 1 else "are"
             return f"{there} {verb} on {host}: without this machine there is no quorum"
     return ""
+
+
+def stop_warning(names: Collection[str], statuses: Statuses, *, in_turn: bool = False) -> str:
+    """Return a warning if the cluster takes writes, but would not without these nodes.
+
+    With `in_turn`, they stand for all nodes, which restart one after the other.
+    """
+    leader = leader_status(statuses)
+    if leader is None or assess_quorum(statuses, leader).verdict != "ok":
+        return ""
+    electorate, working = Electorate.of(leader, statuses), in_contact(leader, statuses)
+    stopped = [name for name in electorate.voting(names) if name in working]
+    left = working - {*stopped}
+    after = {name: status if name in left else None for name, status in statuses.items()}
+    if not stopped or assess_quorum(after, None).verdict != "lost":
+        return ""
+    harm = f"writes stop while {join_and(stopped)} {'is' if len(stopped) == 1 else 'are'} down"
+    missing = [one for one in electorate.voting(statuses) if one not in {*working, *names}]
+    if electorate.is_quorum(left):
+        return f"first repair the links between {join_and(sorted(left))}, or {harm}"
+    if electorate.is_quorum([*left, *missing]):
+        harm = "writes stop while the others restart" if in_turn else harm
+        return f"first bring back {join_and(missing)}, or {harm}"
+    return harm

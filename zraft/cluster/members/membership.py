@@ -26,14 +26,15 @@ from zraft.cluster.health.conditions import (
     catch_up_index,
     has_stable_members,
     leader_status,
+    may_recover,
     members,
     preparation_text,
+    settled_index,
     unmet,
 )
-from zraft.cluster.health.failures import start_commands
+from zraft.cluster.health.failures import has_failed, start_commands, why_not_serving
 from zraft.cluster.health.quorum import Electorate, awaiting_snapshot, in_contact, missing_links
 from zraft.cluster.members.leadership import NOT_LEADER
-from zraft.cluster.members.new_member import check_alive, not_settled
 from zraft.errors import Conflict, ControlError, MembershipRefused, OutcomeUnknown, Unavailable
 from zraft.inputs.units import rounded_size
 from zraft.protocol.node import ChangeMembers, ChangeSpec, ControlFailure, NodeStatus, PeerStatus
@@ -650,3 +651,26 @@ def progress_text(event: MemberEvent) -> str:
 
 def _new_member_id() -> str:
     return f"{new_id():016x}"
+
+
+def check_alive(cluster: ClusterView, name: str, deadline: Deadline) -> None:
+    """Raise Unavailable if a node has failed, and its supervisor will not start it again."""
+    row = cluster.table().get(name)
+    if row is not None and has_failed(row) and not may_recover(row, deadline.left_ms):
+        raise Unavailable(
+            f"{name} has joined, but stopped before it had caught up",
+            why=why_not_serving(row),
+            try_=suggest("logs tail", name),
+        )
+
+
+def not_settled(name: str, status: NodeStatus | None, goal: int) -> NotYet | None:
+    """Return why a member of a cluster with classes cannot confirm results yet; None if it can.
+
+    The leader sees only what a member has stored. A user's code may still reject it.
+    """
+    if status is None:
+        return NotYet(f"{name} does not answer")
+    if settled_index(status) < goal:
+        return NotYet(f"{name} has not applied and compared its entries yet")
+    return None

@@ -33,7 +33,7 @@ from zraft.cluster.health.conditions import Statuses, catch_up_index, preparatio
 from zraft.cluster.health.quorum import failed_voters
 from zraft.cluster.lifecycle.environments import temporary_warnings
 from zraft.cluster.members.leadership import NOT_LEADER
-from zraft.cluster.members.new_member import check_alive, not_settled
+from zraft.cluster.members.membership import check_alive, not_settled
 from zraft.cluster.provision.join_listener import JoinListener
 from zraft.config import Machine
 from zraft.errors import (

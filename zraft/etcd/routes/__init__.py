@@ -2,5 +2,4 @@
 
 health       /version, /health, /livez and /readyz
 metrics      /metrics
-call_counts  counts calls by method and outcome
 """

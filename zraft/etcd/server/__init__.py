@@ -2,5 +2,4 @@
 
 app          routes a request to its method, and turns failures into a status
 fast_path    serves the most frequent calls without a task
-running      ends calls at their deadline, and when the gateway stops
 """

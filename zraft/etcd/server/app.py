@@ -7,30 +7,34 @@ import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
+from math import inf
 
+from zraft import clock
 from zraft.errors import ZraftError
 from zraft.etcd.access.auth import Authenticator, Credential, can_write
 from zraft.etcd.access.strangers import Strangers
-from zraft.etcd.http.connection import Exchange
+from zraft.etcd.http.connection import Cancellable, Exchange
 from zraft.etcd.intercept.intercepting import Interception
 from zraft.etcd.methods import Access, Method, unimplemented
-from zraft.etcd.routes.call_counts import CANCELED, OK, CallCounts, make_counts
+from zraft.etcd.routes.metrics import CANCELED, OK, CallCounts, make_counts
 from zraft.etcd.rpc.call import Call, Stream
 from zraft.etcd.rpc.errors import (
+    DEADLINE_EXCEEDED,
     LOG_IN_AGAIN,
     LOGGED_OUT,
     NO_LEADER,
     NOT_READY,
+    STOPPED,
     TIMED_OUT,
     TOO_MANY_REQUESTS,
     Code,
     RpcError,
+    Status,
     translate,
 )
 from zraft.etcd.rpc.limits import Limits, MemoryBudget
 from zraft.etcd.rpc.long_response import LongResponse
 from zraft.etcd.rpc.messages import Message, pb
-from zraft.etcd.server.running import RunningCalls
 from zraft.etcd.store.backend import Backend
 from zraft.etcd.wire import grpc, json_api
 from zraft.etcd.wire.body import BodyReader
@@ -55,6 +59,76 @@ _HOST = re.compile(rb"(?:\[(.*)\]|([^:]*))(?::(\d*))?")
 _NAME = re.compile(r"[a-z0-9._-]{1,253}")  # the services of Compose may have underscores
 
 Route = Callable[[Exchange, Call], Awaitable[None]]
+SWEEP_MS = 20  # at least, between two looks at all calls
+
+
+class RunningCalls:
+    """Ends a call by cancelling what serves it, which then asks `reason` for its status.
+
+    All calls share one timer, so that a deadline costs a fast-path call next to nothing.
+    """
+
+    def __init__(self) -> None:
+        self._tasks: dict[Call, Cancellable] = {}
+        self._long: set[Call] = set()
+        self._overdue: set[Call] = set()
+        self._reasons: dict[Call, Status] = {}
+        self._is_stopping = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._sweep_ms: float = inf
+
+    def add(self, call: Call, task: Cancellable, *, is_long: bool) -> None:
+        """Register a call. A long one may last indefinitely: RpcError if the gateway stops."""
+        if is_long:
+            if self._is_stopping:
+                raise RpcError(*STOPPED)
+            self._long.add(call)
+        self._tasks[call] = task
+        if call.ends_ms < self._sweep_ms:
+            self._sweep_at(call.ends_ms)
+
+    def remove(self, call: Call) -> None:
+        """Forget a call that has ended."""
+        self._tasks.pop(call, None)
+        self._long.discard(call)
+        self._reasons.pop(call, None)
+
+    def reason(self, call: Call) -> Status | None:
+        """Return why a call was cancelled here, if it was."""
+        return self._reasons.get(call)
+
+    def stop(self) -> None:
+        """End the long calls, and refuse new ones. The others run to their end."""
+        self._is_stopping = True
+        for call in self._long:
+            self.end(call, STOPPED)
+
+    def end(self, call: Call, status: Status) -> None:
+        """End a running call with this status, unless it has one already."""
+        if call not in self._reasons:
+            self._reasons[call] = status
+            self._tasks[call].cancel()
+
+    def _sweep_at(self, time_ms: float) -> None:
+        now_ms = clock.now_ms()
+        time_ms = max(time_ms, now_ms + SWEEP_MS)
+        if time_ms < self._sweep_ms:
+            if self._timer is not None:
+                self._timer.cancel()
+            loop, self._sweep_ms = asyncio.get_running_loop(), time_ms
+            self._timer = loop.call_later((time_ms - now_ms) / 1000, self._sweep)
+
+    def _sweep(self) -> None:
+        """End the calls that were already overdue at the last sweep.
+
+        That leaves them time to report a timeout of their own, which may say more: that a write
+        was certainly not applied.
+        """
+        now_ms, self._sweep_ms = clock.now_ms(), inf
+        for call in self._overdue & self._tasks.keys():
+            self.end(call, DEADLINE_EXCEEDED)
+        self._overdue = {call for call in self._tasks if call.ends_ms <= now_ms}
+        self._sweep_at(min((call.ends_ms for call in self._tasks), default=inf))
 
 
 class Gateway:

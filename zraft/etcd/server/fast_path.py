@@ -13,7 +13,7 @@ from zraft.errors import ZraftError
 from zraft.etcd.access.auth import has_token
 from zraft.etcd.http.shortcut import ShortcutConnection
 from zraft.etcd.methods import Method
-from zraft.etcd.routes.call_counts import CANCELED, OK
+from zraft.etcd.routes.metrics import CANCELED, OK
 from zraft.etcd.rpc.call import REQUEST_TIMEOUT_MS, Call
 from zraft.etcd.rpc.errors import RpcError
 from zraft.etcd.rpc.messages import Message

@@ -4,7 +4,6 @@ kv           Range, Put, DeleteRange, Txn and Compact
 one_key      put, get and guarded put: each is one request to the node
 ranges       reading a range in pages, at one revision
 selection    the filters, order and limit of a range
-sorting      a merge sort of long lists, in steps
 draft        the memory of a response that is being collected
 txn          transactions
 txn_response  their responses

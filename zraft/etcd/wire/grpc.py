@@ -13,8 +13,7 @@ from zraft.etcd.rpc.errors import Code, RpcError
 from zraft.etcd.rpc.list_queue import ListQueue
 from zraft.etcd.rpc.long_response import LongResponse, encoded_bytes, encoded_parts
 from zraft.etcd.rpc.messages import Message
-from zraft.etcd.wire.body import BodyReader
-from zraft.etcd.wire.sending import send_parts
+from zraft.etcd.wire.body import BodyStream, send_parts
 
 CONTENT_TYPE = b"application/grpc"
 PREFIX_BYTES = 5  # a flag for compression, and the length
@@ -40,26 +39,8 @@ def metadata_of(headers: Mapping[bytes, bytes], name: bytes) -> bytes | None:
     return headers.get(name) or headers.get(b"grpc-metadata-" + name)
 
 
-class GrpcStream:
+class GrpcStream(BodyStream):
     """The messages of one gRPC call. Implements `Stream`."""
-
-    def __init__(
-        self, exchange: Exchange, body: BodyReader, request_type: Message, max_bytes: int
-    ) -> None:
-        self._exchange = exchange
-        self._body = body
-        self._request_type = request_type
-        self._max_bytes = max_bytes
-        self._has_started = False
-
-    @property
-    def is_congested(self) -> bool:
-        """Whether the client has to read before more responses should be made."""
-        return self._exchange.is_congested
-
-    async def drain(self) -> None:
-        """Wait until the stream is not congested."""
-        await self._exchange.drain()
 
     async def receive(self) -> Message | None:
         """Return the next request, or None after the last one; RpcError if it is malformed."""

@@ -2,6 +2,8 @@
 
 import json
 import re
+from binascii import b2a_base64
+from collections.abc import Iterator
 from http import HTTPStatus
 from typing import Any
 
@@ -10,11 +12,9 @@ from google.protobuf import json_format
 from zraft.etcd.http.connection import Exchange
 from zraft.etcd.rpc.errors import TOO_LARGE, Code, RpcError
 from zraft.etcd.rpc.list_queue import ListQueue
-from zraft.etcd.rpc.long_response import LongResponse
-from zraft.etcd.rpc.messages import Message
-from zraft.etcd.wire.body import BodyReader
-from zraft.etcd.wire.long_json import json_parts
-from zraft.etcd.wire.sending import send_parts
+from zraft.etcd.rpc.long_response import Listing, LongResponse
+from zraft.etcd.rpc.messages import Message, pb
+from zraft.etcd.wire.body import BodyReader, BodyStream, send_parts
 
 HEADERS = ((b"content-type", b"application/json"),)
 MAX_DEPTH = 64  # of nested messages
@@ -34,6 +34,8 @@ _STATUS = {
 }
 _BASE64 = re.compile(r"([A-Za-z0-9+/]*|[A-Za-z0-9_-]*)(={0,2})")
 _TOKEN = re.compile(rb'["{}\\]')
+_ITEM = b'{"key":"%b","create_revision":"%d","mod_revision":"%d","version":"%d"%b%b}'
+_REPEATED = {"responses"}  # among the fields that hold long messages
 
 
 def dump(document: object) -> bytes:
@@ -127,7 +129,7 @@ class ObjectScanner:
         return None
 
 
-class JsonStream:
+class JsonStream(BodyStream):
     """The messages of one call in JSON. Implements `Stream`."""
 
     def __init__(
@@ -140,22 +142,9 @@ class JsonStream:
         is_streaming: bool,
     ) -> None:
         """`is_streaming`: whether the call may have several responses."""
-        self._exchange = exchange
-        self._body = body
-        self._max_bytes = max_bytes
-        self._request_type = request_type
+        super().__init__(exchange, body, request_type, max_bytes)
         self._is_streaming = is_streaming
         self._is_first = True
-        self._has_started = False
-
-    @property
-    def is_congested(self) -> bool:
-        """Whether the client has to read before more responses should be made."""
-        return self._exchange.is_congested
-
-    async def drain(self) -> None:
-        """Wait until the stream is not congested."""
-        await self._exchange.drain()
 
     async def receive(self) -> Message | None:
         """Return the next request, or None after the last one; RpcError if it is malformed."""
@@ -230,3 +219,48 @@ def _stream_error(error: RpcError) -> bytes:
         "http_status": status.phrase,
     }
     return dump({"error": fields}) + b"\n"
+
+
+def json_parts(response: Message | LongResponse) -> Iterator[bytes]:
+    """Yield a response in JSON, once."""
+    if not isinstance(response, LongResponse):
+        yield _dump(response)
+        return
+    head, field, content = response
+    fields = _dump(head)[1:-1]
+    is_array = isinstance(content, Listing) or field in _REPEATED
+    yield b'{%b%b"%b":%b' % (fields, b"," * bool(fields), field.encode(), b"[" * is_array)
+    if isinstance(content, Listing):
+        for number, block in enumerate(content.take_messages()):
+            yield b"," * bool(number) + _values(block, field)
+    else:
+        for number, inner in enumerate(content):
+            yield b"," * bool(number)
+            yield from json_parts(inner)
+    yield b"]" * is_array + b"}"
+
+
+def _dump(message: Message) -> bytes:
+    document = json_format.MessageToDict(message, preserving_proto_field_name=True)
+    return json.dumps(document, separators=(",", ":")).encode()
+
+
+def _values(block: Message, field: str) -> bytes:
+    """Return the values of a message's only field, separated by commas."""
+    values = getattr(block, field)
+    if isinstance(values[0], pb.KeyValue):
+        return b",".join(map(_item, values))
+    return _dump(block).partition(b"[")[2][:-2]
+
+
+def _item(item: Message) -> bytes:
+    """Return what `_dump` would for a stored key, in a quarter of the time."""
+    value, lease = item.value, item.lease
+    return _ITEM % (
+        b2a_base64(item.key, newline=False),
+        item.create_revision,
+        item.mod_revision,
+        item.version,
+        b',"value":"%b"' % b2a_base64(value, newline=False) if value else b"",
+        b',"lease":"%d"' % lease if lease else b"",
+    )

@@ -7,7 +7,6 @@ armed             the faults in force, as a process reads them from the supervis
 counters          counters that the processes of a host share
 plan              which calls a seed chooses
 injections        the single strikes of a run, which another run can repeat
-injection_points  where a fault could strike, as an exhaustive search lists it
 call              a call, whichever API it came by
 fault             which calls a fault counts, and when it is due
 host              what the faults need from a gateway or a node

@@ -7,11 +7,14 @@ from pathlib import Path
 from zraft import clock
 from zraft.faults.calls.call import LeasedKey, ProgramCall
 from zraft.faults.calls.counters import Counters
-from zraft.faults.calls.injection_points import RECIPES, InjectionPoint, counts_places, note_place
 from zraft.faults.calls.injections import (
+    RECIPES,
     RUN_OWNER,
     Injection,
+    InjectionPoint,
+    counts_places,
     note_injection,
+    note_place,
     read_restriction,
     subject_of,
 )

@@ -3,6 +3,16 @@
 A seed counts all calls, so leaving out one strike, and the retry that follows it, would move every
 later one. So would the timing of a second process. A strike is therefore found again by its
 *subject*: "the third holder of this lock" stays that, whatever happens to other keys.
+
+`zraft run --exhaustive` lists the places at which a fault could strike. Its first run arms all its
+faults, and lets none strike. Each fault lists what it counts meanwhile. A later run counts with the
+same code, so it finds a place again by its strike.
+
+A search counts more exactly than a seed does, whose counts must stay as they were released:
+
+    events    Each one counts for its own key, also a deletion.
+    holders   Each one counts once, at the reply from which it learns that it has the lock.
+    writes    Each one counts for every lock that is held at that moment.
 """
 
 import re
@@ -24,6 +34,10 @@ _STRUCK = "calls.struck"
 _ONLY = "calls.only"
 _WORD = re.compile(rb"[0-9A-Za-z]+")
 _ID = re.compile(rb"\d|^[a-f]{4,}$")
+RECIPES = b"zraft/"
+"""The prefix of the keys of zraft's locks, elections and queues."""
+
+_PLACES = "calls.places"
 
 
 class Injection(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -74,3 +88,34 @@ def read_lines[T](path: Path, kind: type[T]) -> list[T] | None:
         whole_lines, _, _ = path.read_bytes().rpartition(b"\n")
         return msgspec.json.Decoder(kind).decode_lines(whole_lines)
     return None
+
+
+class InjectionPoint(msgspec.Struct, frozen=True):
+    """A call or an event, and the strike that would hit it."""
+
+    strike: Injection
+    call: str
+    keys: list[bytes]  # first the one that it is about
+    method: str = ""
+    holder: bytes = b""  # for `expire`: the key whose lease would end
+    lease: int = 0  # of that key, or else of the call
+
+
+def count_places(directory: Path) -> None:
+    """Let the faults of the run count as a search does, and list their places."""
+    (directory / _PLACES).touch(0o600)
+
+
+def counts_places(directory: Path) -> bool:
+    """Return whether the run belongs to a search, or replays a run of one."""
+    return (directory / _PLACES).exists()
+
+
+def note_place(directory: Path, place: InjectionPoint) -> None:
+    """List a place that the program has passed."""
+    append(directory / _PLACES, msgspec.json.encode(place) + b"\n")
+
+
+def read_places(directory: Path) -> list[InjectionPoint]:
+    """Return the places that the program has passed, in their order."""
+    return read_lines(directory / _PLACES, InjectionPoint) or []

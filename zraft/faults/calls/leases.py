@@ -20,8 +20,7 @@ from zraft.errors import ZraftError
 from zraft.faults.calls.call import LeasedKey, ProgramCall
 from zraft.faults.calls.fault import CallFault
 from zraft.faults.calls.host import ASK_MS, Host, wait_until
-from zraft.faults.calls.injection_points import RECIPES
-from zraft.faults.calls.injections import Injection, subject_of
+from zraft.faults.calls.injections import RECIPES, Injection, subject_of
 from zraft.faults.calls.plan import draw_ms
 from zraft.faults.calls.store import Store, lock_prefixes, queue_prefix
 

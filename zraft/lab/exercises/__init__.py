@@ -7,7 +7,6 @@ answer     a learner's file, and the calls into it
 worker     the process in which that file runs
 scenarios  runs of a cluster with goals, and playing them
 grader     the verdict: first the search for harm, then the scenarios
-mistakes   which decisions of a failed run break the rule
 picture    the run of a wrong answer, for the dashboard's page
 browser    the exercises and the verdict, for the playground
 wording    moves and violations in plain words

@@ -8,8 +8,6 @@ cluster    the nodes of one run, and the network between them
 program    one process of the learner's program, and its limits
 record     the messages and events of a run
 dialect    which of a node's messages are Raft's, in any usual spelling
-shapes     which requests for votes may be pre-votes
-pace       the timeouts that the node has shown
 clients    the clients' requests, and what their answers prove
 elections  Raft's rules for terms and votes
 logs       Raft's rules for logs and commits

@@ -8,10 +8,11 @@ import heapq
 import itertools
 import re
 import selectors
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import median_high
 from typing import Any
 
 import msgspec
@@ -22,7 +23,6 @@ from zraft.lab.judge.dialect import Append, AppendReply, Dialect, VoteReply, Vot
 from zraft.lab.judge.elections import Elections
 from zraft.lab.judge.faults import Broken, NotReached, fault
 from zraft.lab.judge.logs import Logs
-from zraft.lab.judge.pace import Pace
 from zraft.lab.judge.program import Command, Program, shown
 from zraft.lab.judge.record import Delivered, Event, Killed, Link, Message, Rewired, Sent, Started
 from zraft.system.interrupts import interrupt_later
@@ -46,6 +46,40 @@ _NOT_BRACKETS = bytes({*range(256)} - {*b"[]{}"})
 
 Delays = Callable[[Message], Iterable[int]]
 """Gives a message one delay in milliseconds for each copy that arrives."""
+SHORTEST_MS = 100
+PATIENCE_TIMEOUTS = 15
+LEAST_PATIENCE_MS = 10_000
+ANSWER_TIMEOUTS = 5
+LEAST_ANSWER_MS = 2_000
+FIRST_PATIENCE_MS = 20_000  # before the program has shown a timeout
+
+
+class Pace:
+    """The timeouts that a program has shown, in all its runs so far."""
+
+    def __init__(self) -> None:
+        self.silences_ms: deque[int] = deque(maxlen=21)
+        """From a follower's last append to its candidacy."""
+        self.starts_ms: deque[int] = deque(maxlen=21)
+        """From a cluster's start to its first leader. Alone it is too short for a node that stands
+        at once; the silences alone are too short for one that heartbeats do not calm."""
+
+    @property
+    def timeout_ms(self) -> int:
+        """A typical election timeout."""
+        typical = [median_high(one) for one in (self.silences_ms, self.starts_ms) if one]
+        return max(SHORTEST_MS, *typical, 0)
+
+    @property
+    def answer_ms(self) -> int:
+        """How long the leader of a calm cluster may take for a request."""
+        return max(LEAST_ANSWER_MS, ANSWER_TIMEOUTS * self.timeout_ms)
+
+    @property
+    def patience_ms(self) -> int:
+        """How long an election may take, with split votes and on a busy machine."""
+        least_ms = LEAST_PATIENCE_MS if self.silences_ms else FIRST_PATIENCE_MS
+        return max(least_ms, PATIENCE_TIMEOUTS * self.timeout_ms)
 
 
 def promptly(_message: Message) -> Iterable[int]:

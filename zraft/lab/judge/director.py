@@ -13,10 +13,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from zraft.lab.judge.clients import Call
-from zraft.lab.judge.cluster import Cluster, Delays, promptly
+from zraft.lab.judge.cluster import Cluster, Delays, Pace, promptly
 from zraft.lab.judge.dialect import Append, Dialect
 from zraft.lab.judge.faults import Broken, NotReached, Stalled, fault, say
-from zraft.lab.judge.pace import Pace
 from zraft.lab.judge.program import Program
 from zraft.lab.judge.record import Link, Message, Step
 from zraft.lab.judge.stalls import Stall

@@ -5,8 +5,6 @@
     control      the control socket: decoding, authorization and dispatch
     status       builds `NodeStatus`
     stuck        how long a member has lacked entries without taking any
-    recent       how much some counters have grown lately
-    databases    how large the largest database of `zraft.sqlite` is
     members      membership changes
     keys         adding and revoking access keys; invitations
     join         a host's requests to join, or to change its key

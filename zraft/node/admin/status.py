@@ -5,6 +5,7 @@ disagree, which `cluster status` shows. Member ids are converted to names. Point
 reported as the host's CLOCK_MONOTONIC, which all its processes share.
 """
 
+from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
@@ -15,9 +16,8 @@ from zraft.core.model import NOBODY, MemberId, Role
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.faults.links import LinkFault
+from zraft.machine.kv.commands import prefix_end
 from zraft.machine.kv.store import KV
-from zraft.node.admin.databases import largest_database_bytes
-from zraft.node.admin.recent import RecentCounts
 from zraft.node.admin.stuck import StuckTimers
 from zraft.node.lost_files import LostFiles
 from zraft.node.server.server import Server
@@ -35,6 +35,36 @@ from zraft.protocol.node import (
 from zraft.storage.base import StorageStats
 from zraft.transport.gate import ZapHandler
 from zraft.transport.peers import PeerSockets
+
+ROOT = b"sqlite/"
+SAMPLES = 256
+WINDOWS_MS = {
+    "storage.syncs": 60_000,
+    "storage.slow_syncs": 60_000,
+    "leader.changes": 900_000,
+    "leader.unplanned_changes": 900_000,
+}
+SAMPLE_MS = 4_000
+
+
+class RecentCounts:
+    """The samples of the counters in `WINDOWS_MS`.
+
+    The counters are sampled when the status is requested, which the supervisor does regularly. So
+    no iteration of the loop pays for it.
+    """
+
+    def __init__(self, now_ms: int) -> None:
+        self._samples = {name: deque([(now_ms, 0)]) for name in WINDOWS_MS}
+
+    def update(self, counters: Mapping[str, int], now_ms: int) -> dict[str, int]:
+        """Return each counter's growth since the oldest sample within its window."""
+        for name, samples in self._samples.items():
+            if now_ms - samples[-1][0] >= SAMPLE_MS:
+                samples.append((now_ms, counters[name]))
+            while now_ms - samples[0][0] > WINDOWS_MS[name]:
+                samples.popleft()
+        return {name: counters[name] - samples[0][1] for name, samples in self._samples.items()}
 
 
 class CounterSource(Protocol):
@@ -273,3 +303,18 @@ def _counters(sources: StatusSources) -> dict[str, int]:
         "storage.segments": stats.segments,
         "storage.repaired_bytes": stats.repaired_bytes,
     }
+
+
+def largest_database_bytes(store: KV) -> int:
+    """Estimate how much of the quota the largest database of `zraft.sqlite` takes; 0 for none.
+
+    To a node, such a database is only keys: `sqlite/NAME/b/BLOCK`. Their values are compressed, so
+    the size of the file says little. A sum would visit millions of keys, and a running total would
+    slow every write down. So this takes a sample.
+    """
+    sizes = Counter[bytes]()
+    for key, size_bytes in store.sample_sizes(ROOT, prefix_end(ROOT), SAMPLES):
+        name, _, rest = key.removeprefix(ROOT).partition(b"/")
+        if rest.startswith(b"b/"):
+            sizes[name] += size_bytes
+    return max(sizes.values(), default=0)

@@ -3,5 +3,4 @@
 runner     runs one schedule on a cluster of its own, and checks the history
 schedules  the bugs, what each one means, and the schedule that exposes it
 stage      the steps that schedules are made of: elections, faults and recorded operations
-planting   gets a bug of the zoo into the nodes of one temporary cluster
 """

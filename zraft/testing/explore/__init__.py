@@ -1,7 +1,6 @@
 """The explorer: an exhaustive search over the runs of the production core, within bounds.
 
 profiles        the bounds of each search, and the fixed sets of them
-budget          how many moves of each kind a run has left
 frozen          the state of a member as an immutable key, and back
 members         the steps of one member, each computed once
 inputs          what can happen to a member in a given state

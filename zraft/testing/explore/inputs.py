@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from zraft.core.model import NOBODY, Configuration, MemberId, Settings
 from zraft.core.state import RaftState
-from zraft.testing.explore.budget import Kind
+from zraft.testing.explore.profiles import Kind
 from zraft.testing.rafttest.timers import Timer, running_timers
 
 Commands = tuple[str, ...]

@@ -13,10 +13,9 @@ from typing import NamedTuple
 from zraft.core import invariants
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
 from zraft.core.model import Entries, MemberId
-from zraft.testing.explore.budget import Kind
 from zraft.testing.explore.frozen import Frozen, freeze, thaw
 from zraft.testing.explore.inputs import Commands, offered
-from zraft.testing.explore.profiles import Profile
+from zraft.testing.explore.profiles import Kind, Profile
 from zraft.testing.rafttest import counts, lemmas
 from zraft.testing.rafttest.core_cluster import Member
 from zraft.testing.rafttest.core_disk import StoredSnapshot

@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from zraft._pickling import PicklableError
 from zraft.core.model import MemberId
-from zraft.testing.explore.budget import Kind
 from zraft.testing.explore.members import Ending, Members, Table
+from zraft.testing.explore.profiles import Kind
 from zraft.testing.rafttest import lemmas
 from zraft.testing.rafttest.history import History, after_step
 from zraft.testing.rafttest.playing import FAILURES, describe

@@ -9,11 +9,10 @@ from collections.abc import Iterator
 from functools import cache
 from typing import NamedTuple
 
-from zraft.testing.explore.budget import Budget, Kind, covers, spend
 from zraft.testing.explore.inputs import elections
 from zraft.testing.explore.members import Input, Members
 from zraft.testing.explore.moves import Moves, Options, Result, Trail, Violation, World, part_in
-from zraft.testing.explore.profiles import Profile
+from zraft.testing.explore.profiles import Budget, Kind, Profile, covers, spend
 
 type Way = tuple[Budget, int]
 """How a world was reached: the budget that is left, and the messages that were sent, as bits."""

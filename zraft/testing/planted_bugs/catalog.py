@@ -88,14 +88,8 @@ from zraft.storage.mark import EndMarkFile
 from zraft.storage.spans import SpanIndex
 from zraft.storage.wal import Wal
 from zraft.testing.planted_bugs import (
-    commit_point_bugs,
-    confirmed_read_bugs,
-    edit_bugs,
-    iteration_bugs,
+    client_bugs,
     node_bugs,
-    restore_bugs,
-    retry_bugs,
-    rights_bugs,
     store_bugs,
 )
 from zraft.testing.planted_bugs.patches import Patch, always, do_nothing, never, patched
@@ -474,17 +468,17 @@ PLANTED_BUGS = {
     "witness-term-ignored": Bug(
         "a client takes any answer of a voter for a yes, whatever term it names",
         "thesis §6.4 read without its third step",
-        (Patch(ReadConfirmation, "decide", confirmed_read_bugs.decide_by_any_answer),),
+        (Patch(ReadConfirmation, "decide", client_bugs.decide_by_any_answer),),
     ),
     "read-shares-an-earlier-question": Bug(
         "a read is confirmed by a question that was asked before it began",
         "etcd #20418, for ReadIndex",
-        (Patch(ReadConfirmation, "begin", confirmed_read_bugs.join_an_open_inquiry),),
+        (Patch(ReadConfirmation, "begin", client_bugs.join_an_open_inquiry),),
     ),
     "witnessed-during-a-change": Bug(
         "a leader counts the new voters alone for a read, as soon as a change has begun",
         "etcd e515a67, for joint quorums",
-        (Patch(client_confirmed, "stable_configuration", confirmed_read_bugs.stable_at_once),),
+        (Patch(client_confirmed, "stable_configuration", client_bugs.stable_at_once),),
     ),
     "witnesses-of-former-voters": Bug(
         "a leader does not check which voters its client counts",
@@ -493,7 +487,7 @@ PLANTED_BUGS = {
             Patch(
                 client_confirmed.ClientConfirmedReads,
                 "_answer",
-                confirmed_read_bugs.answer_for_any_voters,
+                client_bugs.answer_for_any_voters,
             ),
         ),
     ),
@@ -510,12 +504,12 @@ PLANTED_BUGS = {
     "promise-from-before-receive": Bug(
         "a follower counts its lease promise from a clock reading taken before it received",
         "zraft 0.5.0",
-        (Patch(Iteration, "_take_messages", iteration_bugs.take_messages_at_the_old_time),),
+        (Patch(Iteration, "_take_messages", node_bugs.take_messages_at_the_old_time),),
     ),
     "outdated-hint-ends-promise": Bug(
         "a hint that the leader's earlier process is gone ends the promise to its current one",
         "zraft 0.5.0",
-        (Patch(Iteration, "run", iteration_bugs.run_with_any_hint),),
+        (Patch(Iteration, "run", node_bugs.run_with_any_hint),),
     ),
     "lease-survives-transfer": Bug(
         "a leader keeps its lease after sending TimeoutNow",
@@ -618,12 +612,12 @@ PLANTED_BUGS = {
     "work-stranded-by-a-skipped-pass": Bug(
         "committed entries wait for the next input, because nothing marks them as work",
         "the lost wake-up of an event loop with a dirty flag",
-        (Patch(Raft, "on_applied", iteration_bugs.apply_without_another_pass),),
+        (Patch(Raft, "on_applied", node_bugs.apply_without_another_pass),),
     ),
     "quick-turn-keeps-old-deadline": Bug(
         "a timer that a quick turn sets fires only with the next periodic full turn",
         "an event loop that caches its timeout",
-        (Patch(Iteration, "run_quickly", iteration_bugs.run_with_the_old_deadline),),
+        (Patch(Iteration, "run_quickly", node_bugs.run_with_the_old_deadline),),
     ),
     "duplicate-reply-counted-twice": Bug(
         "a vote that arrives twice counts twice",
@@ -638,12 +632,12 @@ PLANTED_BUGS = {
     "token-remembered-in-memory": Bug(
         "after a restart, a sound node takes a token that it has made for proof of a rollback",
         "a promise that is sent before it is durable",
-        (Patch(TokenLedger, "_save", restore_bugs.save_series_only),),
+        (Patch(TokenLedger, "_save", node_bugs.save_series_only),),
     ),
     "lost-record-disowns-its-tokens": Bug(
         "a sound node stops because its record of tokens is gone",
         "a missing file taken for an empty one",
-        (Patch(TokenLedger, "_derive", restore_bugs.derive_without_series),),
+        (Patch(TokenLedger, "_derive", node_bugs.derive_without_series),),
     ),
     "refused-copy-makes-a-token": Bug(
         "a copy makes a token before it is refused, and that token stops the real directory",
@@ -708,57 +702,57 @@ PLANTED_BUGS = {
     "commit-forgotten-at-restart": Bug(
         "a member that restarts lets a leader overwrite the last copy of committed entries",
         "zraft 0.6.0; Raft itself, whose commit index is volatile",
-        (Patch(CommitPoint, "__init__", commit_point_bugs.start_unbound),),
+        (Patch(CommitPoint, "__init__", node_bugs.start_unbound),),
     ),
     "snapshot-hides-another-history": Bug(
         "a snapshot of a history that lacks committed entries replaces their last copy",
         "zraft 0.6.0",
-        (Patch(CommitPoint, "check_starts", commit_point_bugs.find_nothing),),
+        (Patch(CommitPoint, "check_starts", node_bugs.find_nothing),),
     ),
     "snapshot-before-term-starts": Bug(
         "a member takes a snapshot or entries before it could compare the leader's history",
         "a check whose input may be lost",
-        (Patch(DataLossGuard, "_awaits_starts", commit_point_bugs.find_nothing),),
+        (Patch(DataLossGuard, "_awaits_starts", node_bugs.find_nothing),),
     ),
     "term-led-twice-passes": Bug(
         "two histories that reach the same term seem to match",
         "zraft 0.6.0",
-        (Patch(CommitPoint, "learn", commit_point_bugs.learn_without_leaders),),
+        (Patch(CommitPoint, "learn", node_bugs.learn_without_leaders),),
     ),
     "vote-below-a-known-commit": Bug(
         "a member votes for a log that ends before an entry that it was told is committed",
         "zraft 0.6.0",
-        (Patch(WatermarkTable, "committed_index", commit_point_bugs.find_nothing),),
+        (Patch(WatermarkTable, "committed_index", node_bugs.find_nothing),),
     ),
     "leader-credited-with-own-commit": Bug(
         "a follower that lags forgets how far its leader had got",
         "zraft 0.6.0",
-        (Patch(WatermarkTable, "_learn_holds", commit_point_bugs.credit_own_commit),),
+        (Patch(WatermarkTable, "_learn_holds", node_bugs.credit_own_commit),),
     ),
     "deposed-leader-stops-a-member": Bug(
         "a late append of a deposed leader stops a sound node",
         "Leader Completeness, taken to hold for earlier terms",
-        (Patch(DataLossGuard, "_check_leader", commit_point_bugs.judge_any_leader),),
+        (Patch(DataLossGuard, "_check_leader", node_bugs.judge_any_leader),),
     ),
     "commit-recorded-before-its-term": Bug(
         "after a crash, a member knows of a commit from a term that it has not reached",
         "two files that are synced in the wrong order",
-        (Patch(CommitPoint, "advance", commit_point_bugs.advance_in_any_term),),
+        (Patch(CommitPoint, "advance", node_bugs.advance_in_any_term),),
     ),
     "silent-while-loading": Bug(
         "restored members elect a leader while the one that knows better loads",
         "zraft 0.6.0",
-        (Patch(EarlyAnswers, "on_step", commit_point_bugs.find_nothing),),
+        (Patch(EarlyAnswers, "on_step", node_bugs.find_nothing),),
     ),
     "stale-mark-counts": Bug(
         "the mark of a later run refuses a copy that was put back over the directory",
         "zraft 0.6.0",
-        (Patch(directory, "has_stale_marks", commit_point_bugs.find_nothing),),
+        (Patch(directory, "has_stale_marks", node_bugs.find_nothing),),
     ),
     "mark-slots-share-a-page": Bug(
         "one torn page destroys both slots of the mark, and a sound node is refused",
         "zraft 0.6.0",
-        (Patch(EndMarkFile, "allow_format_2", commit_point_bugs.find_nothing),),
+        (Patch(EndMarkFile, "allow_format_2", node_bugs.find_nothing),),
     ),
     "expiry-waits-for-a-lost-entry": Bug(
         "a node that leads again waits for an index of its old term, and expires no lease",
@@ -800,19 +794,19 @@ PLANTED_BUGS = {
         "a client gives each attempt up after a second, so no slower write ever succeeds",
         "zraft 0.6.0",
         (
-            Patch(Node, "set_aside", retry_bugs.forget_attempt),
-            Patch(timers, "reply_due_ms", retry_bugs.due_after_a_second),
+            Patch(Node, "set_aside", client_bugs.forget_attempt),
+            Patch(timers, "reply_due_ms", client_bugs.due_after_a_second),
         ),
     ),
     "any-reply-restarts-the-timer": Bug(
         "a request stays at a node that cannot serve it, as long as that answers stale reads",
         "zraft 0.6.0",
-        (Patch(timers, "reply_due_ms", retry_bugs.due_when_silent),),
+        (Patch(timers, "reply_due_ms", client_bugs.due_when_silent),),
     ),
     "short-timeout-strands-others": Bug(
         "after one call has timed out at a node that hangs, the others there never move",
         "zraft 0.6.0",
-        (Patch(ClientCore, "_expire", retry_bugs.expire_and_strand),),
+        (Patch(ClientCore, "_expire", client_bugs.expire_and_strand),),
     ),
     "dead-connection-kept": Bug(
         "a client keeps a silent connection for as long as it awaits a reply there",
@@ -827,7 +821,7 @@ PLANTED_BUGS = {
     "watch-left-on-dead-connection": Bug(
         "a client replaces a dead connection, but its watches stay there",
         "zraft 0.7.0, for a gateway's watches",
-        (Patch(ClientCore, "on_replaced", retry_bugs.leave_subscriptions),),
+        (Patch(ClientCore, "on_replaced", client_bugs.leave_subscriptions),),
     ),
     "timeouts-never-grow": Bug(
         "no vote fits into the election timeout if all disks or links are slow",
@@ -852,12 +846,12 @@ PLANTED_BUGS = {
     "user-ids-return-after-a-snapshot": Bug(
         "a restarted node gives a new user the id of a deleted one",
         "etcd #11651, where a counter differed after a restart",
-        (Patch(UserTable, "_head", rights_bugs.head_without_last_id),),
+        (Patch(UserTable, "_head", node_bugs.head_without_last_id),),
     ),
     "watch-outlives-its-right": Bug(
         "an open watch goes on after its right was revoked",
         "etcd 3.4, by design",
-        (Patch(UserChecks, "revoked", rights_bugs.revoke_nothing),),
+        (Patch(UserChecks, "revoked", node_bugs.revoke_nothing),),
     ),
     "restarted-node-trusts-old-rights": Bug(
         "a node without a leader answers from users that its own log has replaced",
@@ -867,7 +861,7 @@ PLANTED_BUGS = {
     "released-change-of-users-is-missed": Bug(
         "a start overlooks a change of users among the entries that only the disk has",
         "a search of the log in memory",
-        (Patch(UnappliedChanges, "add_released", rights_bugs.forget_released),),
+        (Patch(UnappliedChanges, "add_released", node_bugs.forget_released),),
     ),
     "shared-watch-overtakes-a-revocation": Bug(
         "a gateway gets a value before it hears of the revocation that precedes it",
@@ -893,20 +887,20 @@ PLANTED_BUGS = {
         "a node that starts does not know what its log computed before",
         "zraft 0.7.0, where a restart turned a balance of 90 into 50",
         (
-            Patch(Recorder, "write", edit_bugs.record_in_memory),
-            Patch(Recorder, "write_decision", edit_bugs.record_in_memory),
-            Patch(Recorder, "write_vote", edit_bugs.vote_in_memory),
+            Patch(Recorder, "write", node_bugs.record_in_memory),
+            Patch(Recorder, "write_decision", node_bugs.record_in_memory),
+            Patch(Recorder, "write_vote", node_bugs.vote_in_memory),
         ),
     ),
     "vote-not-recorded": Bug(
         "a follower votes for a result, and has forgotten that after a restart",
         "zraft 0.14.0, where edited followers could replace the result of a silent leader",
-        (Patch(Recorder, "write_vote", edit_bugs.vote_in_memory),),
+        (Patch(Recorder, "write_vote", node_bugs.vote_in_memory),),
     ),
     "follower-counts-votes": Bug(
         "a follower takes the leader's digest and its own for a quorum",
         "zraft 0.14.0, in which each node counted for itself",
-        (Patch(ResultVerifier, "_settle_calls", edit_bugs.settle_by_own_vote),),
+        (Patch(ResultVerifier, "_settle_calls", node_bugs.settle_by_own_vote),),
     ),
     "tie-never-broken": Bug(
         "an edited member and a sound one wait for a third that is down",
@@ -916,7 +910,7 @@ PLANTED_BUGS = {
     "tie-goes-to-the-edit": Bug(
         "the member with the code that has run so far gives way, and the edited one stays",
         "a tie-break that knows nothing of builds",
-        (Patch(ResultVerifier, "_loses_ties", edit_bugs.has_old_build),),
+        (Patch(ResultVerifier, "_loses_ties", node_bugs.has_old_build),),
     ),
     "unsettled-state-in-a-snapshot": Bug(
         "a snapshot keeps a result that turns out to be wrong",
@@ -926,12 +920,12 @@ PLANTED_BUGS = {
     "unsettled-rows-committed": Bug(
         "a database stores a result that turns out to be wrong",
         "a group commit that knows only its size and its age",
-        (Patch(Checkpointer, "on_entries", edit_bugs.commit_at_once),),
+        (Patch(Checkpointer, "on_entries", node_bugs.commit_at_once),),
     ),
     "stop-leaves-commands": Bug(
         "a clean stop takes no snapshot, so new code replays old commands",
         "zraft 0.7.0",
-        (Patch(SettledSnapshotter, "save_at_stop", edit_bugs.save_nothing),),
+        (Patch(SettledSnapshotter, "save_at_stop", node_bugs.save_nothing),),
     ),
     "old-commands-reach-new-code": Bug(
         "a start with another build keeps old commands for a member that lags",
@@ -946,7 +940,7 @@ PLANTED_BUGS = {
     "new-leader-misses-the-hold": Bug(
         "a new leader takes commands before it has applied the hold in its log",
         "a leader that acts before it has committed in its term (Raft thesis §6.4)",
-        (Patch(Holds, "may_be_holding", property(edit_bugs.knows_only_applied_holds)),),
+        (Patch(Holds, "may_be_holding", property(node_bugs.knows_only_applied_holds)),),
     ),
     "ready-before-the-cut": Bug(
         "a node says that its code may change while its log has old commands",
@@ -959,12 +953,12 @@ PLANTED_BUGS = {
     "released-with-mixed-builds": Bug(
         "the leader ends a hold while some members run the old code",
         "an upgrade that is finalized by the leader's version alone",
-        (Patch(Holds, "_is_over", edit_bugs.is_over_for_the_leader),),
+        (Patch(Holds, "_is_over", node_bugs.is_over_for_the_leader),),
     ),
     "hold-names-no-code": Bug(
         "a rollback releases the commands to the code that it was to remove",
         "zraft 0.8.0, whose leader released for any new build",
-        (Patch(Holds, "hold", edit_bugs.hold_for_any_code),),
+        (Patch(Holds, "hold", node_bugs.hold_for_any_code),),
     ),
     "old-process-outlives-a-deploy": Bug(
         "a member that was cut off during a deploy goes on with its old data files",
@@ -984,7 +978,7 @@ PLANTED_BUGS = {
     "differing-nodes-stop": Bug(
         "a majority stops for a result that the remaining member could send",
         "zraft 0.8.0, where one OSError on two nodes cost the quorum",
-        (Patch(Repairs, "begin", edit_bugs.stop_at_once),),
+        (Patch(Repairs, "begin", node_bugs.stop_at_once),),
     ),
 }
 

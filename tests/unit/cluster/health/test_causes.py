@@ -17,7 +17,7 @@ from tests.unit.cluster.health.test_problems import (
 )
 from zraft.advice import Advisor
 from zraft.cluster.health.problems.codes import CODES
-from zraft.cluster.health.stops import stop_warning
+from zraft.cluster.health.voters import stop_warning
 from zraft.protocol.supervisor import LastExit, Validity
 
 # A removed member's host has no voter.

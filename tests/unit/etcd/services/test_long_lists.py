@@ -24,8 +24,8 @@ from zraft.etcd.services import ranges
 from zraft.etcd.services.draft import Draft
 from zraft.etcd.services.kv import KvService
 from zraft.etcd.services.leases import LeaseService
-from zraft.etcd.wire import sending
-from zraft.etcd.wire.long_json import json_parts
+from zraft.etcd.wire import body
+from zraft.etcd.wire.json_api import json_parts
 from zraft.machine.kv import pins
 from zraft.machine.kv.commands import (
     Range,
@@ -50,8 +50,8 @@ TINY_PAGES = {
     "etcd.rpc.long_response.LEAST_MAPPED_BYTES": 1,
     "etcd.services.selection.INLINE_BYTES": 700,
     "etcd.services.draft.INLINE_BYTES": 700,
-    "etcd.services.sorting.MAX_PAGE_ITEMS": 2,
-    "etcd.services.sorting.FAN_IN": 3,
+    "etcd.services.selection.MAX_PAGE_ITEMS": 2,
+    "etcd.services.selection.FAN_IN": 3,
     "etcd.services.leases.MAX_PAGE_ITEMS": 2,
 }
 
@@ -169,7 +169,7 @@ def test_leases_are_listed_in_the_order_of_their_expiry(tmp_path, monkeypatch):
 def test_a_list_holds_little_more_than_its_encoding(tmp_path, monkeypatch, order):
     """Its pages are a hundredth of it, as with 100,000 keys."""
     node = filled_node(3_000, bytes(200))
-    for module in ("machine.kv.txn", "etcd.services.sorting"):
+    for module in ("machine.kv.txn", "etcd.services.selection"):
         monkeypatch.setattr(f"zraft.{module}.MAX_PAGE_ITEMS", 30)
 
     async def run():
@@ -404,7 +404,7 @@ def test_only_a_call_that_could_fit_is_told_to_try_again():
 
 
 def test_a_call_that_is_not_read_on_a_busy_connection_ends_once_others_wait(monkeypatch):
-    monkeypatch.setattr(sending, "POLL_S", 0)
+    monkeypatch.setattr(body, "POLL_S", 0)
     lists, polls = SimpleNamespace(waiting=0), []
 
     async def drain():
@@ -416,13 +416,13 @@ def test_a_call_that_is_not_read_on_a_busy_connection_ends_once_others_wait(monk
     connection = SimpleNamespace(count_backlog=list, drained_ms=float("inf"), limits=limits)
     exchange = SimpleNamespace(write=len, is_congested=True, drain=drain, connection=connection)
     with pytest.raises(RpcError) as failed:
-        asyncio.run(sending.send_parts(exchange, lists, [b"part"]))
+        asyncio.run(body.send_parts(exchange, lists, [b"part"]))
     assert (failed.value.status, len(polls)) == (errors.TIMED_OUT, 5)
 
 
 def test_a_connection_whose_lists_stall_twice_in_a_row_is_closed(monkeypatch):
-    monkeypatch.setattr(sending, "POLL_S", 0)
-    monkeypatch.setattr(sending, "STALLED_MS", 0)
+    monkeypatch.setattr(body, "POLL_S", 0)
+    monkeypatch.setattr(body, "STALLED_MS", 0)
     ends = []
 
     def end(how):
@@ -443,7 +443,7 @@ def test_a_connection_whose_lists_stall_twice_in_a_row_is_closed(monkeypatch):
     for _ in range(2):
         exchange.is_congested, lists = True, MemoryBudget(MIB).lists
         lists.waiting = 1
-        asyncio.run(sending.send_parts(exchange, lists, [b"part"]))
+        asyncio.run(body.send_parts(exchange, lists, [b"part"]))
     assert ends == ["the call", "the connection"]
 
 
@@ -493,7 +493,7 @@ def test_a_client_may_pause_for_so_long_while_lists_wait(monkeypatch, is_socket_
         lists.waiting = 1
         monkeypatch.setattr(clock, "now_ms", lambda: 0)
         try:
-            asyncio.run(sending.send_parts(exchange, lists, [b"part"]))
+            asyncio.run(body.send_parts(exchange, lists, [b"part"]))
         except RpcError as error:
             ends.append("timed out" if error.status == errors.TIMED_OUT else error)
         return ends

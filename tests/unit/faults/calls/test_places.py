@@ -9,8 +9,13 @@ from tests.unit.faults.calls.test_interceptor import Bench
 from zraft.faults.calls import interceptor, leases
 from zraft.faults.calls.armed import calls_dir
 from zraft.faults.calls.call import FellBehind, LeasedKey, Lost, ProgramCall
-from zraft.faults.calls.injection_points import count_places, read_places
-from zraft.faults.calls.injections import RUN_OWNER, read_injections, restrict
+from zraft.faults.calls.injections import (
+    RUN_OWNER,
+    count_places,
+    read_injections,
+    read_places,
+    restrict,
+)
 from zraft.faults.calls.interceptor import Interceptor
 from zraft.faults.calls.store import Store
 from zraft.testing.live.run.places import KINDS, describe, firsts_first, is_under

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.sqlite_bench import KEYS, LARGE, lose_reply
 from zraft.errors import ControlError, Full, NotFound, OutcomeUnknown, Unavailable
-from zraft.node.admin.databases import largest_database_bytes
+from zraft.node.admin.status import largest_database_bytes
 from zraft.sqlite.admin.catalog import database_in, drop, summaries
 from zraft.sqlite.admin.statements import Statements
 

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zraft.cli.output import Output
-from zraft.cli.shared.prose import WIDTH, wrap
+from zraft.cli.shared.language import WIDTH, wrap
 from zraft.lab.exercises.answer import AnswerFailed, Call
 from zraft.lab.exercises.catalog import Exercise
 from zraft.lab.exercises.grader import Grade, Verdict

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zraft.cli.output import Output
-from zraft.cli.shared.prose import WIDTH, wrap
+from zraft.cli.shared.language import WIDTH, wrap
 from zraft.lab.judge.faults import Fault, rules, say
 from zraft.lab.judge.report import Line, proof, seconds
 from zraft.lab.judge.stages import STAGES, Stage

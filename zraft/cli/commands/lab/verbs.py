@@ -14,8 +14,7 @@ from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import CommandContext, command, noun
 from zraft.cli.output import document_of
 from zraft.cli.parameters import argument, option, switch
-from zraft.cli.shared.language import Language, chosen_language
-from zraft.cli.shared.prose import WIDTH, wrap
+from zraft.cli.shared.language import WIDTH, Language, chosen_language, wrap
 from zraft.errors import ControlError, did_you_mean
 lazy from zraft.cli.commands.lab.exercises import check_answers, hand_out, list_exercises
 lazy from zraft.cli.commands.lab.judge import judge_node

@@ -28,7 +28,7 @@ lazy from zraft.cluster.control import Cluster
 lazy from zraft.cluster.faults.faults import CLI
 lazy from zraft.cluster.health.silence import loss_text
 lazy from zraft.cluster.health.status import NodeSummary
-lazy from zraft.cluster.health.stops import stop_warning
+lazy from zraft.cluster.health.voters import stop_warning
 lazy from zraft.cluster.lifecycle.environments import new_supervisor_warnings
 lazy from zraft.cluster.members.failover import measure_failover
 lazy from zraft.cluster.restart.catchup import CatchUpResult, wait_caught_up, with_late_failures

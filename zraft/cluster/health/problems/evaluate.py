@@ -12,7 +12,7 @@ from zraft.advice import Text
 from zraft.cluster.health.problems import consensus, hosts, state
 from zraft.cluster.health.problems.codes import CODES, Problem, Severity, State
 from zraft.cluster.health.problems.facts import Facts, Finding
-from zraft.cluster.health.stops import stop_warning
+from zraft.cluster.health.voters import stop_warning
 from zraft.text import join_and
 
 

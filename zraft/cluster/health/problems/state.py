@@ -1,18 +1,21 @@
 """The checks of the store, the user's code, versions and settings."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from zraft.advice import suggest
 from zraft.cluster.checks.settings import value_text
-from zraft.cluster.health import copies, objects, replicas
+from zraft.cluster.health import objects, replicas
 from zraft.cluster.health.conditions import settled_index
 from zraft.cluster.health.failures import divergence_advice, has_diverged
 from zraft.cluster.health.problems.facts import Facts, Finding
 from zraft.inputs.units import format_ms
 from zraft.protocol.node import DIVERGENCE_CAUSES
+from zraft.protocol.supervisor import NodeRow
 from zraft.text import join_and
 
 MAX_BACKUP_AGE_MS = 26 * 3_600_000  # for daily backups
+GRACE_MS = 5 * 60_000  # an idle cluster gets a record each minute, and hosts hear of one as often
+FORGOTTEN_MS = 26 * 3_600_000  # it may have been ended on purpose; `backup-old` takes over
 
 
 def _data(facts: Facts) -> Iterator[Finding]:
@@ -30,7 +33,7 @@ def _data(facts: Facts) -> Iterator[Finding]:
     ages_ms = [row.backup_age_ms for row in facts.rows.values() if row.backup_age_ms is not None]
     if ages_ms and min(ages_ms) > MAX_BACKUP_AGE_MS:
         yield Finding("backup-old", [], f"the last backup is {format_ms(min(ages_ms))} old")
-    if age_ms := copies.old_copy_ms(facts.rows.values()):
+    if age_ms := _old_copy_ms(facts.rows.values()):
         yield Finding("copy-old", [], f"the continuous copy is {format_ms(age_ms)} old")
 
 
@@ -125,3 +128,11 @@ def _versions(facts: Facts) -> Iterator[Finding]:
 
 
 CHECKS = (_data, _divergence, _long_entries, _deploys, _results, _versions)
+
+
+def _old_copy_ms(rows: Iterable[NodeRow]) -> int | None:
+    """Return an overdue continuous copy's age. A host may have missed news, so the least counts."""
+    copy = min((row.copy for row in rows if row.copy), key=lambda one: one.age_ms, default=None)
+    if copy is not None and GRACE_MS + 2 * copy.every_ms < copy.age_ms <= FORGOTTEN_MS:
+        return copy.age_ms
+    return None

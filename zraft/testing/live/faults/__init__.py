@@ -3,6 +3,5 @@
 schedule    when faults begin and end
 nemesis     process and link faults, and the registry of all fault kinds
 hardware    faults of disks, power and clocks
-operations  administrative operations as faults: membership, transfers, snapshots
 target      the cluster under test, and the choice of victims
 """

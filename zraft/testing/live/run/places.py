@@ -3,8 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable
 
-from zraft.faults.calls.injection_points import RECIPES, InjectionPoint
-from zraft.faults.calls.injections import without_ids
+from zraft.faults.calls.injections import RECIPES, InjectionPoint, without_ids
 from zraft.faults.calls.kinds import WATCH_FAULTS, key_text
 from zraft.faults.calls.store import lock_prefixes
 from zraft.testing.live.run.findings import subject_of_key

@@ -1,7 +1,9 @@
 """All faults of one `zraft run`: those in the cluster, those of calls, and the command's pauses."""
 
+import itertools
 import random
 from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -11,22 +13,92 @@ from zraft.cluster.control import Cluster
 from zraft.cluster.faults.expiry import QuickLeases
 from zraft.errors import ZraftError
 from zraft.faults.calls.counters import Counters
-from zraft.faults.calls.injection_points import InjectionPoint, count_places, read_places
-from zraft.faults.calls.injections import RUN_OWNER, Injection, read_injections, restrict
+from zraft.faults.calls.injections import (
+    RUN_OWNER,
+    Injection,
+    InjectionPoint,
+    count_places,
+    read_injections,
+    read_places,
+    restrict,
+)
 from zraft.faults.calls.interceptor import is_out
 from zraft.faults.calls.records import CallRecord, count_calls, read_calls
 from zraft.protocol.node import CALL_FAULTS, FaultRule
 from zraft.system.reaper import Reaper
-from zraft.testing.live.faults.nemesis import NEMESES, PAUSE_HOLDER, PAUSE_PROGRAM
-from zraft.testing.live.faults.schedule import list_faults
+from zraft.testing.live.faults.nemesis import NEMESES, OVERLAPPING, PAUSE_HOLDER, PAUSE_PROGRAM
+from zraft.testing.live.faults.schedule import STEP_MS, FaultSchedule, list_faults
 from zraft.testing.live.faults.target import InjectedFault, TargetCluster
 from zraft.testing.live.run.calls import KeptCalls, Touched, select_calls
 from zraft.testing.live.run.holders import HolderPauses
 from zraft.testing.live.run.pauses import Pauser, ProgramPauses
-from zraft.testing.live.run.plan import PlannedSchedule
 from zraft.testing.live.run.replay import Replay
+from zraft.testing.rng import RandomStream
 
 POLL_MS = 20  # for the number of calls, at which a pause begins
+OPTIONAL = frozenset({"membership", "transfer", "snapshot"})
+"""The cluster may refuse these indefinitely, so they are left out instead of waiting."""
+
+
+def planned_kinds(seed: int, kinds: Sequence[str]) -> Iterator[str]:
+    """Yield each kind once, then random ones without end. The order of `kinds` does not matter."""
+    stream, kinds = RandomStream(seed, "kinds"), sorted(kinds)
+    yield from stream.shuffled(kinds)
+    while kinds:
+        yield stream.pick(kinds)
+
+
+class PlannedSchedule(FaultSchedule):
+    """Injects the faults of nodes and links, in an order that depends on the seed alone.
+
+    Each fault has random generators of its own, so nothing that the cluster does shifts a later
+    draw. A fault that is not possible yet waits for its turn. Only the victims follow the cluster's
+    state.
+    """
+
+    def __init__(
+        self,
+        target: TargetCluster,
+        kinds: Sequence[str],
+        directory: Path,
+        seed: int,
+        only: Collection[Injection] | None = None,
+    ) -> None:
+        """With `only`, other faults are left out, and their time passes."""
+        super().__init__(target, kinds, directory)
+        self.struck: dict[Injection, InjectedFault] = {}
+        self._only = only
+        self._seed = seed
+        self._plan = zip(itertools.count(), planned_kinds(seed, kinds))
+        self._number = 0
+        self._kind: str | None = None
+        self._advance()
+
+    def next_step_ms(self) -> int:
+        """Return the time until the next fault, or until the next attempt at it."""
+        return RandomStream(self._seed, f"step {self._number}").between(*STEP_MS)
+
+    def inject(self) -> InjectedFault | None:
+        """Inject the next fault; return None if it has to wait, or was left out."""
+        kind = self._kind
+        if kind is None or kind in {fault.kind for fault in self.active} - OVERLAPPING:
+            return None
+        strike = Injection(kind, self._number)
+        if self._only is not None and strike not in self._only:
+            self._advance()
+            return None
+        self._target.rng = random.Random(f"{self._seed} fault {self._number}")
+        fault = self._nemeses[kind].strike(self._target)
+        if fault is not None:
+            self.active.append(fault)
+            self.struck[strike] = fault
+        if fault is not None or kind in OPTIONAL:
+            self._advance()
+        return fault
+
+    def _advance(self) -> None:
+        self._number, self._kind = next(self._plan, (0, None))
+        self._target.victim_rng = random.Random(f"{self._seed} victims {self._number}")
 
 
 class ProgramFaults:

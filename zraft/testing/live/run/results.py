@@ -1,4 +1,4 @@
-"""What a run, a search and a shrinking have found."""
+"""What a run, a search and a shrinking have found, and how far they have come."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from zraft.faults.calls.injection_points import InjectionPoint
+from zraft import clock
+from zraft.faults.calls.injections import InjectionPoint
+from zraft.inputs.units import format_ms
 from zraft.testing.live.run.findings import Narrator, ranked
 lazy from zraft.faults.calls.injections import Injection
 lazy from zraft.system.child import ExitStatus
@@ -18,6 +20,7 @@ lazy from zraft.testing.live.run.calls import KeptCalls
 
 Verdict = Literal["survived", "failed", "unconfirmed", "unreached", "untried"]
 OUTPUT_LINES = 5
+WIDTH = 20
 
 
 class Result(NamedTuple):
@@ -106,3 +109,17 @@ class Search:
         """Return how zraft has to end."""
         otherwise = self._early_end or self.first.ended
         return next((failure.ended for _, failure in self.failed()), otherwise)
+
+
+class Progress:
+    """Times a series of runs. Create it just before the first."""
+
+    def __init__(self) -> None:
+        self._began_ms = clock.now_ms()
+
+    def bar(self, done: int, left: int) -> str:
+        """Return `[#####...............] about 45s left`, after at least one run."""
+        filled = WIDTH * done // (done + left)
+        left_s = round((clock.now_ms() - self._began_ms) / done * left / 1000)
+        time = f"{left_s}s" if left_s < 60 else format_ms(left_s * 1000)
+        return f"[{'#' * filled:.<{WIDTH}}] about {time} left"

@@ -15,9 +15,8 @@ from zraft.faults.calls.injections import Injection
 from zraft.system.child import ExitStatus
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 from zraft.testing.live.run.places import firsts_first, is_under
-from zraft.testing.live.run.progress import Progress
 from zraft.testing.live.run.replay import Replay
-from zraft.testing.live.run.results import Failure, Result, Search, Trial
+from zraft.testing.live.run.results import Failure, Progress, Result, Search, Trial
 from zraft.testing.live.run.waiting import Unattended
 from zraft.text import plural, printable
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from zraft.cli.main import main
-from zraft.testing.broken.planting import with_bug
+from zraft.testing.broken.runner import with_bug
 from zraft.testing.broken.schedules import SCHEDULES
 from zraft.testing.broken.stage import STEP_MS
 

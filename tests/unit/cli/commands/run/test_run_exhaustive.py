@@ -13,15 +13,13 @@ from zraft.cli.commands.run import run
 from zraft.cli.main import main
 from zraft.cli.output import Output
 from zraft.errors import SupervisorError
-from zraft.faults.calls.injection_points import InjectionPoint
-from zraft.faults.calls.injections import Injection
+from zraft.faults.calls.injections import Injection, InjectionPoint
 from zraft.faults.calls.records import CallRecord
 from zraft.system.child import ExitStatus
 from zraft.testing.live.directory import make_directory
 from zraft.testing.live.run.calls import select_calls
 from zraft.testing.live.run.places import KINDS
-from zraft.testing.live.run.progress import Progress
-from zraft.testing.live.run.results import Result
+from zraft.testing.live.run.results import Progress, Result
 
 NUMBERS = range(1, 9)
 PLACES = [

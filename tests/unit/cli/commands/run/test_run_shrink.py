@@ -17,7 +17,7 @@ from zraft.testing.live.directory import make_directory
 from zraft.testing.live.run.calls import select_calls
 from zraft.testing.live.run.replay import read_replay
 from zraft.testing.live.run.results import Result
-from zraft.testing.live.run.shrink import Shrinker
+from zraft.testing.live.run.shrinking import Shrinker
 
 FAULTS = [Injection("lose-reply" if number % 4 else "expire", number) for number in range(120)]
 WORDS = "run --nemesis client --seed 1 --shrink".split()

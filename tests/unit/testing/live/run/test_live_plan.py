@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from zraft.testing.live.faults.nemesis import NEMESES
 from zraft.testing.live.faults.target import TargetCluster
-from zraft.testing.live.run.plan import PlannedSchedule, planned_kinds
+from zraft.testing.live.run.program import PlannedSchedule, planned_kinds
 
 NAMES = ["n1", "n2", "n3"]
 KINDS = ["kill", "pause", "partition"]
