@@ -1,4 +1,4 @@
-"""The order of the words on a command line, which typer's parser does not keep."""
+"""Recovers the order of a command line's arguments, which typer's parser does not keep."""
 
 from collections.abc import Iterator, Sequence
 from itertools import pairwise

@@ -1,4 +1,4 @@
-"""Retries of a write that another writer has forestalled."""
+"""Retries a write that has lost a race with another writer."""
 
 import random
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Keeps what is true of only one process or one host out of the results of failed commands.
+"""Removes details of one process or host, such as paths, from the results of failed commands.
 
 An error's text may show a memory address, so results have a placeholder instead. The caller still
 gets the original text (`zraft.machine.explanations`).

@@ -1,4 +1,4 @@
-"""Tells the tables that a crash has left from a copy of open ones, which may mix two moments.
+"""Tells database files that a crash has left from a copy of open ones, which may be torn.
 
 SQLite joins a main file with any WAL beside it. Only a scan shows whether they belong together, and
 that is too slow for each restart. So while a node has them open, a file beside them says which

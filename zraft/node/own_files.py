@@ -1,4 +1,4 @@
-"""A node's file system, which stays with the directory that the node has locked."""
+"""A node's file operations, which keep to the directory that it has locked, also after a rename."""
 
 from pathlib import Path
 

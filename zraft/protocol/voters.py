@@ -1,4 +1,4 @@
-"""Whom a client may ask to confirm a read: a leader's voters, each in its newest process."""
+"""The voters that a client may ask to confirm a read, each with its newest process."""
 
 from typing import NamedTuple
 

@@ -1,4 +1,4 @@
-"""Tells the files that zraft may pick up by itself from those that another user has put there."""
+"""Checks that a file which zraft has found by itself does not belong to another user."""
 
 import os
 import stat

@@ -1,4 +1,4 @@
-"""Bytes that a log could mistake for its own: lost sectors, or the headers of batches.
+"""Test values that look like lost sectors, or like the headers of the log's batches.
 
 The simulator and the power cuts of real nodes pad their values with them.
 """

@@ -1,4 +1,4 @@
-"""A watch begins when it is made, although the call that makes it cannot wait.
+"""Starts a watch when it is created, and not only at the first step of its iterator.
 
 So a task fetches its start. The later calls of the watch's maker wait for that task, with any
 client, as they would with the blocking one. Other tasks go on: the watch may face an outage.

@@ -7,7 +7,7 @@ job_keys    the key layout of a work queue
 job_order   which job a worker tries next
 job_candidates  the jobs that a busy worker claims next
 stop_signals  SIGTERM and Ctrl-C during `queue.work`
-due_index   where the best of many overdue jobs are
+due_index   finds the overdue job with the highest priority
 job_errors  the stored error of a job
 deferrals   hiding a job until a deploy has ended
 periods     when the periods of a schedule begin

@@ -1,4 +1,4 @@
-"""Hides a job whose command has met a deploy's hold, until that hold has ended.
+"""Postpones a job whose command was refused during a deploy, until the deploy has ended.
 
 The job has a claim with a short lease, which its last worker renews in the background. If that
 worker ends first, the job comes back early, meets the hold again, and is deferred by another one.

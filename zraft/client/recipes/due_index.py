@@ -1,4 +1,4 @@
-"""Where the best of many overdue jobs are.
+"""An index that finds the overdue job with the highest priority.
 
 Due jobs are stored in the order of their times, but go by priority and age. If more are due than a
 search reads, a client reads all their keys once. For each block of them it remembers the best

@@ -1,4 +1,4 @@
-"""Which job a worker tries next, and what a client remembers of a queue between two jobs.
+"""Chooses the job that a worker tries next, from what its client remembers of the queue.
 
 A job that keeps failing stays in its slot, because older workers know it by that. It would stay
 first, and keep a worker from all others. So after a few attempts it yields to every job that was

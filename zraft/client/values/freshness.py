@@ -1,4 +1,4 @@
-"""Lets a piece of work notice that it has heard from a cluster, through any client.
+"""Notes that the running code has had an answer from a cluster, through any client.
 
 After a lock, a job or any other answer, it may know of commits that it has not read yet.
 """

@@ -1,4 +1,4 @@
-"""Why no node on another host answers this machine, and the commands that help.
+"""Explains why no node on another host answers this machine, and suggests commands that help.
 
 The usual reason is not an outage, but that this machine's list of members is outdated: it was
 off, or unused, while the hosts got other keys or addresses. Nothing here changes that list.

@@ -1,4 +1,4 @@
-"""What the error of a write says about its disk."""
+"""The errors of a write that are the disk's fault, and what each of them means."""
 
 DISK_ERRORS = {
     "ENOSPC": "no space is left",

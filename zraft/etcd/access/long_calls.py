@@ -1,4 +1,4 @@
-"""Orders revocations with the data that long calls get (ADR 36).
+"""Stops a watch or another long call from getting data after its right was revoked (ADR 36).
 
 Watches share subscriptions, which the node does not check. So each reply to a subscription says
 which users and access keys the node had when it made the reply. If those are new, the reply is held

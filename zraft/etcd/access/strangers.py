@@ -1,4 +1,4 @@
-"""The memory of clients that have shown no credential, on a port that asks for one.
+"""Limits the memory that unauthenticated clients can use, on a port that requires credentials.
 
 They have a small budget of their own, so they take nothing from the others. Logins and health
 probes are in it too. So that these go on, it evicts at once whatever waits for a client, or for

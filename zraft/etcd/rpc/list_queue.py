@@ -1,4 +1,4 @@
-"""The memory and the processor time of lists, for which they wait their turn.
+"""Queues large range requests, to limit the memory and the processor time that they take.
 
 A list is a response whose size depends on the store. Lists grow within a share of the budget, which
 leaves the rest to other calls. One list at a time may leave the budget, and grow without limit.

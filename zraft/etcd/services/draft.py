@@ -1,4 +1,4 @@
-"""The memory of a response that is being collected."""
+"""Counts the memory of a response while it is being built."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""The single strikes of a `zraft run`, named so that another run can repeat any few of them.
+"""Identifies each fault that a `zraft run` has injected, so that another run can repeat it.
 
 A seed counts all calls, so leaving out one strike, and the retry that follows it, would move every
 later one. So would the timing of a second process. A strike is therefore found again by its

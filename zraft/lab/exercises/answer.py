@@ -1,4 +1,4 @@
-"""A learner's file, run in a process of its own, so that none of its mistakes can become ours."""
+"""Runs a learner's file in a separate process, so that its bugs cannot crash or hang zraft."""
 
 import contextlib
 import re

@@ -1,6 +1,6 @@
 """The patches that hand one decision of the core to a learner's function.
 
-They replace production functions as the zoo's bugs do, so the core has no hooks for them. None
+They replace production functions as planted bugs do, so the core has no hooks for them. None
 knows the right answer: each carries out what the function says. Where that cannot be done, an
 assert says why, and `texts/harms.toml` has its plain words. The clusters of exercises have no
 pre-votes, snapshots or changes of members.

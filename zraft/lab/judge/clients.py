@@ -1,4 +1,4 @@
-"""The clients of a run, and what their answers prove, whatever the nodes' messages mean."""
+"""The clients of a run, and the checks of their answers, which need no knowledge of Raft."""
 
 import re
 from dataclasses import dataclass, field

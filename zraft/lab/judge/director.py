@@ -1,4 +1,4 @@
-"""What the scripts of the stages are made of.
+"""The steps from which the judge's scenes are written.
 
 A script never says who must win an election, because the nodes' timers are real. It cuts links so
 that only one node can win, or gives out the parts once it has seen who did. It demands progress

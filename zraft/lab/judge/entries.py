@@ -1,4 +1,4 @@
-"""The entries that a run has shown.
+"""Tracks the log entries that appear in the messages of a run.
 
 Index and term identify an entry together with all before it (Raft §5.3). So the entries form a
 tree, and a log is known by its last entry.

@@ -1,4 +1,4 @@
-"""What a run can prove about a node, and the words for it."""
+"""The mistakes that the judge can prove in a learner's node, and their texts."""
 
 from collections.abc import Iterable
 from functools import cache

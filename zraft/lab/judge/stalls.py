@@ -1,4 +1,4 @@
-"""The cause of a stall: the first step that a node owed, and that its messages show it never took.
+"""Explains why a run has stalled: finds the first step of Raft that a node has failed to take.
 
 A sound node may put any of these steps off. So a cause only explains a stall, and fails no run by
 itself.

@@ -1,4 +1,4 @@
-"""Corrects the sum of the rows after the one failure that its triggers miss.
+"""Recomputes the digest of a database's rows after the one failure that its triggers miss.
 
 SQLite runs the action of a foreign key before the triggers of the parent row. If the action reaches
 a DELETE trigger that runs into ON CONFLICT FAIL, the statement ends there, but keeps its changes.

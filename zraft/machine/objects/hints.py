@@ -1,4 +1,4 @@
-"""Makes each annotation of a user's class mean what its names meant where it stands.
+"""Resolves the annotations of a user's class, each in the scope in which it was written.
 
 They decide the class's schema, which releases on Python 3.13 and older have stored. Python now
 evaluates an annotation on first use, when a name may stand for something else: after

@@ -1,4 +1,4 @@
-"""What a command or query reads and writes, whatever the store holds.
+"""The rights that a command or query needs. They do not depend on what the store holds.
 
 A range counts as a whole, and a transaction with both of its branches. So a refusal reveals nothing
 about the keys. Whatever `needs_of` does not list is for admins.

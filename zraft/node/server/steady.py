@@ -1,4 +1,4 @@
-"""When a server may run quick iterations, which leave out the upkeep (ADR 21).
+"""Decides when a server may run quick iterations, which skip its periodic work (ADR 21).
 
 Upkeep can wait while the term, the leader, the members, the level and the access keys stay the
 same, nothing that follows from their last change is left to do, and no deadline has come.

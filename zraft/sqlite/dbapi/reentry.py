@@ -1,4 +1,4 @@
-"""The one way back into a connection that is in a call: from code that the program has given it."""
+"""Lets a program's callback use the connection whose call is running it."""
 
 from collections.abc import Callable
 

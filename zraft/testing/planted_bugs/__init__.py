@@ -1,4 +1,4 @@
-"""The bug zoo: bugs of real systems, planted in our own code to test the tests.
+"""The planted bugs: bugs of real systems, put into our own code to test the tests.
 
 catalog              the list of bugs, `planted`, and the patches for the Raft core
 patches              replacing functions for a while, and the plainest replacements

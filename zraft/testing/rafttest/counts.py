@@ -1,4 +1,4 @@
-"""The checks of what a member has counted: it acts on a quorum of the configuration in force.
+"""Checks that a member acts only on a quorum of its current configuration.
 
 Raft has one rule for every decision: it takes a majority of the voters of the newest configuration
 in the member's log, and of both sets of voters while that is joint (Raft §6). Learners have no say

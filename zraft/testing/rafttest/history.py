@@ -1,4 +1,4 @@
-"""The checks that need the past: who led, what was committed, and what each open read must see.
+"""Safety checks that need a run's history: its leaders, its commits and its open reads.
 
 `History` is an immutable value, so a search can store it with each state. A broken property is an
 AssertionError that names it. `zraft.testing.rafttest.lemmas` has the checks of the present.

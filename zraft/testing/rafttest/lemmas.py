@@ -1,4 +1,4 @@
-"""The checks of the present: of one member's step, and of all members at one moment.
+"""Safety checks that need no history: of one member's step, and of all members at one moment.
 
 Two are properties of the paper's Figure 3. The others are the lemmas on which its argument for
 safety rests (Raft §5.4.3). A bug breaks one of them some elections before a client could notice,

@@ -1,4 +1,4 @@
-"""The checks of a message as it leaves: it claims nothing that its sender's disk lacks.
+"""Checks that an outgoing message claims nothing that its sender's disk lacks.
 
 These are the simulator's rules (`Invariants.on_send`), as far as one member can break them. What
 they say about the receiver's disk follows from `lemmas`, which checks each match index.

@@ -1,4 +1,4 @@
-"""The trace of a run: a hash of all steps, and the last steps in the notation of `bare`.
+"""The trace of a run: a hash of all steps, and the last steps in the notation of `rafttest`.
 
 The hash covers every step with its time, so two runs with the same hash are the same run. Steps are
 kept as values. They are turned into bytes for the hash many at a time, and into text only when

@@ -1,4 +1,4 @@
-"""Adding up the files of a chain, and keeping that sum if the destination fails midway."""
+"""Applies the files of a chain in order, and keeps the result if the destination fails midway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rule 2: whether the nodes can vouch that the cluster still has a chain's past.
+"""Checks with the nodes that the cluster's history still includes that of a chain (rule 2).
 
 No disk is put back under a running node. A node that starts on such a disk lacks the last entry
 that the chain has.

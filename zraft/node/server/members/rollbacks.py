@@ -1,4 +1,4 @@
-"""Keeps a member that has lost data from passing for a whole one (ADR 24).
+"""Stops this node if its disk has lost acknowledged entries (ADR 24).
 
 Members tell each other their watermarks (`zraft.node.server.members.watermarks`), and **each judges
 only itself**: it stops if it has less than another one knows it to have had. A watermark describes

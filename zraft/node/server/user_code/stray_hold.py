@@ -1,4 +1,4 @@
-"""A hold on a node that has only the store.
+"""Handles a deploy's hold on a node that runs none of the user's code.
 
 Other members may have loaded a class, and begun a hold, before that class has entered the log. This
 node then has nothing to hold, but a deploy waits for its compaction, and as a leader it must be

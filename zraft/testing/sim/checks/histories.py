@@ -1,4 +1,4 @@
-"""What still holds once a member on a restored disk has taken part, and Raft's invariants do not.
+"""The checks for runs in which a member uses a restored disk, where Raft's invariants fail.
 
 There may then be several histories, so there is no one committed log to compare with. These checks
 follow each member's whole log instead, also through its snapshots:

@@ -1,4 +1,4 @@
-"""A gateway's client shares the fate of its node, its *home* (ADR 31).
+"""Checks that a gateway's client is served only while its node, its *home*, works (ADR 31).
 
 Besides being linearizable, a request that succeeds keeps these rules:
 

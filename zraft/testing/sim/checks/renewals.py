@@ -1,4 +1,4 @@
-"""Applying the log confirms every answer to a renewal, above all an early one."""
+"""Checks each answer to a lease's renewal, above all an early one, against the applied log."""
 
 from __future__ import annotations
 

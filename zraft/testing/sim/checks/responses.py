@@ -1,4 +1,4 @@
-"""A response counts only for its own request, of the receiver's present term and process.
+"""Checks that a member counts a response only for the request that caused it.
 
 Responses are matched by counters, and some counters start over. A mix-up gives a wrong answer only
 if a late response meets an equal counter, which random runs seldom see. These checks do not wait

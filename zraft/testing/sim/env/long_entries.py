@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from zraft.testing.sim.scene import Scene
 
 GAP_CHANCE = 0.02
-"""Of an inner iteration that comes late, as after a sort in SQLite."""
+"""The probability that an inner iteration starts late, as after a sort in SQLite."""
 MAX_GAP_US = 400_000
 
 

@@ -1,4 +1,4 @@
-"""The course of a world in which members on restored disks go on (`Plan.restores`).
+"""The faults of a world in which members keep running on restored disks (`Plan.restores`).
 
 Random faults rarely hide a restored disk from everybody who knows better, so each round aims at it:
 

@@ -1,4 +1,4 @@
-"""Keeps a leader from sending damaged tables, which would give the damage a second vote.
+"""Checks a leader's tables before it sends them, so that damage does not spread to a follower.
 
 Before a leader sends a snapshot, it scans a copy of each database (`zraft.machine.database.scans`).
 A mismatch alone proves nothing: earlier releases could make a wrong sum on all nodes. So the leader

@@ -1,4 +1,4 @@
-"""Keeps code that is ahead of its migration from deciding the result of a command.
+"""Stops new code from computing a command's result before its migration has run.
 
 A leader takes no such command (`zraft.node.server.user_code.code_ahead`), but one may be in the log
 when the old nodes stop. So a node that is ahead

@@ -1,4 +1,4 @@
-"""Tells which processes run the code that a deploy has asked for, and ends this one if it does not.
+"""Tracks which processes run the code of the last deploy, and ends this one if it does not.
 
 Equal builds do not prove equal code, because a build misses data files. So a process is *fresh*
 only if its log had the deploy's hold when it began, and *current* if it also has a wanted build.
