@@ -54,7 +54,14 @@ if sys.platform == "darwin":
 
 # Or a test without a home of its own would find the developer's cluster `default`, and settings.
 HOME = tempfile.TemporaryDirectory(prefix="zt")
-os.environ.update(XDG_STATE_HOME=HOME.name, XDG_CONFIG_HOME=HOME.name, XDG_CACHE_HOME=HOME.name)
+os.environ["XDG_STATE_HOME"] = HOME.name
+for name, folder in ("XDG_CONFIG_HOME", ".config"), ("XDG_CACHE_HOME", ".cache"):
+    real, own = Path(os.environ.get(name) or Path.home() / folder), Path(HOME.name, folder)
+    own.mkdir()
+    for installer in "pip", "uv":  # they keep the developer's index, and what they have downloaded
+        if (real / installer).is_dir():
+            (own / installer).symlink_to(real / installer)
+    os.environ[name] = str(own)
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts what it runs in the background like this, and every child would inherit it:
